@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroup is the holding for a target that is a cgroup. The kernel freezes the cgroup
-// (cgroup.freeze in the kernel's Documentation/admin-guide/cgroup-v2.rst). Neither its
-// processes nor their parents notice anything. Processes that join the cgroup meanwhile are
-// frozen as well.
+// cgroup freezes and thaws one cgroup. It implements the interface holding. The kernel does the
+// freezing (cgroup.freeze in the kernel's Documentation/admin-guide/cgroup-v2.rst). Neither the
+// cgroup's processes nor their parents notice anything. Processes that join the cgroup
+// meanwhile are frozen as well.
 type cgroup struct {
 	path           string
 	order          *Order
@@ -221,7 +221,8 @@ func (c *cgroup) shouldRun() (bool, error) {
 // or a process is moved into it; but then cgroup.freeze does not change. If another program
 // thaws and freezes the cgroup between two of our checks, we do not notice.
 func (c *cgroup) detectThaw() string {
-	// Read the old content first: poll(2) reports changes since the last read.
+	// Read cgroup.events before cgroup.freeze. The poll(2) in await reports changes since the
+	// last read of cgroup.events, so it notices a thaw that comes after this check.
 	if _, err := isFrozen(c.event); err != nil {
 		return "" // the cgroup was removed, so it had no processes
 	}

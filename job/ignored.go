@@ -29,7 +29,7 @@ var inheritIgnored = sync.OnceFunc(func() {
 	mask := ignoredBy("self") // the signals that the runtime has not changed
 	if signal.Ignored(syscall.SIGINT) {
 		// For a background command, a shell ignores SIGINT and SIGQUIT together (POSIX.1-2024,
-		// 2.11).
+		// 2.12).
 		mask |= 1 << (syscall.SIGQUIT - 1)
 	}
 	parent := unix.Getppid()

@@ -85,9 +85,10 @@ func (s signalled) Error() string { return syscall.Signal(s).String() }
 // misuse is the error for an invalid command line.
 type misuse struct{ error }
 
-// failed prints why lockersh ends, and returns its exit status. This is the parameter code,
-// unless the error has a status of its own. After a SIGINT from a terminal, it ends lockersh
-// with SIGINT instead.
+// failed prints why lockersh ends, and returns the exit status. The types signalled and misuse
+// have their own statuses; for any other error, failed returns its first argument. For a signal
+// it prints nothing. After a SIGINT from a terminal, it ends lockersh with SIGINT instead of
+// returning.
 func failed(code int, err error) int {
 	switch err := err.(type) {
 	case signalled:

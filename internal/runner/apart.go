@@ -11,8 +11,9 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// runInNewNamespace runs this runner once more as the first process of a new pid namespace. The
-// command needs pids that other processes use here. In the new namespace these pids are free.
+// runInNewNamespace runs this runner once more as the first process of a new pid namespace. A
+// command that is restored from a checkpoint needs its old pids back, and some of them are in
+// use here. In the new namespace these pids are free.
 // The command is checkpointed there as well: CRIU takes only processes of its own namespace.
 func (r *runner) runInNewNamespace() (code int, err error) {
 	r.Apart = true

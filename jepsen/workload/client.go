@@ -164,8 +164,9 @@ func (c *Client) release(h *Hold) {
 	}
 	_ = h.locker.Close() // nothing is held any more
 	if note.Type == history.Fail {
-		// The servers' clock for limits stops during an election. So the servers may keep the
-		// hold for a while, and it would block the next request of this user.
+		// The client counts a hold as lost at its hold limit. The servers measure that limit
+		// with a clock that stops during an election. So they may keep the hold for a while
+		// longer, and it would block the next request of this user.
 		c.newIdentity()
 	}
 }

@@ -43,8 +43,9 @@ func NewDisk(s *Stores, fail func(error)) *Disk {
 }
 
 // Hung reports whether a write has taken longer than HangTime. The node must call Hung once in
-// CheckEvery. Hung counts these calls and reads no clock, because time in which the node itself
-// was stopped says nothing about the disk: by a signal, for example, or with its virtual machine.
+// CheckEvery. Hung measures time by counting these calls, and reads no clock. The node itself
+// may be stopped for a while, for example by a signal or when its virtual machine is paused.
+// That time says nothing about the disk, and must not count.
 func (d *Disk) Hung() (hung bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
