@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestPeersAreFoundOrNamed installs programs that only have the names of the peers.
+// TestPeersAreFoundOrNamed checks how bench finds the other lock products (the peers): in PATH,
+// or by an option. Empty executable files stand in for their server programs.
 func TestPeersAreFoundOrNamed(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)

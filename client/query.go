@@ -116,8 +116,9 @@ func (l *Locker) Owner(ctx context.Context) (string, error) {
 	return st.Owner, err
 }
 
-// HeldFences asks the servers which of the locks Options.User holds already, and returns the
-// fences of these holds. Another Locker or process may have taken them.
+// HeldFences returns the fences of the holds that Options.User already has on the locks in
+// Options.Locks. It asks the servers, so the result includes holds that another Locker or
+// process has taken as the same user.
 func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 	var fences []uint64
 	for _, name := range l.opts.Locks {

@@ -9,9 +9,9 @@ import (
 // names the first one that does not hold. It walks the whole table.
 func (m *Machine) Check() error { return m.check(true) }
 
-// check is Check. If indexes is false, it trusts the indexes of claims. Restore calls it so,
-// because it has just made them itself. With a million holds, Restore then takes two thirds of
-// the time.
+// check is Check. If indexes is false, it trusts the indexes of claims. Restore passes false,
+// because it has just built these indexes. With a million holds, this saves a third of Restore's
+// time.
 func (m *Machine) check(indexes bool) error {
 	if len(m.dirty) != 0 || len(m.events) != 0 {
 		return errors.New("I4: dirty locks or events are left after an entry")
@@ -152,8 +152,9 @@ func (c *claim) chained(head *claim) bool {
 	return c.procPrev.procNext == c
 }
 
-// checkLocks visits every lock through its first claim. If no claim leads to a lock, fewer
-// locks are visited than the table has.
+// checkLocks visits every lock through its first claim. A lock without claims is never
+// visited. checkLocks detects such a lock by comparing the number of visited locks with the
+// number of locks in the table.
 func (m *Machine) checkLocks() error {
 	locks, seats, wanted := 0, 0, 0
 	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {

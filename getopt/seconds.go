@@ -14,7 +14,8 @@ type Seconds time.Duration
 // SignedSeconds are Seconds that may be negative.
 type SignedSeconds time.Duration
 
-// maxSeconds is the largest number of seconds, about thirty years.
+// maxSeconds is the largest plain number of seconds, about thirty years. It does not limit a
+// value with a unit.
 const maxSeconds = 1e9
 
 var errSeconds = errors.New("wants a number of seconds, or a time such as 90s, 5m or 2h")

@@ -81,7 +81,7 @@ type Lock struct {
 	Fence uint64 `json:"fence,omitempty"`
 }
 
-// Part is a member of the file.
+// Part describes one member of the context file, which is a tar archive.
 type Part struct {
 	Name string `json:"name"`
 	Size int64  `json:"size"`
@@ -98,8 +98,8 @@ func (m *Manifest) size() (n uint64) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// The first member begins with a line that has the format, and the checksum of the text after
-// this line. The text is the manifest as JSON.
+// The first member of the tar archive is the manifest. Its first line has the format version
+// and the checksum of the remaining text. That text is the Manifest as JSON.
 const (
 	manifestName = "MANIFEST"
 	manifestLine = "lockerd context %d crc32c %08x\n"

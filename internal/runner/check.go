@@ -12,7 +12,7 @@ import (
 )
 
 // check looks for reasons why a command could not be saved or restored. It runs before lockersh
-// waits for the lock. If a command could be saved, it prints the Job with the field Ended
+// waits for the lock. If check finds no such reason, it prints the Job with the field Ended
 // filled in. Lockersh passes this Job on when it runs the command.
 func check(b batch.Job) int {
 	code, err := preflight(&b)
