@@ -21,7 +21,7 @@ import (
 // Config has the settings of a node. The zero value of a field means its default.
 type Config struct {
 	// Name identifies the node in the status, in logs and in the client protocol. It must be
-	// unique in the cluster. Default: the host's name.
+	// unique in the cluster. It is required; the program lockerd uses the host's name by default.
 	Name string
 
 	// Version is the program's version. Clients and other nodes are told of it.
@@ -67,8 +67,8 @@ type Config struct {
 	// Stores replaces the files in DataDir where Raft keeps its state, for simulations.
 	Stores *raftstore.Stores
 
-	// LogStore says where the log is on disk: LogStoreWAL, the default, or LogStoreBolt. If it
-	// is at the other place, the node moves it when it starts.
+	// LogStore is the format of the log on disk: LogStoreWAL, the default, or LogStoreBolt. If
+	// the existing log has the other format, the node converts it at the start.
 	LogStore string
 
 	// Clients are listeners for the client protocol. The node closes them.

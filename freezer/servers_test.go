@@ -14,9 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// playServer has the process name of a lock server, and a file open on a file system that is
-// mounted at another path in its own mount namespace. Arguments: the mount in the tests'
-// namespace, and "reads" or "writes" for how the file is opened.
+// playServer makes this process look like a lock server: it takes a server's process name, and
+// keeps a file open. In its own mount namespace, it first moves the file's file system to another
+// path. Arguments: the mount point in the tests' namespace, and "reads" or "writes" for how the
+// file is opened.
 func playServer(args []string) {
 	const elsewhere = "/mnt"
 	flags := map[string]int{"reads": os.O_RDONLY, "writes": os.O_WRONLY}[args[1]]

@@ -534,7 +534,8 @@ func (w *processHolding) finish() string {
 	return fmt.Sprintf("process %d and %d more", w.lastContinued, w.continued-1)
 }
 
-// await has nothing to wait for: the thaw finds processes that another program has continued.
+// await returns at once. If another program continues a member, the guard notices that only at
+// the thaw, in countContinued.
 func (w *processHolding) await() string { return "" }
 
 // thaw continues everything that was signalled, children first.

@@ -32,9 +32,9 @@ type ServerConfig struct {
 }
 
 const (
-	// DefaultRate is the limit of answers a second in all.
+	// DefaultRate is the default limit of valid questions per second in total.
 	DefaultRate = 1_000_000
-	// DefaultSourceRate is the limit of answers a second to one address.
+	// DefaultSourceRate is the default limit of valid questions per second from one address.
 	DefaultSourceRate = 500_000
 )
 

@@ -79,8 +79,8 @@ func lockForProcess(s *settings) (code int, err error) {
 	return 0, nil
 }
 
-// earlierFences returns the fences of the holds that the process has already. A signal ends the
-// question.
+// earlierFences returns the fences of the holds that the process has already. If a signal
+// arrives, it stops waiting for the server's answer, and returns an error.
 func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Signal) (fences []uint64, code int, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -177,8 +177,8 @@ func (s *series) finish(status int) error {
 	if err != nil {
 		return err
 	}
-	// Another host that finishes the job writes the ending before it removes the contexts. So we
-	// look for them in the other order.
+	// Another host that finishes the job writes the ending before it removes the contexts. We
+	// list the contexts first and read the ending second, so we cannot miss both.
 	done, err := s.lastEnding()
 	if err != nil {
 		return err

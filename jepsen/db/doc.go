@@ -1,4 +1,4 @@
 // Package db runs the cluster under test on one machine. Each lockerd process has its own
-// simulated host (see package netns) and its own disk (see package disk). It also has the
-// functions that observe and control the nodes from outside.
+// simulated host (see package netns) and its own disk (see package disk). The package also has
+// the functions that observe and control the nodes from outside.
 package db

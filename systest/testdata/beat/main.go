@@ -112,7 +112,9 @@ func next(dir string, began int64) error {
 	for _, path := range files {
 		f, err := os.Open(path)
 		if err != nil {
-			continue // the process has just renamed the file; the times in the file show that the process is alive
+			// The file's process has just renamed it. The test still notices this process,
+			// because it later reads the last time in the file.
+			continue
 		}
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == unix.EWOULDBLOCK {
 			fmt.Println("alive", filepath.Base(path))
