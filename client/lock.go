@@ -300,8 +300,9 @@ func (a *attempt) noteUnanswered(c *conn) {
 func (a *attempt) withdraw(c *conn) {
 	confirmed := c.proto != 1 && a.cancel(c)
 	// If the caller chose the request's id, another process may hold the lock under the same
-	// id. So do not withdraw such a request over a new connection. The exception is a server
-	// of IPC::Locker, which has no request ids.
+	// id. So do not withdraw such a request over a new connection. A server of IPC::Locker has
+	// neither request ids nor CANCEL. There the request is always withdrawn over a new
+	// connection, with a plain UNLOCK.
 	a.needsWithdrawal = a.needsWithdrawal || !confirmed && (a.ownID || c.proto == 1)
 }
 

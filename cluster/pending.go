@@ -332,9 +332,11 @@ const perhapsBroken = "this node was disconnected before it had the answer, so t
 // disconnected for too long, and its waiters were withdrawn. All open requests are sent again,
 // except those whose answer no client needs any more. If the request of a claim was already
 // answered, the node compares the claim with the table before it sends anything for it. The
-// client may have moved to another node meanwhile. A break without a fence that may have taken
-// effect is not sent again either: the lock may have a new holder. The caller must call the
-// returned functions, which tell the user so.
+// client may have moved to another node meanwhile.
+//
+// A break that was already sent may have taken effect. If it names no fence, it is not sent
+// again, because it could end the hold of a new holder. For each such break, rejoin returns a
+// function that answers it with perhapsBroken. The caller must call these functions.
 func (p *pendingRequests) rejoin() (tell []func()) {
 	again := make([]*call, 0, len(p.open)+len(p.unnumbered))
 	for _, seq := range p.openSeqs() {

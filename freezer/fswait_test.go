@@ -120,7 +120,8 @@ func TestFSKernelErrors(t *testing.T) {
 		if err := f.convertError(errno); !errors.Is(err, want) || !strings.HasPrefix(err.Error(), "/mnt/a: ") {
 			t.Errorf("%v: got %v, want %v", errno, err, want)
 		}
-		// The requester gets the same error from the guard, unless it is an error number.
+		// The guard sends the error to the requester in a message. errors.Is must still match
+		// an error of this package afterwards. Of a plain errno, only the text arrives.
 		m := fail(opFailed, f.convertError(errno))
 		if _, number := want.(unix.Errno); !number && !errors.Is(m.failure(), want) {
 			t.Errorf("%v: the requester gets %v, want %v", errno, m.failure(), want)

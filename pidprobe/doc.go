@@ -47,8 +47,8 @@
 //
 // A process is reported dead at most once for each [Watcher.Watch], and never while it lives.
 // [Signal] reaches the intended process or none. The server sends at most one answer for each
-// question, to the address that the question came from. The answer is never longer than the
-// question, the server's host name and a few bytes together. If the question asks for a notice
-// of the death, the server may later send one more datagram, which is about as long as an
-// answer.
+// question, to the address that the question came from. The answer's length is at most the
+// length of the question, plus that of the server's host name, plus a few bytes. If the question
+// asks for a notice of the death, the server may later send one more datagram, which is about as
+// long as an answer.
 package pidprobe

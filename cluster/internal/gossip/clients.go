@@ -7,7 +7,9 @@ import (
 
 // ClientAddr returns the address of a client port for Member.Client. The parameter advertise is
 // a host name or an address of this host, perhaps with the port for other nodes, or empty. The
-// result is empty if only clients on this host can connect, and other nodes run elsewhere.
+// result is empty if the port listens on a loopback address, but advertise names neither
+// localhost nor a loopback address. Clients on other hosts could not connect to such a port. If
+// advertise is empty, the result is always the address of the listener.
 func ClientAddr(listen *net.TCPAddr, advertise string) string {
 	host := advertise
 	if h, _, err := net.SplitHostPort(advertise); err == nil {

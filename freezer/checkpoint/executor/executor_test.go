@@ -370,7 +370,8 @@ func TestKillJobKillsNewChildrenToo(t *testing.T) {
 }
 
 // jobState distinguishes processes that run, are stopped or have ended, and other processes
-// with the same pid. A stage counts as stopped if its job is.
+// with the same pid. A stage is the process that restores a job and is its parent. It counts as
+// stopped if the job is stopped.
 func TestJobStateTellsRunningFromStopped(t *testing.T) {
 	p := startSleep(t)
 	start := manifestProcess(t, p.Pid).Start

@@ -34,7 +34,9 @@ func lockFenceFile(ctx context.Context, pid int) (release func(), err error) {
 	if err != nil || path == "" {
 		return func() {}, err
 	}
-	release, err = fencefile.Hold(ctx, path) // the path is valid here: a job with other mounts is not saved
+	// The path names the same file for us as for the job, because a checkpoint refuses a job in
+	// another mount namespace.
+	release, err = fencefile.Hold(ctx, path)
 	if errors.Is(err, os.ErrNotExist) {
 		return func() {}, nil
 	}
