@@ -37,6 +37,9 @@ func (m *Machine) check(indexes bool) error {
 	if err := m.checkRemoved(); err != nil {
 		return err
 	}
+	if err := m.checkRevoked(); err != nil {
+		return err
+	}
 	if err := m.checkOrders(); err != nil || !indexes {
 		return err
 	}

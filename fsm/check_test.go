@@ -135,6 +135,10 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 				m.removed = append(m.removed, RemoveServer{ID: fmt.Sprint(i)})
 			}
 		}},
+		{"I19: tokens are revoked in a table of format 2", func(m *Machine) { m.format, m.revoked = 2, []uint64{1} }},
+		{"I19: revoked token 1 is", func(m *Machine) { m.format, m.revoked = FormatTokens, []uint64{1, 1} }},
+		{"I19: revoked token 1 is", func(m *Machine) { m.format, m.revoked = FormatTokens, []uint64{2, 1} }},
+		{"I19: 65537 tokens", func(m *Machine) { m.format, m.revoked = FormatTokens, make([]uint64, maxRevoked+1) }},
 		{"I11: there are 2 turns for 3 claimants", func(m *Machine) { m.turns.live[claimant{}] = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 11 }},

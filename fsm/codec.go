@@ -6,7 +6,7 @@ import (
 )
 
 // Kinds of commands on the wire and in the log. They are never reused. Kinds up to 31 are for
-// locks, nodes and servers. Kinds from 32 on are for orders.
+// locks, nodes, servers and tokens. Kinds from 32 on are for orders.
 const (
 	kindAcquire byte = iota + 1
 	kindRelease
@@ -23,6 +23,7 @@ const (
 	kindSuspend
 	kindResume
 	kindUseFormat
+	kindRevokeToken
 )
 
 const (
@@ -106,7 +107,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if r.err == nil && kind > kindUseFormat && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if r.err == nil && kind > kindRevokeToken && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.err, r.b = fmt.Errorf("%w (command kind %d is not known here)", ErrNewer, kind), nil
 	}
 	body := r.sub(MaxCommand, "command")
@@ -151,6 +152,8 @@ func kindOf(c Command) byte {
 		return kindResume
 	case UseFormat:
 		return kindUseFormat
+	case RevokeToken:
+		return kindRevokeToken
 	case OrderOpen:
 		return kindOrderOpen
 	case OrderReport:
@@ -201,6 +204,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendResume(b, c)
 	case UseFormat:
 		b = binary.AppendUvarint(b, c.Format)
+	case RevokeToken:
+		b = binary.AppendUvarint(b, c.ID)
 	case OrderOpen:
 		b = appendOrderOpen(b, c)
 	case OrderReport:
@@ -249,6 +254,8 @@ func (r *reader) command(kind byte) Command {
 		return r.resume()
 	case kindUseFormat:
 		return UseFormat{Format: r.format()}
+	case kindRevokeToken:
+		return RevokeToken{ID: r.uvarint()}
 	case kindOrderOpen:
 		return r.orderOpen()
 	case kindOrderReport:

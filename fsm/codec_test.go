@@ -47,6 +47,8 @@ func fullCommands() []Command {
 		NodesBack{Nodes: []Incarnation{1 << 40}},
 		RemoveServer{ID: "6f0c", Name: "n2", Addr: "h2:1753", Out: true},
 		UseFormat{Format: 2},
+		UseFormat{Format: 3},
+		RevokeToken{ID: 1<<63 + 300},
 		Suspend{Fence: 300, By: "root@h1", Context: "/var/jobs/a b.ckpt", ContextID: "5f0c"},
 		Suspend{Fence: 300, By: "root@h1", Ended: true},
 		Resume{
@@ -103,6 +105,7 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("event of a suspension", AppendEvent(nil, fullSuspended()))
 	line("snapshot with a suspended hold", encode(t, tableWithSuspensions(t)))
 	line("snapshot of format 2", encode(t, tableOfFormat2(t)))
+	line("snapshot of format 3", encode(t, tableWithRevokedTokens(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -142,10 +145,11 @@ func TestDecodeRefuses(t *testing.T) {
 		{"version 0", patched(0, 0), ErrCorrupt, "version 0"},
 		{"later version", patched(0, 2), ErrNewer, "upgrade this node"},
 		{"later version of a proposal", patched(3, 2), ErrNewer, "upgrade this node"},
-		{"later kind", patched(4, 16), ErrNewer, "command kind 16 is not known here"},
+		{"later kind", patched(4, 17), ErrNewer, "command kind 17 is not known here"},
 		{"unknown kind above the order commands", patched(4, 40), ErrNewer, "upgrade this node"},
 		{"later format", encoded(UseFormat{Format: LatestFormat + 1}), ErrNewer, "upgrade this node"},
 		{"format 1", encoded(UseFormat{Format: 1}), ErrCorrupt, "format 1"},
+		{"token without an id", patched(4, kindRevokeToken), ErrCorrupt, "a number is not encoded correctly"},
 		{"kind 0", patched(4, 0), ErrCorrupt, "command kind 0"},
 		{"no command", encoded(nil), ErrCorrupt, "command kind 0"},
 		{"cut short", tick[:len(tick)-1], ErrCorrupt, "the data ends too early"},

@@ -136,6 +136,12 @@
 // 8,192 parts together. People can look at them, and a repeated [OrderOpen] does not open a
 // second order.
 //
+// # Revoked tokens
+//
+// The table keeps the ids of revoked administrator tokens ([RevokeToken], [Machine.Revoked]),
+// from format 3 on. It never forgets an id. When the list has 65,536 ids, new ones are refused.
+// Revoking a token has no event.
+//
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are two
@@ -181,6 +187,8 @@
 //	I18  A suspended hold has no request, no lease and no autounlock, and was not
 //	     suspended in the future. If a hold was resumed, and not renewed yet, its job
 //	     had ended before.
+//	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
+//	     A table with a format below 3 has none.
 //
 // # Cost
 //
@@ -190,5 +198,6 @@
 // their queues may take a walk through these queues. Holds and waits are never changed once
 // they are in the table. Snapshots share the pages of their lists with the table, so it costs
 // almost nothing to take a [Snapshot]. After that, the first change to each page copies one
-// page of pointers.
+// page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
+// most 512 KiB.
 package fsm

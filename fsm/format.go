@@ -8,7 +8,11 @@ import "fmt"
 // know it: see [UseFormat].
 //
 // Format 2 has UseFormat, and snapshots with the number of the format.
-const LatestFormat = 2
+// Format 3 has [RevokeToken], and snapshots with the list of revoked tokens.
+const LatestFormat = 3
+
+// FormatTokens is the first format in which tokens can be revoked.
+const FormatTokens = 3
 
 // UseFormat says that the cluster uses this format from now on. A server whose release does not
 // know the format stops when it reads this command.

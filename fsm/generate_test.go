@@ -78,8 +78,8 @@ func (s *script) command() Command {
 		if s.next(2) == 0 {
 			return s.suspension()
 		}
-		if s.next(100) == 0 {
-			return UseFormat{Format: LatestFormat}
+		if s.next(8) == 0 {
+			return UseFormat{Format: uint64(2 + s.next(LatestFormat-1))}
 		}
 		fallthrough
 	case 13:
@@ -100,6 +100,9 @@ func (s *script) command() Command {
 			return NodesAway{Nodes: nodes}
 		case 2:
 			return NodesBack{Nodes: nodes}
+		}
+		if s.next(2) == 0 {
+			return RevokeToken{ID: uint64(s.next(4)) << 62}
 		}
 	case 16, 17, 18, 19:
 		return s.order()

@@ -59,6 +59,7 @@ type Machine struct {
 	deadlines deadlines
 	turns     turns
 	removed   []RemoveServer // servers that were removed from the cluster, or will be
+	revoked   []uint64       // ids of revoked tokens, rising; snapshots share the list
 	orders    orders
 
 	// These fields belong to the entry that is being applied.
@@ -156,6 +157,8 @@ func (m *Machine) run(ask Ask, c Command) Result {
 		return m.removeServer(c)
 	case UseFormat:
 		return m.useFormat(c)
+	case RevokeToken:
+		return m.revokeToken(c)
 	case OrderOpen:
 		return m.orderOpen(ask, c)
 	case OrderReport:

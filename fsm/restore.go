@@ -52,6 +52,7 @@ func restore(b []byte) (*Machine, error) {
 	if v == versionFormat {
 		m.format = r.format()
 	}
+	r.revoked(m)
 	m.now = r.millis()
 	m.fence = Fence(r.uvarint())
 	m.ticket = Ticket(r.uvarint())

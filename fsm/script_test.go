@@ -28,6 +28,7 @@ import (
 //	away NODE...
 //	back NODE...
 //	remove ID [name=N] [addr=A] [out]
+//	revoke ID
 //	order [NODE,...] [all] by=B [nonce=N] [action=A] [spec=S] [timeout=MS] [within=MS]
 //	        [attached] [fence=N] [release]
 //	report ORDER NODE ready|frozen|failed|thawed [text=T] [took=MS] [cause=C]
@@ -35,7 +36,7 @@ import (
 //
 // One more command, "format N", is a UseFormat. Every command also takes now=MS (the time of
 // the entry), ask=NODE/SEQ and floor=SEQ. Views: table, status, claim, nodes, process,
-// removed, orders. "new" starts with an empty table.
+// removed, revoked ID..., orders. "new" starts with an empty table.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
 		m := New()
@@ -240,6 +241,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = RemoveServer{ID: a.word(0), Name: a.values["name"], Addr: a.values["addr"], Out: a.has("out")}
 	case "format":
 		p.Command = UseFormat{Format: a.wordNumber(0)}
+	case "revoke":
+		p.Command = RevokeToken{ID: a.wordNumber(0)}
 	case "order":
 		c := OrderOpen{
 			Nonce: a.id("nonce"), By: a.values["by"], Action: a.values["action"], Timeout: Millis(a.number("timeout")), Within: Millis(a.number("within")),
@@ -336,6 +339,10 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 	case "removed":
 		for _, r := range m.Removed() {
 			fmt.Fprintf(&b, "%s %s %s out=%v\n", r.ID, r.Name, r.Addr, r.Out)
+		}
+	case "revoked":
+		for i, id := range a.words {
+			fmt.Fprintf(&b, "%s %v\n", id, m.Revoked(a.wordNumber(i)))
 		}
 	case "process":
 		holds, waits := m.OnHost(a.values["host"])

@@ -35,6 +35,7 @@ type Snapshot struct {
 	waits       shared[Wait]
 	turns       []turn
 	removed     []RemoveServer
+	revoked     []uint64
 	orders      orders
 }
 
@@ -60,6 +61,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		waits:       m.waits.share(),
 		turns:       m.turns.all(),
 		removed:     m.removed,
+		revoked:     m.revoked,
 		orders:      m.orders.clone(),
 	}
 	for i, o := range m.sessions {
@@ -110,6 +112,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	version: 3 from format 2 on; else 2 if a hold is suspended, or was resumed and not
 //	renewed since; else 1
 //	uvarint format; only with version 3
+//	uvarint count, uvarint ids of revoked tokens, rising; only from format 3 on
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
@@ -147,6 +150,15 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 		b = append(b, versionSuspended)
 	default:
 		b = append(b, version)
+	}
+	if s.format >= FormatTokens {
+		b = binary.AppendUvarint(b, uint64(len(s.revoked)))
+		for _, id := range s.revoked {
+			b = binary.AppendUvarint(b, id)
+			if err := flush(chunkSize); err != nil {
+				return err
+			}
+		}
 	}
 	for _, v := range [...]uint64{uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation)} {
 		b = binary.AppendUvarint(b, v)

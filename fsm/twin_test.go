@@ -27,6 +27,8 @@ type twin struct {
 	order       OrderID
 	orders      []Order   // all orders, also closed ones
 	done        []OrderID // closed orders, in the sequence in which they were closed
+	format      uint64    // 0 until the first UseFormat
+	revoked     []uint64  // in the order of the commands
 }
 
 func newTwin() *twin {
@@ -240,6 +242,16 @@ func (t *twin) run(ask Ask, c Command) Result {
 	case RemoveServer:
 		t.nameLost(c.Name, OrderNodeLeft)
 		t.settle()
+	case UseFormat:
+		t.format = max(t.format, c.Format)
+	case RevokeToken:
+		known := slices.Contains(t.revoked, c.ID)
+		if t.format < 3 || !known && len(t.revoked) == 65_536 {
+			return Result{Code: Refused}
+		}
+		if !known {
+			t.revoked = append(t.revoked, c.ID)
+		}
 	case OrderOpen:
 		return t.openOrder(ask, c)
 	case OrderReport:
@@ -630,6 +642,7 @@ func union(a, b []string) []string {
 // Results, events and tables must be equal.
 func TestMachineMatchesASimpleModel(t *testing.T) {
 	granted, queued, reconnected, suspended, resumed, resuspended := 0, 0, 0, 0, 0, 0
+	revoked := 0
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	for seed := range int64(180) {
 		b := make([]byte, 6000)
@@ -676,12 +689,16 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			}
 		}
 		compareTables(t, m, simple)
+		revoked += len(simple.revoked)
 	}
 	if granted < 3_000 || queued < 3_000 || reconnected < 500 {
 		t.Errorf("got %d grants, %d waits and %d waiters that were connected again: too few for a useful test", granted, queued, reconnected)
 	}
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
+	}
+	if revoked < 30 {
+		t.Errorf("got %d revoked tokens: too few for a useful test", revoked)
 	}
 	for reason := range OrderLock + 1 {
 		if orders[reason] < 3 {
@@ -710,6 +727,9 @@ func compareTables(t *testing.T, m *Machine, simple *twin) {
 	}
 	if !slices.Equal(m.Nodes(), simple.nodes) {
 		t.Fatalf("nodes %v\ntwin %v", m.Nodes(), simple.nodes)
+	}
+	if !slices.Equal(m.revoked, slices.Sorted(slices.Values(simple.revoked))) {
+		t.Fatalf("revoked tokens %v\ntwin %v", m.revoked, simple.revoked)
 	}
 	for _, o := range simple.orders {
 		if got := m.Order(o.ID); simple.knows(o) != (got != nil) || got != nil && !reflect.DeepEqual(*got, o) {

@@ -87,7 +87,7 @@ func Validate(c Command) error {
 		return c.validate()
 	case OrderEnd:
 		return c.validate()
-	case Withdraw, Tick, NodeGone:
+	case Withdraw, Tick, NodeGone, RevokeToken:
 		return nil
 	}
 	return errCommand
