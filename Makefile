@@ -2,14 +2,18 @@
 # make test   is what a change has to pass
 # make jepsen breaks real clusters on purpose, for about two minutes, as root
 # make versus compares the speed with that of other products: see bench/README.md
+# make vulncheck fails if the code reaches a known vulnerability
+# make sbom   writes the dependencies to bin/sbom.json, and prints them
 
 VERSION     ?= 1.0.0
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
+CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 FUZZTIME    ?= 3s
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test lint race sim fuzz jepsen demo bench versus clean
+.PHONY: build test lint race sim fuzz jepsen demo bench versus vulncheck sbom clean
 
 build:
 	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o bin/ ./cmd/...
@@ -56,6 +60,12 @@ bench:
 versus: build
 	cd bench && go build -o ../bin/versus .
 	bin/versus --out bin/versus.svg $(ARGS)
+
+vulncheck:
+	@scripts/vulncheck $(GOVULNCHECK)
+
+sbom:
+	@scripts/sbom $(CYCLONEDX)
 
 clean:
 	rm -rf bin
