@@ -98,6 +98,10 @@ var layers = map[string]layer{
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
 		why:     "it only carries Raft's messages",
 	},
+	"cluster/internal/readindex": {
+		modules: []string{"github.com/hashicorp/raft"},
+		why:     "it needs only Raft's log, and calls the node by functions",
+	},
 	"cluster/internal/raftstore": {
 		ours:    []string{"internal/atomicfile"},
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2", "github.com/hashicorp/raft-wal", "go.etcd.io/bbolt", "golang.org/x/sys"},
@@ -128,7 +132,7 @@ var layers = map[string]layer{
 		why:     "it watches processes of this host; the node reports their deaths to the cluster",
 	},
 	"cluster/internal/orders": {
-		ours:    []string{"cluster/internal/adminhttp", "cluster/internal/liveness", "cluster/internal/view", "fsm", "pidprobe"},
+		ours:    []string{"cluster/api", "cluster/internal/adminhttp", "cluster/internal/liveness", "cluster/internal/view", "fsm", "pidprobe"},
 		modules: []string{"github.com/hashicorp/go-hclog"},
 		why:     "it carries out this node's part of an order; the node exchanges messages with the leader",
 	},

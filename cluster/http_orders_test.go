@@ -25,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -113,7 +114,7 @@ func (s *orderFarm) exec(name string) *fakeExecutor {
 func (s *orderFarm) serve(n *Node, path string, configure func(*http.Server)) {
 	s.t.Helper()
 	h := httptest.NewUnstartedServer(nil)
-	h.Config = adminhttp.New(n, hclog.New(&hclog.LoggerOptions{Output: &s.log}))
+	h.Config = NewHTTPServer(n, hclog.New(&hclog.LoggerOptions{Output: &s.log}))
 	configure(h.Config)
 	h.Start()
 	s.t.Cleanup(h.Close)
@@ -339,7 +340,7 @@ func TestHTTPRefusesBadOrders(t *testing.T) {
 		}
 	}
 	bare := httptest.NewUnstartedServer(nil)
-	bare.Config = adminhttp.New(s.nodes["n1"], hclog.NewNullLogger())
+	bare.Config = NewHTTPServer(s.nodes["n1"], hclog.NewNullLogger())
 	bare.Start()
 	defer bare.Close()
 	if code, body := nodetest.Post(t, bare.URL+"/v1/orders", good); code != 403 || !strings.Contains(body, "this node has no admin socket") {
@@ -457,7 +458,7 @@ func FuzzOrderRequest(f *testing.F) {
 		if json.Unmarshal(body, &req) != nil {
 			return
 		}
-		c, err := openCommand(req, "root@h")
+		c, err := orders.OpenCommand(req, "root@h")
 		var no adminhttp.Refusal
 		if err != nil && !errors.As(err, &no) {
 			t.Fatalf("got error %v, want a refusal", err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -102,10 +103,10 @@ func (n *Node) serveTerm(ctx context.Context) {
 	known := n.syncConnected(base)
 	lead := newLeaderTerm(n.raft, term, base)
 	lead.refuse = func(c fsm.Command) (string, bool) { return n.refuse(lead, c) }
-	lead.reads = &reads{
-		committed: n.committed,
-		verify:    func() error { return n.verifyLeader(term) },
-		run:       n.run,
+	lead.reads = &readindex.Checker{
+		Committed: n.committed,
+		Verify:    func() error { return n.verifyLeader(term) },
+		Run:       n.run,
 	}
 	var jobs sync.WaitGroup
 	jobs.Go(func() { lead.run(ctx) })

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -36,7 +36,7 @@ const (
 
 // errNotLeading is returned for a command or a question that needs the leader, if this node
 // does not lead.
-var errNotLeading = errors.New("this node does not lead")
+var errNotLeading = readindex.ErrNotLeading
 
 // proposal is a command in the leader's queue.
 type proposal struct {
@@ -58,7 +58,7 @@ type leaderTerm struct {
 	from time.Time  // when the term began, on the monotonic clock
 
 	refuse veto
-	reads  *reads
+	reads  *readindex.Checker
 	askers orders.Askers
 
 	mu     sync.Mutex

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,24 +11,20 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
-const (
-	// orderTimeout is the timeout of an order whose request does not give one.
-	orderTimeout = fsm.Millis(60_000)
-
-	// followFor is how long a server waits for the next state of an order before it answers
-	// that there is none yet.
-	followFor = 5 * time.Second
-)
+// followFor is how long a server waits for the next state of an order before it answers that
+// there is none yet.
+const followFor = 5 * time.Second
 
 // OpenOrder opens an order, which either all of its nodes carry out or none, and returns the
 // order's id. If the order is refused, the error is a [Refusal], which says why. After any
 // other error, the order may still be opened. In that case the node ends it at once.
 func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (uint64, error) {
-	c, err := openCommand(req, by)
+	c, err := orders.OpenCommand(req, by)
 	if err != nil {
 		return 0, err
 	}
@@ -86,25 +81,6 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 	case <-n.ctx.Done():
 		return 0, clientport.ErrClosed
 	}
-}
-
-// openCommand turns a request into a command for the table.
-func openCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
-	c := fsm.OrderOpen{
-		By: by, Action: r.Action, Spec: r.Spec, Nodes: r.Nodes, AllNodes: r.All,
-		Within: fsm.Millis(r.WithinMS), Attached: r.Attached, Fence: fsm.Fence(r.Fence), ReleaseLock: r.ReleaseLock,
-	}
-	rand.Read(c.Nonce[:])
-	switch {
-	case r.TimeoutMS == 0:
-		c.Timeout = orderTimeout
-	case r.TimeoutMS > 0:
-		c.Timeout = fsm.Millis(r.TimeoutMS)
-	}
-	if err := fsm.Validate(c); err != nil {
-		return c, adminhttp.Refusal(err.Error())
-	}
-	return c, nil
 }
 
 // AbandonOrder ends an order because its requester has gone. It returns at once. The node
@@ -226,7 +202,7 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 		}
 	}
 	if req.ID != 0 && len(list) == 0 {
-		return nil, noOrder(req, all)
+		return nil, orders.NotFound(req, all)
 	}
 	for _, o := range list {
 		res, err := n.Submit(ctx, fsm.OrderEnd{Order: fsm.OrderID(o.ID), By: by, Reason: fsm.OrderThawed})
@@ -251,13 +227,4 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 		}
 	}
 	return list, nil
-}
-
-func noOrder(r api.ThawRequest, all []api.OrderInfo) error {
-	for _, o := range all {
-		if o.ID == r.ID {
-			return adminhttp.Refusal(fmt.Sprintf("order %d is a %s, not a %s", o.ID, o.Action, r.Action))
-		}
-	}
-	return adminhttp.Refusal(fmt.Sprintf("there is no order %d, or it was closed long ago", r.ID))
 }

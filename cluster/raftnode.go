@@ -113,7 +113,7 @@ func (n *Node) checkLogExists() error {
 func (n *Node) raftConfig(notify chan bool) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(n.id)
-	conf.Logger = raftLogger{n.log.Named("raft")}
+	conf.Logger = raftnet.Logger{Logger: n.log.Named("raft")}
 	conf.HeartbeatTimeout = n.cfg.HeartbeatTimeout
 	conf.ElectionTimeout = n.cfg.HeartbeatTimeout
 	conf.LeaderLeaseTimeout = n.cfg.HeartbeatTimeout / 2

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -148,7 +148,7 @@ func (n *Node) ownReadIndex(ctx context.Context) (readIndex, error) {
 	if lead == nil {
 		return readIndex{}, errNotLeading
 	}
-	index, err := lead.reads.index(ctx)
+	index, err := lead.reads.Index(ctx)
 	return readIndex{index: index, now: lead.now()}, err
 }
 
@@ -184,24 +184,7 @@ func (n *Node) verifyLeader(term uint64) error {
 // node's Raft knows. This node may not have applied that entry yet. But a follower may have
 // applied it, and told a client of a grant.
 func (n *Node) committed() (uint64, error) {
-	return lastCommand(n.entries, n.replica.appliedIndex(), n.raft.CommitIndex())
-}
-
-// lastCommand returns the index of the last committed entry for the table. The parameter
-// commit is the index of the last committed entry of any kind. The parameter applied is the
-// index of the last entry that the table has applied. Raft's own entries are never applied to
-// the table, so a read must not wait for one.
-func lastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
-	for i := commit; i > applied; i-- {
-		var l raft.Log
-		if err := log.GetLog(i, &l); err != nil {
-			return 0, fmt.Errorf("read log entry %d: %w", i, err)
-		}
-		if l.Type == raft.LogCommand {
-			return i, nil
-		}
-	}
-	return applied, nil
+	return readindex.LastCommand(n.entries, n.replica.appliedIndex(), n.raft.CommitIndex())
 }
 
 // readIndex is the log index that a linearizable read has to wait for, and the leader's
@@ -209,61 +192,4 @@ func lastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 type readIndex struct {
 	index uint64
 	now   fsm.Millis
-}
-
-// reads is the type that checks whether this node still leads. Every linearizable read needs
-// this check. All readers that come during one check share the next check.
-type reads struct {
-	committed func() (uint64, error)
-	verify    func() error
-	run       func(func()) // starts a goroutine
-
-	mu      sync.Mutex
-	waiting []chan confirmedIndex
-	running bool
-}
-
-type confirmedIndex struct {
-	index uint64
-	err   error
-}
-
-func (r *reads) index(ctx context.Context) (uint64, error) {
-	ch := make(chan confirmedIndex, 1)
-	r.mu.Lock()
-	r.waiting = append(r.waiting, ch)
-	if !r.running {
-		r.running = true
-		r.run(r.serve)
-	}
-	r.mu.Unlock()
-	select {
-	case got := <-ch:
-		return got.index, got.err
-	case <-ctx.Done():
-		return 0, context.Cause(ctx)
-	}
-}
-
-// serve answers until no reader waits. It ends at the latest when Raft shuts down.
-func (r *reads) serve() {
-	for {
-		r.mu.Lock()
-		batch := r.waiting
-		r.waiting = nil
-		if len(batch) == 0 {
-			r.running = false
-			r.mu.Unlock()
-			return
-		}
-		r.mu.Unlock()
-		var got confirmedIndex
-		got.index, got.err = r.committed()
-		if err := r.verify(); err != nil {
-			got.err = fmt.Errorf("%w: %w", errNotLeading, err)
-		}
-		for _, ch := range batch {
-			ch <- got
-		}
-	}
 }

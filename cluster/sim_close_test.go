@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
@@ -51,7 +52,7 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"before Raft shuts down", func(n *Node, log *stallingLog, calls *sync.WaitGroup) func() {
 			resume := log.stall()
 			n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Tick{}}}}), 0)
-			verify := n.leading.Load().reads.verify
+			verify := n.leading.Load().reads.Verify
 			for range many {
 				calls.Go(func() { _ = verify() })
 			}
@@ -60,11 +61,11 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"after Raft has shut down", func(n *Node, _ *stallingLog, calls *sync.WaitGroup) func() {
 			down := make(chan struct{})
 			for range many {
-				r := &reads{
-					committed: func() (uint64, error) { <-down; return 0, nil },
-					verify:    n.leading.Load().reads.verify, run: n.run,
+				r := &readindex.Checker{
+					Committed: func() (uint64, error) { <-down; return 0, nil },
+					Verify:    n.leading.Load().reads.Verify, Run: n.run,
 				}
-				calls.Go(func() { _, _ = r.index(context.Background()) })
+				calls.Go(func() { _, _ = r.Index(context.Background()) })
 			}
 			return func() {
 				for n.raft.State() != raft.Shutdown {

@@ -1,4 +1,4 @@
-package cluster
+package raftnet
 
 import (
 	"github.com/hashicorp/go-hclog"
@@ -20,19 +20,19 @@ var aboutPeers = map[string]bool{
 	"aborting pipeline replication":           true,
 }
 
-// raftLogger is Raft's logger. It logs the messages in aboutPeers at the debug level.
-type raftLogger struct{ hclog.Logger }
+// Logger is Raft's logger. It logs the messages in aboutPeers at the debug level.
+type Logger struct{ hclog.Logger }
 
 // Error implements hclog.Logger.
-func (l raftLogger) Error(msg string, args ...any) { l.logAt(hclog.Error, msg, args) }
+func (l Logger) Error(msg string, args ...any) { l.logAt(hclog.Error, msg, args) }
 
 // Warn implements hclog.Logger.
-func (l raftLogger) Warn(msg string, args ...any) { l.logAt(hclog.Warn, msg, args) }
+func (l Logger) Warn(msg string, args ...any) { l.logAt(hclog.Warn, msg, args) }
 
 // Info implements hclog.Logger.
-func (l raftLogger) Info(msg string, args ...any) { l.logAt(hclog.Info, msg, args) }
+func (l Logger) Info(msg string, args ...any) { l.logAt(hclog.Info, msg, args) }
 
-func (l raftLogger) logAt(level hclog.Level, msg string, args []any) {
+func (l Logger) logAt(level hclog.Level, msg string, args []any) {
 	if aboutPeers[msg] {
 		level = hclog.Debug
 	}

@@ -1,0 +1,42 @@
+package orders
+
+import (
+	"crypto/rand"
+	"fmt"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// defaultTimeout is the timeout of an order whose request does not give one.
+const defaultTimeout = fsm.Millis(60_000)
+
+// OpenCommand turns a request into a command for the table.
+func OpenCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
+	c := fsm.OrderOpen{
+		By: by, Action: r.Action, Spec: r.Spec, Nodes: r.Nodes, AllNodes: r.All,
+		Within: fsm.Millis(r.WithinMS), Attached: r.Attached, Fence: fsm.Fence(r.Fence), ReleaseLock: r.ReleaseLock,
+	}
+	rand.Read(c.Nonce[:])
+	switch {
+	case r.TimeoutMS == 0:
+		c.Timeout = defaultTimeout
+	case r.TimeoutMS > 0:
+		c.Timeout = fsm.Millis(r.TimeoutMS)
+	}
+	if err := fsm.Validate(c); err != nil {
+		return c, adminhttp.Refusal(err.Error())
+	}
+	return c, nil
+}
+
+// NotFound says why a request to thaw an order by its id matches none of the known orders.
+func NotFound(r api.ThawRequest, all []api.OrderInfo) error {
+	for _, o := range all {
+		if o.ID == r.ID {
+			return adminhttp.Refusal(fmt.Sprintf("order %d is a %s, not a %s", o.ID, o.Action, r.Action))
+		}
+	}
+	return adminhttp.Refusal(fmt.Sprintf("there is no order %d, or it was closed long ago", r.ID))
+}

@@ -1,0 +1,90 @@
+// Package readindex finds the log index that a linearizable read must wait for. It works on the
+// leader: see section 6.4 of Ongaro's dissertation.
+package readindex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// ErrNotLeading is the error of a request that only the leader can carry out.
+var ErrNotLeading = errors.New("this node does not lead")
+
+// LastCommand returns the index of the last committed entry for the table. The parameter
+// commit is the index of the last committed entry of any kind. The parameter applied is the
+// index of the last entry that the table has applied. Raft's own entries are never applied to
+// the table, so a read must not wait for one.
+func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
+	for i := commit; i > applied; i-- {
+		var l raft.Log
+		if err := log.GetLog(i, &l); err != nil {
+			return 0, fmt.Errorf("read log entry %d: %w", i, err)
+		}
+		if l.Type == raft.LogCommand {
+			return i, nil
+		}
+	}
+	return applied, nil
+}
+
+// Checker checks whether this node still leads. Every linearizable read needs this check. All
+// readers that come during one check share the next check.
+type Checker struct {
+	Committed func() (uint64, error) // returns the index that a read must wait for
+	Verify    func() error           // asks a quorum
+	Run       func(func())           // starts a goroutine
+
+	mu      sync.Mutex
+	waiting []chan confirmedIndex
+	running bool
+}
+
+type confirmedIndex struct {
+	index uint64
+	err   error
+}
+
+// Index returns a committed index, after a quorum has confirmed that this node leads.
+func (r *Checker) Index(ctx context.Context) (uint64, error) {
+	ch := make(chan confirmedIndex, 1)
+	r.mu.Lock()
+	r.waiting = append(r.waiting, ch)
+	if !r.running {
+		r.running = true
+		r.Run(r.serve)
+	}
+	r.mu.Unlock()
+	select {
+	case got := <-ch:
+		return got.index, got.err
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
+}
+
+// serve answers until no reader waits. It ends at the latest when Raft shuts down.
+func (r *Checker) serve() {
+	for {
+		r.mu.Lock()
+		batch := r.waiting
+		r.waiting = nil
+		if len(batch) == 0 {
+			r.running = false
+			r.mu.Unlock()
+			return
+		}
+		r.mu.Unlock()
+		var got confirmedIndex
+		got.index, got.err = r.Committed()
+		if err := r.Verify(); err != nil {
+			got.err = fmt.Errorf("%w: %w", ErrNotLeading, err)
+		}
+		for _, ch := range batch {
+			ch <- got
+		}
+	}
+}
