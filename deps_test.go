@@ -83,8 +83,15 @@ var layers = map[string]layer{
 		modules: []string{"golang.org/x/sys"},
 		why:     "it runs a command without knowing about locks",
 	},
+	"internal/keys":          {why: "clients and nodes share it, and it has only cryptography of the standard library"},
+	"internal/keys/keystest": {ours: []string{"internal/keys"}, why: "only tests use it"},
+	"cluster/internal/access": {
+		ours:    []string{"fsm", "internal/keys", "transport"},
+		modules: []string{"github.com/hashicorp/go-hclog"},
+		why:     "all ports ask it who may do what; it calls the node by functions",
+	},
 	"client": {
-		ours:    []string{"cluster/api", "internal/services", "internal/streams", "pidprobe", "transport"},
+		ours:    []string{"cluster/api", "internal/keys", "internal/services", "internal/streams", "pidprobe", "transport"},
 		modules: []string{"golang.org/x/sys"},
 		why:     "a program that imports the client must not also link the server",
 	},
@@ -108,12 +115,12 @@ var layers = map[string]layer{
 		why:     "it only stores bytes for Raft",
 	},
 	"cluster/internal/adminhttp": {
-		ours:    []string{"cluster/api", "cluster/internal/view", "fsm", "transport"},
-		modules: []string{"github.com/hashicorp/go-hclog", "github.com/prometheus/client_golang", "golang.org/x/sys"},
+		ours:    []string{"cluster/api", "cluster/internal/access", "cluster/internal/view", "fsm", "internal/keys", "transport"},
+		modules: []string{"github.com/hashicorp/go-hclog", "github.com/prometheus/client_golang"},
 		why:     "it calls the node by an interface",
 	},
 	"cluster/internal/clientport": {
-		ours:    []string{"cluster/internal/view", "fsm", "internal/streams", "transport"},
+		ours:    []string{"cluster/internal/access", "cluster/internal/view", "fsm", "internal/streams", "transport"},
 		modules: []string{"github.com/hashicorp/go-hclog", "golang.org/x/sys"},
 		why:     "it calls the node by an interface",
 	},
@@ -146,7 +153,7 @@ var layers = map[string]layer{
 		why:     "it asks other hosts about processes; the node knows which server leads",
 	},
 	"cluster/internal/gossip": {
-		ours:    []string{"fsm"},
+		ours:    []string{"fsm", "internal/keys"},
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/memberlist"},
 		why:     "it only distributes the node's data",
 	},
@@ -159,7 +166,7 @@ var layers = map[string]layer{
 		why:  "it only translates the table for the HTTP API",
 	},
 	"cluster": {
-		ours:    []string{"cluster/...", "fsm", "internal/atomicfile", "transport", "pidprobe"},
+		ours:    []string{"cluster/...", "fsm", "internal/atomicfile", "internal/keys", "transport", "pidprobe"},
 		modules: []string{"*"},
 		why:     "it connects the table, Raft and the network; it calls executors by an interface",
 	},
@@ -207,12 +214,12 @@ var layers = map[string]layer{
 		why:     "it runs the programs, and shares only the API's types with them",
 	},
 	"cmd/lockbench": {
-		ours:    []string{"client", "getopt", "internal/product", "pidprobe", "transport", "systest/farm"},
+		ours:    []string{"client", "getopt", "internal/keys", "internal/product", "pidprobe", "transport", "systest/farm"},
 		modules: []string{"*"},
 		why:     "it measures the programs from outside, as users run them; it needs pidprobe to name processes as clients do",
 	},
 	"bench": {
-		ours:    []string{"client", "transport", "systest/farm"},
+		ours:    []string{"client", "internal/keys", "transport", "systest/farm"},
 		modules: []string{"*"},
 		why:     "it measures the programs from outside, as users run them; it is a module of its own, so that no other package needs etcd",
 	},
@@ -237,7 +244,7 @@ var layers = map[string]layer{
 	"cmd/...": {
 		ours: []string{
 			"client", "cmd/internal/freezing", "cluster", "cluster/api", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
-			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
+			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/keys", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
 		},
 		modules: []string{"*"},
 		why:     "a command only parses options, calls packages and sets the exit status; shared code belongs in a package",

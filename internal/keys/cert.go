@@ -1,0 +1,142 @@
+package keys
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Identity is what a node or a program says about itself in its certificate.
+type Identity struct {
+	Role  Role     // None means the role of the key
+	Name  string   // of the node, or of the program's user
+	Hosts []string // names and addresses of a node; only other programs, such as curl, check them
+}
+
+// Peer is the proved identity of the other end of a connection.
+type Peer struct {
+	Role Role
+	Name string
+	Key  string // id of the cluster key behind its certificate; empty for a site's own certificate
+}
+
+// The certificates of a key are valid at all times. RFC 5280, section 4.1.2.5, gives this date
+// to certificates that never expire.
+var (
+	always  = time.Unix(0, 0)
+	forever = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+)
+
+// unit is the organizational unit (OU) that names a role in a certificate.
+func unit(role Role) string { return "lockerd-" + role.String() }
+
+// authorityCert describes the authority of a role. The result is not signed.
+func (k Key) authorityCert(role Role) *x509.Certificate {
+	id := sha256.Sum256(publicBytes(k.public[role])) // RFC 7093, section 2
+	return &x509.Certificate{
+		Subject:   pkix.Name{CommonName: fmt.Sprintf("lockerd %v authority %s", role, k.ID())},
+		NotBefore: always, NotAfter: forever,
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		PublicKey: k.public[role], PublicKeyAlgorithm: x509.ECDSA, SubjectKeyId: id[:20],
+	}
+}
+
+// Authorities returns the certificates of the authorities that sign the certificates of nodes,
+// in PEM. With them, programs such as curl can check a node. They contain no secret.
+func (k Key) Authorities() (text []byte, err error) {
+	if k.role != Server {
+		return nil, fmt.Errorf("this needs a key of the role server, not %v", k.role)
+	}
+	for _, role := range []Role{Server, Agent} {
+		ca := k.authorityCert(role)
+		der, err := x509.CreateCertificate(rand.Reader, ca, ca, k.public[role], k.authority(role))
+		if err != nil {
+			return nil, fmt.Errorf("sign the certificate of the %v authority: %w", role, err)
+		}
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	}
+	return text, nil
+}
+
+// issue makes a certificate for a new private key, which exists only in this process.
+func (k Key) issue(id Identity) (*tls.Certificate, error) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("make a private key: %w", err)
+	}
+	leaf := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: strings.ToValidUTF8(id.Name, "?"), OrganizationalUnit: []string{unit(id.Role)}},
+		NotBefore: always, NotAfter: forever,
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+	for _, host := range id.Hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			leaf.IPAddresses = append(leaf.IPAddresses, ip)
+		} else if isDNSName(host) {
+			leaf.DNSNames = append(leaf.DNSNames, host)
+		}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, leaf, k.authorityCert(id.Role), &private.PublicKey, k.authority(id.Role))
+	if err != nil {
+		return nil, fmt.Errorf("issue a certificate: %w", err)
+	}
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
+}
+
+// isDNSName reports whether every reader of a certificate accepts a text as a host name.
+func isDNSName(s string) bool {
+	const letters = "abcdefghijklmnopqrstuvwxyz0123456789-_"
+	return !slices.ContainsFunc(strings.Split(s, "."), func(label string) bool {
+		return label == "" || len(label) > 63 || strings.Trim(label, letters+strings.ToUpper(letters)) != ""
+	})
+}
+
+// roleOf returns the role whose authority has signed a certificate, or None.
+func (k Key) roleOf(leaf *x509.Certificate) Role {
+	role := namedRole(leaf)
+	if k.public[role] == nil || leaf.CheckSignatureFrom(k.authorityCert(role)) != nil {
+		return None
+	}
+	return role
+}
+
+// namedRole returns the highest role that a certificate names, or None.
+func namedRole(leaf *x509.Certificate) Role {
+	role := Server
+	for role > None && !slices.Contains(leaf.Subject.OrganizationalUnit, unit(role)) {
+		role--
+	}
+	return role
+}
+
+var errNoRole = errors.New("the certificate names no role: its subject needs OU=lockerd-server, OU=lockerd-agent or OU=lockerd-client")
+
+// checkOwn checks a certificate of the site's own authority, and returns its role. Unlike the
+// certificates of a key, it has dates. They are compared with this host's clock. Host names are
+// not checked, because the role says what the owner may do.
+func checkOwn(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
+	between := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		between.AddCert(c)
+	}
+	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
+		return None, err
+	}
+	role := namedRole(chain[0])
+	if role == None {
+		return None, errNoRole
+	}
+	return role, nil
+}

@@ -1,0 +1,177 @@
+package keys
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+)
+
+// ErrUntrusted is wrapped by the error of a handshake that failed because one side does not
+// trust the other. Another attempt with the same files fails too.
+var ErrUntrusted = errors.New("not trusted")
+
+// keyProtocol begins the names with which a client lists the ids of its keys, in the extension
+// for application protocols (ALPN). So both sides use a key that both have, at every moment of
+// a rotation. The server selects none of the names.
+const keyProtocol = "lockerd-key-"
+
+// Conn is a TLS connection whose handshake is complete.
+type Conn struct {
+	*tls.Conn
+	raw   net.Conn
+	from  *Credentials
+	peer  Peer
+	chain []*x509.Certificate
+}
+
+// Peer returns who is at the other end.
+func (c *Conn) Peer() Peer { return c.peer }
+
+// Close closes the socket, and sends no close_notify. Sending it can block for 5 s
+// (tls.Conn.Close), and would end an anchor that other processes still have open. Our protocols
+// notice an incomplete message themselves.
+func (c *Conn) Close() error {
+	c.Exempt()
+	return c.raw.Close()
+}
+
+// Exempt keeps [Credentials.CloseUntrusted] from closing the connection.
+func (c *Conn) Exempt() {
+	c.from.mu.Lock()
+	defer c.from.mu.Unlock()
+	delete(c.from.conns, c)
+}
+
+// config returns the settings that both sides have. The function check gets the certificates of
+// the other side.
+func config(check func([]*x509.Certificate) error) *tls.Config {
+	return &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		SessionTicketsDisabled: true, // a ticket would outlive its key
+		// This turns off only the check of host names and of the system's authorities.
+		// crypto/tls still calls VerifyConnection, and still checks that the other side has
+		// the private key of its certificate.
+		InsecureSkipVerify: true,
+		VerifyConnection:   func(s tls.ConnectionState) error { return check(s.PeerCertificates) },
+	}
+}
+
+// Connect makes the handshake on a connection that this side has opened. The other side must
+// prove at least the given role. After an error, raw is closed.
+//
+// In TLS 1.3, the server checks the client after the client's handshake is over. So if the
+// server refuses this side's certificate, the error comes with the first Read.
+func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
+	l, conn := c.now.Load(), &Conn{raw: raw, from: c}
+	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageServerAuth, least) })
+	for _, k := range l.keys {
+		cfg.NextProtos = append(cfg.NextProtos, keyProtocol+k.ID())
+	}
+	// crypto/tls calls this after VerifyConnection, so the server's key is known.
+	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return l.certificate(conn.peer.Key), nil
+	}
+	conn.Conn = tls.Client(raw, cfg)
+	err := conn.handshake(ctx)
+	if isAlert(err) || isHTTP(err) {
+		err = fmt.Errorf("%w: the other side refuses TLS; does it have a key? (%w)", ErrUntrusted, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// Accept makes the handshake on a connection that the other side has opened. That side must
+// prove at least the given role; with None, it may show no certificate. After an error, raw is
+// closed.
+func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
+	l, conn := c.now.Load(), &Conn{raw: raw, from: c}
+	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageClientAuth, least) })
+	cfg.ClientAuth = tls.RequestClientCert
+	var offered []string
+	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		offered = hello.SupportedProtos
+		if l.roots != nil {
+			return l.own, nil
+		}
+		shared := slices.IndexFunc(l.keys, func(k Key) bool { return slices.Contains(offered, keyProtocol+k.ID()) })
+		return l.certs[max(shared, 0)], nil
+	}
+	conn.Conn = tls.Server(raw, cfg)
+	err := conn.handshake(ctx)
+	if isAlert(err) {
+		err = fmt.Errorf("%w: it does not accept this node's certificate%s (%w)", ErrUntrusted, keysOffered(offered), err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// keysOffered names the keys that a client has listed, for an error.
+func keysOffered(protocols []string) string {
+	var ids []string
+	for _, p := range protocols {
+		if id, ok := strings.CutPrefix(p, keyProtocol); ok && len(id) == IDLength && len(ids) < MaxKeys {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", and says that it has the keys %q", ids)
+}
+
+// check notes who the other side is, or says why it is refused.
+func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsage, least Role) (err error) {
+	c.chain = chain
+	switch c.peer, err = l.check(chain, usage); {
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrUntrusted, err)
+	case c.peer.Role >= least:
+		return nil
+	case c.peer.Role == None:
+		return fmt.Errorf("%w: it has shown no certificate", ErrUntrusted)
+	}
+	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
+}
+
+func (c *Conn) handshake(ctx context.Context) error {
+	err := c.HandshakeContext(ctx)
+	if err == nil {
+		c.from.mu.Lock()
+		c.from.conns[c] = struct{}{}
+		c.from.mu.Unlock()
+		// A reload during the handshake has not seen this connection.
+		if c.peer.Key != "" && !c.from.now.Load().trusts(c) {
+			err = fmt.Errorf("%w: %w", ErrUntrusted, errOtherKey)
+		}
+	}
+	if err != nil {
+		_ = c.Close() // the first error says more
+	}
+	return err
+}
+
+// isAlert reports whether the other side has ended the connection with a TLS alert. crypto/tls
+// marks such an error only by its Op (Conn.readRecordOrCCS).
+func isAlert(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "remote error"
+}
+
+// isHTTP reports whether the other side has answered the handshake in plain HTTP.
+func isHTTP(err error) bool {
+	var record tls.RecordHeaderError
+	return errors.As(err, &record) && string(record.RecordHeader[:]) == "HTTP/"
+}
+
+// Refused reports whether an error of a handshake or of a Read says that one side does not trust
+// the other.
+func Refused(err error) bool { return errors.Is(err, ErrUntrusted) || isAlert(err) }

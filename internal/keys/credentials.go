@@ -1,0 +1,200 @@
+package keys
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// Credentials are the keys and certificates of a node or a program. They can be replaced while
+// they are in use. Any goroutine may call the methods.
+type Credentials struct {
+	files Files
+	id    Identity
+	now   atomic.Pointer[loaded]
+
+	reloading sync.Mutex
+
+	mu    sync.Mutex
+	conns map[*Conn]struct{} // the connections that CloseUntrusted checks
+}
+
+// loaded is the content of the files at one moment.
+type loaded struct {
+	text  [4][]byte // of the files, to notice a change
+	keys  []Key
+	certs []*tls.Certificate // one for each key; nil for a key without a secret
+
+	own   *tls.Certificate // the site's own certificate, or nil
+	roots *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
+}
+
+// Load reads the files, and issues a certificate for each key.
+func Load(f Files, id Identity) (*Credentials, error) {
+	switch {
+	case (f.Cert == "") != (f.CertKey == ""), f.Cert != "" && f.CA == "", id.Role >= Agent && f.CA != "" && f.Cert == "":
+		return nil, errors.New("own certificates need three files: give the certificate, its private key, and the certificate of the authority")
+	case f == Files{}:
+		return nil, errors.New("neither a key file nor a certificate is given")
+	}
+	c := &Credentials{files: f, id: id, conns: make(map[*Conn]struct{})}
+	if _, err := c.Reload(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Reload reads the files again, and reports whether they have changed. After an error, the old
+// content stays in use.
+func (c *Credentials) Reload() (changed bool, err error) {
+	c.reloading.Lock()
+	defer c.reloading.Unlock()
+	next := &loaded{}
+	for i, f := range [...]struct{ what, path string }{
+		{"key file", c.files.Keys}, {"certificate", c.files.Cert}, {"certificate's private key", c.files.CertKey}, {"authority's certificate", c.files.CA},
+	} {
+		if f.path == "" {
+			continue
+		}
+		if next.text[i], err = readFile(f.what, f.path); err != nil {
+			return false, err
+		}
+	}
+	if old := c.now.Load(); old != nil && slices.EqualFunc(old.text[:], next.text[:], bytes.Equal) {
+		return false, nil
+	}
+	if c.files.CA != "" {
+		if err := c.loadOwn(next, next.text[1], next.text[2], next.text[3]); err != nil {
+			return false, err
+		}
+	}
+	if c.files.Keys != "" {
+		if err := c.loadKeys(next, next.text[0]); err != nil {
+			return false, err
+		}
+	}
+	c.now.Store(next)
+	return true, nil
+}
+
+func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
+	if l.keys, err = parseFile(c.files.Keys, text); err != nil {
+		return err
+	}
+	id, has := c.id, l.keys[0].role
+	if l.roots != nil {
+		id.Role = min(id.Role, Agent) // enough for gossip
+	}
+	if has < id.Role {
+		return fmt.Errorf("key file %s: its key is for the role %v, and this node needs one for the role %v", c.files.Keys, has, id.Role)
+	}
+	if l.roots != nil {
+		return nil
+	}
+	id.Role = cmp.Or(id.Role, has)
+	for _, k := range l.keys {
+		cert, err := k.issue(id)
+		if err != nil {
+			return err
+		}
+		l.certs = append(l.certs, cert)
+	}
+	return nil
+}
+
+// loadOwn also checks the certificate as the others will. So a wrong file fails here, where the
+// error can name it.
+func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
+	if l.roots = x509.NewCertPool(); !l.roots.AppendCertsFromPEM(ca) {
+		return fmt.Errorf("%s has no certificate in PEM: give the certificate of the authority", c.files.CA)
+	}
+	if c.files.Cert == "" {
+		return nil
+	}
+	pair, err := tls.X509KeyPair(cert, private)
+	if err != nil {
+		return fmt.Errorf("read the certificate %s with its private key %s: %w", c.files.Cert, c.files.CertKey, err)
+	}
+	l.own = &pair
+	chain, err := x509.ParseCertificates(bytes.Join(pair.Certificate, nil))
+	var role Role
+	if err == nil {
+		role, err = checkOwn(chain, l.roots, x509.ExtKeyUsageClientAuth)
+	}
+	if err == nil && c.id.Role >= Agent {
+		_, err = checkOwn(chain, l.roots, x509.ExtKeyUsageServerAuth)
+	}
+	if err == nil && role < c.id.Role {
+		err = fmt.Errorf("it is for the role %v, and this node needs OU=%s", role, unit(c.id.Role))
+	}
+	if err != nil {
+		return fmt.Errorf("certificate %s: %w", c.files.Cert, err)
+	}
+	return nil
+}
+
+// Keys returns the cluster keys, in the order of the file. The caller must not change the list.
+func (c *Credentials) Keys() []Key { return c.now.Load().keys }
+
+var errOtherKey = errors.New("its certificate is not from one of the keys here")
+
+// check returns the identity that a chain of certificates proves.
+func (l *loaded) check(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Peer, error) {
+	if len(chain) == 0 {
+		return Peer{}, nil
+	}
+	name := chain[0].Subject.CommonName
+	if l.roots != nil {
+		role, err := checkOwn(chain, l.roots, usage)
+		return Peer{Role: role, Name: name}, err
+	}
+	for _, k := range l.keys {
+		if role := k.roleOf(chain[0]); role != None {
+			return Peer{Role: role, Name: name, Key: k.ID()}, nil
+		}
+	}
+	return Peer{}, errOtherKey
+}
+
+// certificate returns the certificate that belongs to the key with this id, or the site's own
+// one. The result is empty if there is none.
+func (l *loaded) certificate(id string) *tls.Certificate {
+	if i := indexOf(l.keys, id); l.roots == nil && i >= 0 && i < len(l.certs) {
+		return l.certs[i]
+	}
+	return cmp.Or(l.own, &tls.Certificate{})
+}
+
+// CloseUntrusted closes the connections whose other end is no longer trusted, for example
+// because Reload has removed its key. It returns their number.
+func (c *Credentials) CloseUntrusted() (closed int) {
+	c.mu.Lock()
+	list := make([]*Conn, 0, len(c.conns))
+	for conn := range c.conns {
+		list = append(list, conn)
+	}
+	c.mu.Unlock()
+	now := c.now.Load()
+	for _, conn := range list {
+		if !now.trusts(conn) {
+			_ = conn.Close() // if it fails, the connection has ended
+			closed++
+		}
+	}
+	return closed
+}
+
+// trusts reports whether a connection from earlier credentials may stay open.
+func (l *loaded) trusts(conn *Conn) bool {
+	if conn.peer.Key != "" {
+		return indexOf(l.keys, conn.peer.Key) >= 0
+	}
+	_, err := l.check(conn.chain, x509.ExtKeyUsageAny)
+	return err == nil
+}
