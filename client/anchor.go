@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -17,7 +18,7 @@ var ErrElsewhere = errors.New("the lock server runs on another host")
 // lock. Other processes can inherit the connection. With Options.Autounlock, the lock then
 // lasts until the owning process has ended and every copy of the connection's descriptor is
 // closed. There is nothing to read or write on the connection. Anchor works only with a node
-// on the same host, and otherwise returns [ErrElsewhere]. Over TLS it returns
+// on the same host, and otherwise returns [ErrElsewhere]. With Options.TLS it returns
 // [ErrUnsupported]. If the node's process ends, the anchor ends too. The lock then depends on
 // the owning process alone again.
 func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
@@ -55,11 +56,12 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	}
 }
 
-// file returns a copy of the connection's descriptor.
+// file returns a copy of the connection's descriptor. That works below TLS too, because nothing
+// more is sent. But a tls.Conn would end the anchor when it is closed.
 func (c *conn) file() (*os.File, error) {
-	f, ok := c.nc.(interface{ File() (*os.File, error) })
-	if !ok {
-		return nil, fmt.Errorf("%w: a connection with TLS cannot be inherited", ErrUnsupported)
+	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
+	if _, own := c.nc.(*tls.Conn); own || !ok {
+		return nil, fmt.Errorf("%w: a connection with Options.TLS cannot be inherited", ErrUnsupported)
 	}
 	return f.File()
 }

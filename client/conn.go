@@ -80,6 +80,9 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 		nc.Close()
 		return nil, err
 	}
+	if o.creds != nil {
+		return o.secure(ctx, nc, at)
+	}
 	return nc, nil
 }
 

@@ -41,7 +41,7 @@ var (
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
 	// ErrUnsupported is returned when a request needs a feature that a server of IPC::Locker
-	// does not have. Anchor also returns it over TLS.
+	// does not have. Anchor also returns it with Options.TLS.
 	ErrUnsupported = errors.New("not supported")
 
 	// ErrClosed is returned by calls after Close.

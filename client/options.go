@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -48,7 +49,13 @@ type Options struct {
 	// lockerd in /etc/services, or else 1751.
 	Port   string
 	Family Family
-	// TLS, if not nil, encrypts TCP connections.
+	// KeyFile is a file with cluster keys, from lockctl keygen. With it, TCP connections use
+	// TLS, and both sides prove that they belong to the cluster. If KeyFile is empty and TLS is
+	// nil, IPCLOCKER_KEY_FILE names the file. Or IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and
+	// IPCLOCKER_TLS_CA name the PEM files of a site with its own authority. The client never
+	// falls back to plaintext. It reads the files again for each new connection.
+	KeyFile string
+	// TLS, if not nil, encrypts TCP connections with the caller's own settings.
 	TLS *tls.Config
 
 	// ConnectTries is how often the client tries the whole list of servers. Between two tries
@@ -107,6 +114,8 @@ type Options struct {
 	// its option verbose is set. There is one line for each of the events Waiting, Obtained,
 	// Broke and Retry whose hook is nil.
 	Verbose io.Writer
+
+	creds *keys.Credentials // nil without a key or a certificate
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and
@@ -146,7 +155,10 @@ func (o *Options) setDefaults() error {
 		o.Verbose = io.Discard
 	}
 	o.Hooks.printTo(o.Verbose)
-	return o.validate()
+	if err := o.validate(); err != nil {
+		return err
+	}
+	return o.loadCredentials()
 }
 
 func (o *Options) validate() error {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -138,7 +139,7 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 			}
 		}
 		pause, fast, ok := r.next()
-		if !ok {
+		if !ok || !fast && keys.Refused(err) { // waiting does not make a wrong key right
 			err = fmt.Errorf("%w at %s: %w", ErrNoServer, describe(l.servers.order()), err)
 			if l.opts.Hooks.Down != nil {
 				l.opts.Hooks.Down(err)
@@ -156,7 +157,7 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 
 // tryEachOnce tries each server once. If all servers fail, it returns the last error. But if a
 // server answered that it has no leader, tryEachOnce returns that answer, because it says more
-// than a failed connection.
+// than a failed connection. A refused key says least: another server may accept it later.
 func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) error {
 	var reported error
 	for _, at := range l.servers.order() {
@@ -170,7 +171,7 @@ func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) 
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if !isNoLeader(reported) {
+		if !isNoLeader(reported) && (reported == nil || !keys.Refused(err)) {
 			reported = err
 		}
 	}

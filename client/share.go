@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -29,8 +30,9 @@ const (
 
 // place is where connections can be shared: a server, and how to reach it.
 type place struct {
-	at  endpoint
-	tls *tls.Config
+	at    endpoint
+	tls   *tls.Config
+	creds *keys.Credentials
 }
 
 // sharing has the connections of this process to one place.
@@ -59,7 +61,7 @@ var errNoStreams = errors.New("the server does not know streams")
 // connect opens a connection for requests of a Locker, or a stream of the connection that the
 // Lockers of this process share.
 func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
-	p := place{at, o.TLS}
+	p := place{at, o.TLS, o.creds}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
 		s := sharings.at[p]

@@ -78,6 +78,9 @@ func (n *Node) answerers() map[byte]answerer {
 		askInvite:  inJSON(func(_ context.Context, i invitation) (nothing, error) { return nothing{}, n.invited(i) }),
 		askHealth:  inJSON(func(context.Context, nothing) (health, error) { return n.health(), nil }),
 
+		askHolds: inJSON(n.holds),
+		askToken: inJSON(n.token),
+
 		askTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
 		askRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),
 		askMembers:  inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
@@ -99,13 +102,23 @@ func (n *Node) answerers() map[byte]answerer {
 	}
 }
 
+// mayAsk returns an error if the other node's role does not allow a question.
+func (p *peer) mayAsk(method byte) error {
+	if method == askInvite {
+		return p.node.access.MustBeServer(p.conn, "create a cluster")
+	}
+	return nil
+}
+
 // answer serves one question.
 func (p *peer) answer(id uint64, method byte, payload []byte) {
 	ctx, cancel := context.WithTimeout(p.node.ctx, p.node.cfg.NoLeaderGrace)
 	defer cancel()
 	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", p.node.cfg.Name, method)
 	if f := p.node.answers[method]; f != nil {
-		b, err = f(ctx, payload)
+		if err = p.mayAsk(method); err == nil {
+			b, err = f(ctx, payload)
+		}
 	}
 	if p.node.ctx.Err() != nil {
 		return // This node stops. An error would count as final, but another node can answer.

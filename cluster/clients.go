@@ -14,6 +14,7 @@ func (n *Node) openClients() {
 		Idle:       n.cfg.ClientIdle,
 		Reachable:  n.acceptsClients,
 		HTTP:       n.cfg.HTTP,
+		Access:     n.access,
 		Logger:     n.log.Named("client"),
 	})
 }

@@ -53,7 +53,8 @@ type Config struct {
 	// for the protocol in peerwire.go. Servers need it.
 	PeerListener net.Listener
 
-	// Dial connects to the peer ports of other nodes. Default: TCP with keepalive.
+	// Dial connects to the peer ports of other nodes. Default: TCP with keepalive. With
+	// Access, the node adds TLS itself.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// Gossip is the address (host:port) for gossip (package memberlist), over UDP and TCP. If
@@ -77,6 +78,13 @@ type Config struct {
 	// HTTP is the address (host:port) of the HTTP port, if the program has one. The client
 	// port tells this address to browsers and other HTTP clients.
 	HTTP string
+
+	// HTTPNames are further names of this host. They go into the certificate that the node
+	// issues itself, for programs such as curl.
+	HTTPNames []string
+
+	// Access has the node's keys, and says who may do what.
+	Access Access
 
 	// MaxClients is the largest number of client connections. Further clients get an error, and
 	// their connections are closed. Default 200,000, or fewer if the limit on open files is

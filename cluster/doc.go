@@ -81,12 +81,14 @@
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go                           the common code of the operator's commands above
 //	processes.go, anchor.go, dead.go   the end of processes: who reports it, and anchors
+//	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
 //	internal/clientport, adminhttp     the ports for clients and for people
 //	internal/liveness, polls           which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order
 //	internal/raftstore, raftnet        Raft's disk and connections
+//	internal/readindex                 the index that a linearizable read waits for
 //	internal/datadir                   who the node is, and other small files on its disk
 //	internal/gossip, feed, view        memberlist, events, the table as JSON
 //
@@ -112,7 +114,7 @@
 //   - The table remembers removed servers, so the cluster does not take them back. A server
 //     hears of its removal only when it is out of Raft's configuration.
 //   - Any error when Raft's log is read or written ends the node. A replica that cannot trust its log must not vote.
-//   - Only root and the user that lockerd runs as can give orders. The kernel says who asks.
+//   - Only administrators can give orders and change the cluster: see package access.
 //
 // # Orders
 //

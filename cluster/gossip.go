@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 
@@ -29,6 +30,7 @@ func (n *Node) openGossip() (err error) {
 			n.log.Warn("cannot read the stored names of servers: servers that are down are shown by id until they return", "error", err)
 		}
 	}
+	n.secureGossip(&c)
 	n.gossip, err = gossip.Open(c)
 	return err
 }
@@ -38,7 +40,9 @@ func (n *Node) selfForGossip() gossip.Member {
 	m := gossip.Member{
 		ID: n.id, Name: n.cfg.Name, Cluster: n.clusterID(), Host: n.host,
 		Agent: n.cfg.Agent, Version: n.cfg.Version, Client: n.clientAddr(),
+		Keys: strings.Join(n.access.KeyIDs(), " "),
 	}
+	m.Insecure = m.Keys != "" && n.cfg.Access.Insecure
 	if !n.cfg.Agent {
 		m.Addr, m.Expect = n.addr, n.cfg.BootstrapExpect
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
@@ -100,6 +101,7 @@ type Node struct {
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
 	orders  *orders.Duties
 	events  *feed.Feed
+	access  *access.Control
 	mux     *transport.Mux
 	gossip  *gossip.Gossip
 	clients *clientport.Server
@@ -175,6 +177,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func (n *Node) open() error {
+	if err := n.openAccess(); err != nil {
+		return err
+	}
 	if err := n.openIdentity(); err != nil {
 		return err
 	}
@@ -183,7 +188,7 @@ func (n *Node) open() error {
 	}
 	if n.cfg.PeerListener != nil {
 		n.addr = advertised(n.cfg.PeerListener.Addr().String(), n.cfg.Advertise)
-		n.mux = transport.NewMux(n.cfg.PeerListener)
+		n.mux = transport.NewMux(n.access.PeerPort().Listener(n.cfg.PeerListener))
 	}
 	// Gossip comes first: Raft asks it for addresses.
 	if n.cfg.Gossip != "" {
@@ -200,8 +205,9 @@ func (n *Node) open() error {
 		if n.gossip != nil && n.storesNames() {
 			n.run(n.keepNames) // only now, because it reads Raft's configuration
 		}
-		ln := n.mux.Listen(HeaderPeer)
-		n.run(func() { n.acceptPeers(ln) })
+		links, proofs := n.mux.Listen(HeaderPeer), n.mux.Listen(headerProof)
+		n.run(func() { n.acceptPeers(links) })
+		n.run(func() { access.ServeProofs(proofs, n.id, n.addr) })
 		n.run(func() {
 			if err := n.mux.Serve(); err != nil {
 				n.fail(fmt.Errorf("peer port: %w", err))
@@ -210,7 +216,7 @@ func (n *Node) open() error {
 		n.run(n.leadAlone)
 	}
 	if n.gossip != nil {
-		n.run(n.gossip.KeepJoined) // only now, because it reads Raft's configuration
+		n.run(n.gossip.Run) // only now, because it reads Raft's configuration
 	}
 	n.run(n.keepLinks)
 	n.run(n.recoverClaims)

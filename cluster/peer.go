@@ -346,7 +346,12 @@ func (p *peer) handshake(r *bufio.Reader) error {
 		return errPeerGarbage
 	}
 	w := p.node.welcome()
+	if !p.hello.Agent {
+		err = p.node.access.MustBeServer(p.conn, "connect as a server")
+	}
 	switch {
+	case err != nil:
+		w.Error = err.Error()
 	case p.hello.Protocol != peerProtocol:
 		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerProtocol, p.hello.Protocol)
 	case p.hello.Cluster != "" && w.Cluster != "" && p.hello.Cluster != w.Cluster:

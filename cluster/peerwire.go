@@ -41,6 +41,8 @@ const (
 	HeaderRaft = 'R'
 	HeaderPeer = 'N'
 
+	headerProof = 'P' // like these, for access.ServeProofs
+
 	peerProtocol = 1
 
 	// maxPeerFrame is the largest size of a frame from a server, in bytes. The largest frame
@@ -98,6 +100,8 @@ const (
 	askAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
 	askInvite      = 'v' // invitation to form a new cluster
 	askHealth      = 'h' // -> health
+	askHolds       = 'x' // access.HoldQuery -> []access.Hold
+	askToken       = 'z' // access.TokenQuery -> whether the token is revoked
 
 	askTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	askRemove   = 'r' // removeQuery -> adminReply; answered by the leader

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 )
@@ -28,14 +29,19 @@ type AdminNode = adminhttp.Node
 // NewHTTPServer makes the server of the HTTP port: a status page, /healthz, /readyz, /metrics
 // and the JSON API under /v1/. Closing it ends event streams too.
 //
-// The server accepts orders only over a UNIX socket, because there the kernel tells which user
-// connects. So it has to serve the listener of [ListenAdmin] too.
+// Only administrators can give orders, and change the cluster. On the listener of
+// [ListenAdmin], the kernel tells which user connects. On a listener of [Node.SecureHTTP], a key
+// or a token proves it.
 //
 // Over TCP, a request for lock data must name this server by an IP address, a name without a
 // public domain, this host's name, or one of the given names. Programs that use another name
 // must send [transport.ProgramHeader].
 func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Server {
-	return adminhttp.New(node, log, names...)
+	var control *access.Control
+	if n, ok := node.(interface{ accessControl() *access.Control }); ok {
+		control = n.accessControl()
+	}
+	return adminhttp.New(node, control, log, names...)
 }
 
 // Refusal is the answer to an operator's command that is refused. It says why, and what to do.

@@ -68,7 +68,8 @@ func (n *Node) openRaft() error {
 	}
 	n.trans = raftnet.New(raftnet.Config{
 		Context: n.ctx, Log: n.log.Named("raft-net"),
-		Listener: n.mux.Listen(HeaderRaft), Dial: n.dialRaft, First: HeaderRaft,
+		Listener: n.access.OnlyServers(n.mux.Listen(HeaderRaft), "take part in Raft"),
+		Dial:     n.dialRaft, First: HeaderRaft,
 		ID: raft.ServerID(n.id), Advertise: n.addr, Place: place,
 	})
 	notify := make(chan bool, 16)

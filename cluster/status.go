@@ -103,8 +103,12 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	list := []api.Member{}
 	if n.gossip == nil {
 		for _, s := range n.serverStatus(ctx) {
+			m := api.Member{Name: s.Name, ID: s.ID, Kind: "server", Peer: s.Addr, Voter: s.Voter, Leader: s.Leader}
+			if s.ID == n.id {
+				m.Keys = n.access.KeyIDs()
+			}
 			if s.Reachable {
-				list = append(list, api.Member{Name: s.Name, ID: s.ID, Kind: "server", Peer: s.Addr, Voter: s.Voter, Leader: s.Leader})
+				list = append(list, m)
 			}
 		}
 		return list, nil
@@ -127,6 +131,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 		list = append(list, api.Member{
 			Name: m.Name, ID: m.ID, Kind: kind, Host: m.Host, Peer: m.Addr, Client: m.Client,
 			Version: m.Version, Voter: voters[m.ID], Leader: m.ID == lead, Note: notes[m.ID],
+			Keys: m.KeyIDs(), Insecure: m.Insecure,
 		})
 	}
 	return list, nil

@@ -2,10 +2,12 @@ package systest
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -22,7 +24,10 @@ func post(n *farm.Node, path string, body map[string]any, reply any) error {
 	if err != nil {
 		return err
 	}
-	resp, err := http.Post("http://"+n.HTTP()+path, "application/json", bytes.NewReader(b))
+	socket := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", n.Admin())
+	}}
+	resp, err := (&http.Client{Transport: socket}).Post("http://lockerd"+path, "application/json", bytes.NewReader(b))
 	if err != nil {
 		return err
 	}

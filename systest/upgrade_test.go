@@ -2,6 +2,7 @@ package systest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -22,23 +23,34 @@ import (
 // programs and its data.
 const released = "6821563"
 
-// releasedPrograms builds lockerd and lockersh of the released commit, and returns their
-// directory.
+// releasedPrograms returns the directory with lockerd and lockersh of the released commit.
 func releasedPrograms(t *testing.T) string {
 	t.Helper()
-	dir := t.TempDir()
-	ctx := limited(t, 10*time.Minute)
-	unpack := exec.CommandContext(ctx, "sh", "-c", `git -C .. archive "$0" >"$1.tar" && tar -x -f "$1.tar" -C "$1"`, released, dir)
-	if out, err := unpack.CombinedOutput(); err != nil {
-		t.Skipf("the sources of commit %s are not in this copy of the repository: %s", released, out)
+	dir, err := buildReleased()
+	if errors.Is(err, errNoHistory) {
+		t.Skip(err)
 	}
-	build := exec.CommandContext(ctx, "go", "build", "-o", "bin/", "./cmd/lockerd", "./cmd/lockersh")
+	must(t, err)
+	return dir
+}
+
+var errNoHistory = errors.New("the sources of commit " + released + " are not in this copy of the repository")
+
+// buildReleased builds beside today's programs. With -trimpath, the build cache works although
+// the directory is new each time.
+var buildReleased = sync.OnceValues(func() (string, error) {
+	dir := filepath.Join(filepath.Dir(lockerd), "released")
+	unpack := exec.Command("sh", "-c", `git -C .. archive "$0" >"$1.tar" && mkdir "$1" && tar -x -f "$1.tar" -C "$1"`, released, dir)
+	if out, err := unpack.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%w: %s", errNoHistory, out)
+	}
+	build := exec.Command("go", "build", "-trimpath", "-o", "bin/", "./cmd/lockerd", "./cmd/lockersh")
 	build.Dir = dir
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build commit %s: %v\n%s", released, err, out)
+		return "", fmt.Errorf("build commit %s: %w\n%s", released, err, out)
 	}
-	return filepath.Join(dir, "bin")
-}
+	return filepath.Join(dir, "bin"), nil
+})
 
 // TestRollingUpgradeLosesNothing replaces a released lockerd by today's, one node after the
 // other, while clients use the cluster. No hold ends, no waiter loses its place, no lock has
@@ -88,7 +100,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 	defer stop()
 	for i := range 4 {
 		clients.Go(func() {
-			if err := load.contend(busy, options(fmt.Sprint("worker", i), "busy")); err != nil {
+			if err := load.contend(busy, options(fmt.Sprint("worker", i), "busy"), 0); err != nil {
 				t.Errorf("worker %d: %v", i, err)
 			}
 		})
@@ -183,8 +195,8 @@ type contenders struct {
 	grants atomic.Int64
 }
 
-// contend takes and releases the lock until ctx ends.
-func (c *contenders) contend(ctx context.Context, o client.Options) error {
+// contend takes and releases the lock until ctx ends. It keeps the lock for the given time.
+func (c *contenders) contend(ctx context.Context, o client.Options, keep time.Duration) error {
 	l, err := client.New(o)
 	if err != nil {
 		return err
@@ -204,6 +216,7 @@ func (c *contenders) contend(ctx context.Context, o client.Options) error {
 			return fmt.Errorf("fence %d follows fence %d", l.Fence(), before)
 		}
 		c.grants.Add(1)
+		time.Sleep(keep)
 		c.inside.Add(-1)
 		if err := l.Unlock(context.WithoutCancel(ctx)); err != nil {
 			return err

@@ -57,8 +57,8 @@ func keepAlive(idle, limit time.Duration) net.KeepAliveConfig {
 // of keepalive probes (tcp(7)). If it is shorter than the idle time, the first probe that is
 // lost ends the connection (tcp_keepalive_timer in the kernel's net/ipv4/tcp_timer.c).
 func SetSilence(c net.Conn, idle, limit time.Duration) error {
-	tcp := tcpOf(c)
-	if tcp == nil {
+	tcp, ok := Find[*net.TCPConn](c)
+	if !ok {
 		return nil
 	}
 	if err := tcp.SetKeepAliveConfig(keepAlive(idle, limit)); err != nil {
@@ -75,8 +75,8 @@ func SetSilence(c net.Conn, idle, limit time.Duration) error {
 // or the acknowledgement of data or of a keepalive probe. It is 0 for connections that are not
 // TCP.
 func Silence(c net.Conn) time.Duration {
-	tcp := tcpOf(c)
-	if tcp == nil {
+	tcp, ok := Find[*net.TCPConn](c)
+	if !ok {
 		return 0
 	}
 	rc, err := tcp.SyscallConn()
@@ -92,16 +92,34 @@ func Silence(c net.Conn) time.Duration {
 	return time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond
 }
 
-func tcpOf(c net.Conn) *net.TCPConn {
+// PeerCredentials returns the process and the user that have connected to a UNIX socket, as the
+// kernel reports them (SO_PEERCRED in unix(7)).
+func PeerCredentials(c *net.UnixConn) (cred *unix.Ucred, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	if cerr := raw.Control(func(fd uintptr) {
+		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	}); cerr != nil {
+		return nil, cerr
+	}
+	return cred, err
+}
+
+// Find returns the outermost layer of a connection that has the type T. A layer, such as TLS or
+// a stream, returns the next one from its method NetConn.
+func Find[T any](c net.Conn) (layer T, ok bool) {
 	for {
-		carried, ok := c.(interface{ NetConn() net.Conn }) // with TLS, or a stream
+		if layer, ok = c.(T); ok {
+			return layer, true
+		}
+		carried, ok := c.(interface{ NetConn() net.Conn })
 		if !ok {
-			break
+			return layer, false
 		}
 		c = carried.NetConn()
 	}
-	tcp, _ := c.(*net.TCPConn)
-	return tcp
 }
 
 // Dialer makes connections to other nodes. The zero Dialer makes connections without TLS.

@@ -35,15 +35,15 @@ func (f *Foreign) Answer(text string) []byte {
 		f.Protocol, len(text)+1, text)
 }
 
-// tlsHandshake is the first byte of every TLS connection (RFC 8446, section 5.1).
-const tlsHandshake = 22
+// FirstOfTLS is the first byte of every TLS connection (RFC 8446, section 5.1).
+const FirstOfTLS = 22
 
 // foreignStart recognises other protocols by the first byte of a connection. The lines of our
 // clients begin with a letter. TLS, STUN and most probes of port scanners begin with a control
 // byte. (A web page can send STUN over TCP through WebRTC.)
 func foreignStart(first byte) *Foreign {
 	switch {
-	case first == tlsHandshake:
+	case first == FirstOfTLS:
 		return &Foreign{Protocol: "TLS"}
 	case first < ' ' && !isSpace(first):
 		return &Foreign{}

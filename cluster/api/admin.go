@@ -36,3 +36,8 @@ type RemovedServer struct {
 	Name string `json:"name"` // empty if no reachable node knows it
 	Addr string `json:"addr"` // address of its peer port
 }
+
+// RevokeRequest is the body of POST /v1/tokens/revoke, and its answer.
+type RevokeRequest struct {
+	ID string `json:"id"` // of the token: 16 hexadecimal digits
+}

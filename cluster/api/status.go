@@ -18,7 +18,8 @@ type Status struct {
 	DiskFree int64 `json:"disk_free_bytes"` // on the disk with the data directory; -1 if it is not known, as on an agent
 	DiskLow  bool  `json:"disk_low"`        // the disk is nearly full: as leader, the node refuses new locks
 
-	Executors bool `json:"executors,omitempty"` // the node can carry out orders
+	Executors   bool   `json:"executors,omitempty"`    // the node can carry out orders
+	AdminSocket string `json:"admin_socket,omitempty"` // path of the admin socket on the node's host
 
 	Leader     string `json:"leader"` // the leader's name; empty if there is no leader or its name is not known yet
 	LeaderID   string `json:"leader_id"`
@@ -72,4 +73,7 @@ type Member struct {
 	Voter   bool   `json:"voter"`
 	Leader  bool   `json:"leader"`
 	Note    string `json:"note,omitempty"` // what is wrong with it, and what to do
+
+	Keys     []string `json:"keys,omitempty"`     // ids of the keys in its key file, in that order
+	Insecure bool     `json:"insecure,omitempty"` // it has keys, but also works with nodes that have none
 }

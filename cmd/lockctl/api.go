@@ -12,11 +12,11 @@ import (
 	"net/url"
 	"os"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -59,15 +59,13 @@ func (p *program) decode(text []byte, v any) error {
 }
 
 // open sends a request. The error wraps errRefused if the node refused, and errNoAnswer if
-// there was no usable answer. The error for an invalid address wraps neither of them.
+// there was no usable answer. The error for an invalid address or key file wraps neither of them.
 func (p *program) open(ctx context.Context, path string, query url.Values, body any) (*http.Response, error) {
-	host, web := p.addr, direct
-	if p.socket != "" {
-		host, web = "lockerd", overSocket(p.socket)
-	} else if _, _, err := net.SplitHostPort(p.addr); err != nil {
-		return nil, fmt.Errorf("--addr %s: must be host:port", p.addr)
+	to, err := p.route()
+	if err != nil {
+		return nil, err
 	}
-	u := url.URL{Scheme: "http", Host: host, Path: path, RawQuery: query.Encode()}
+	u := url.URL{Scheme: to.scheme, Host: to.host, Path: path, RawQuery: query.Encode()}
 	method := http.MethodGet
 	var content io.Reader
 	if body != nil {
@@ -86,7 +84,10 @@ func (p *program) open(ctx context.Context, path string, query url.Values, body 
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	resp, err := web.Do(req)
+	if to.token != "" {
+		req.Header.Set("Authorization", "Bearer "+to.token)
+	}
+	resp, err := to.web.Do(req)
 	if err != nil {
 		return nil, p.noAnswer(ctx, err)
 	}
@@ -105,19 +106,6 @@ func (p *program) open(ctx context.Context, path string, query url.Values, body 
 	return nil, fmt.Errorf("%w: %s", errRefused, f.Error)
 }
 
-// direct connects to nodes directly, without a proxy.
-var direct = &http.Client{Transport: &http.Transport{DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext}}
-
-// overSocket connects to a node's admin socket, with a new connection for each request.
-func overSocket(path string) *http.Client {
-	return &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", path)
-		},
-	}}
-}
-
 // where returns the admin socket or the address that lockctl sends requests to.
 func (p *program) where() string {
 	if p.socket != "" {
@@ -134,6 +122,10 @@ func (u unsent) Unwrap() error { return u.error }
 func (p *program) noAnswer(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
+	}
+	var failed *url.Error
+	if errors.As(err, &failed) && keys.Refused(err) {
+		return fmt.Errorf("%w: TLS with %s: %w; check the key or the token", errRefused, p.addr, failed.Err)
 	}
 	var op *net.OpError
 	if errors.As(err, &op) {

@@ -28,6 +28,7 @@ this fence is broken. So you cannot break a later hold by mistake.`,
 				}
 				body.Fence = fence
 			}
+			p.findAdminSocket(cmd, sameCluster)
 			a, err := show(cmd, p, "/v1/break", nil, body, func(v api.BreakAnswer) {
 				if len(v.Locks) > 0 {
 					fmt.Fprintf(p.out, "Broken: %s, held by %s\n", names(v.Locks), names(v.Owners))

@@ -192,18 +192,3 @@ func (p *program) carryOut(cmd *cobra.Command, f *freezeOptions, action string, 
 	}
 	return p.freezeAndLeave(cmd.Context(), f, req)
 }
-
-// useAdminSocket makes lockctl use the admin socket, unless --addr is given.
-func (p *program) useAdminSocket(cmd *cobra.Command) error {
-	given := cmd.Flags().Changed
-	switch {
-	case given("addr") && given("admin"):
-		return errors.New("--addr and --admin exclude each other")
-	case given("addr"):
-		return nil
-	case p.admin == "":
-		return errors.New("--admin is empty: give the path of lockerd's admin socket")
-	}
-	p.socket = p.admin
-	return nil
-}

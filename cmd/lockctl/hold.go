@@ -40,7 +40,7 @@ func (p *program) takeLock(ctx context.Context, name string, w *waiting) (*heldL
 	// told that it already has the lock.
 	o := client.Options{
 		Locks: []string{name}, User: fmt.Sprintf("order-%08x@%s", rand.Uint32(), client.FQDN()),
-		Autounlock: true, HoldLimit: client.NoLimit, NeedFence: true, KeepOnClose: true,
+		Autounlock: true, HoldLimit: client.NoLimit, NeedFence: true, KeepOnClose: true, KeyFile: p.keyFile,
 		ConnectTries: connectTries, ConnectDelay: connectDelay,
 		Hooks: client.Hooks{Retry: func(delay time.Duration, err error) {
 			fmt.Fprintf(p.errs, "lockctl: --lock %s: no lock server has answered yet: %v; trying again in %v s\n", name, err, delay.Round(time.Millisecond).Seconds())

@@ -117,15 +117,22 @@ type program struct {
 	socket  string // if set, used instead of addr
 	timeout time.Duration
 	json    bool
+	credentials
 }
+
+// defaultAddr is the HTTP port of a node on this host.
+const defaultAddr = "127.0.0.1:1755"
 
 func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
 	p := &program{out: stdout, errs: stderr}
 	root := &cobra.Command{
 		Use:   "lockctl",
 		Short: "Show and administer a lock cluster",
-		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any node. Freezes,
-checkpoints and restarts use the admin socket of a node on this host.
+		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any node.
+
+Only administrators can transfer, remove, freeze, checkpoint and restart. On a node's host, these
+are root and the user that lockerd runs as: lockctl uses the node's admin socket. On other hosts,
+give the server key with --key-file, or a token with --token-file.
 
 Exit status: if freeze or fsfreeze ran a command, the command's exit status, or 128+n if
 signal n ended the command. Otherwise:
@@ -151,6 +158,7 @@ signal n ended the command. Otherwise:
   lockctl restart --node n2 --file /shared/render.ckpt
   lockctl orders
   lockctl --addr node2:1755 members
+  lockctl keygen >server.key
   lockctl doctor`,
 		Version:           product.Version,
 		SilenceErrors:     true,
@@ -165,11 +173,13 @@ signal n ended the command. Otherwise:
 	root.SetVersionTemplate("Version: {{.Version}}\n")
 	addr := os.Getenv("LOCKERD_HTTP")
 	if addr == "" || addr == "off" {
-		addr = "127.0.0.1:1755"
+		addr = defaultAddr
 	}
 	f := root.PersistentFlags()
 	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node; $LOCKERD_HTTP sets the default")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
+	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
+	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
@@ -180,18 +190,22 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.checkpointCommand(), p.restartCommand())
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
+	root.AddCommand(p.keygenCommand(), p.tokenCommand())
 	return root
 }
 
 // userAtHost returns user@host, the default of --by when a lock is broken.
 func userAtHost() string {
-	name := "unknown"
-	if u, err := user.Current(); err == nil {
-		name = u.Username
-	}
 	host, err := os.Hostname()
 	if err != nil {
-		return name
+		return userName()
 	}
-	return name + "@" + host
+	return userName() + "@" + host
+}
+
+func userName() string {
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return "unknown"
 }

@@ -29,6 +29,7 @@ of them, no lock is granted or released.`,
 			if args[0] == "" {
 				return errors.New("the name of the server is empty")
 			}
+			p.findAdminSocket(cmd, sameCluster)
 			_, err := show(cmd, p, "/v1/remove", nil, api.RemoveRequest{Node: args[0], Force: force}, func(v api.RemovedServer) {
 				fmt.Fprintf(p.out, "Removed: %s (%s), id %s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), plain(v.ID))
 			})

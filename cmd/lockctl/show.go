@@ -3,7 +3,9 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -89,19 +91,52 @@ func (p *program) membersCommand() *cobra.Command {
 
 func (p *program) printMembers(list []api.Member) {
 	w := p.columns()
-	fmt.Fprintln(w, "NAME\tROLE\tHOST\tPEERS\tCLIENTS\tVERSION")
+	keyed := slices.ContainsFunc(list, func(m api.Member) bool { return len(m.Keys) > 0 })
+	end := func(cell string) { // of a row; a cluster without keys has no column for them
+		if keyed {
+			fmt.Fprint(w, "\t", cell)
+		}
+		fmt.Fprintln(w)
+	}
+	fmt.Fprint(w, "NAME\tROLE\tHOST\tPEERS\tCLIENTS\tVERSION")
+	end("KEYS")
 	for _, m := range list {
 		r := "agent"
 		if m.Kind != "agent" {
 			r = role(m.Leader, m.Voter)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", plain(m.Name), r, dash(m.Host), dash(m.Peer), dash(m.Client), dash(m.Version))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, dash(m.Host), dash(m.Peer), dash(m.Client), dash(m.Version))
+		if m.Insecure {
+			end(dash(strings.Join(m.Keys, ",")) + " (insecure)")
+		} else {
+			end(dash(strings.Join(m.Keys, ",")))
+		}
 	}
 	w.Flush()
+	p.printRotation(list)
 	for _, m := range list {
 		if m.Note != "" {
 			fmt.Fprintf(p.out, "\n%s at %s %s.\n", plain(m.Name), dash(m.Peer), plain(m.Note))
 		}
+	}
+}
+
+// printRotation says which nodes have and which use each key, if there are several.
+func (p *program) printRotation(list []api.Member) {
+	having, using := make(map[string]int), make(map[string][]string)
+	for _, m := range list {
+		for i, id := range m.Keys {
+			if having[id]++; i == 0 {
+				using[id] = append(using[id], m.Name)
+			}
+		}
+	}
+	if len(having) < 2 {
+		return
+	}
+	fmt.Fprintln(p.out)
+	for _, id := range slices.Sorted(maps.Keys(having)) {
+		fmt.Fprintf(p.out, "Key %s: %d of %d nodes have it; used by %s\n", plain(id), having[id], len(list), cmp.Or(names(using[id]), "none"))
 	}
 }
 
@@ -120,6 +155,7 @@ func (p *program) locksCommand() *cobra.Command {
 			if stale {
 				q.Set("stale", "1")
 			}
+			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
 			_, err := show(cmd, p, "/v1/locks", q, nil, p.printTable)
 			return err
 		},

@@ -25,6 +25,7 @@ servers. transfer returns when the new server leads. Clients notice only a short
 					return errors.New("the name of the server is empty")
 				}
 			}
+			p.findAdminSocket(cmd, sameCluster)
 			_, err := show(cmd, p, "/v1/transfer", nil, api.TransferRequest{To: to},
 				func(v api.TransferAnswer) { fmt.Fprintf(p.out, "Leader: %s\n", plain(v.Leader)) })
 			return err

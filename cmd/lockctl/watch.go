@@ -33,7 +33,10 @@ func (p *program) watchCommand() *cobra.Command {
 		Long: `watch prints one line for each new event, until it is interrupted. Events are grants, waits and
 releases of locks, and freezes and thaws of orders. With --json, each line is a JSON object.`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return p.watch(cmd.Context(), lock) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			return p.watch(cmd.Context(), lock)
+		},
 	}
 	c.Flags().StringVar(&lock, "lock", "", "print only events of the lock `name`")
 	return c

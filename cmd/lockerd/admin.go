@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,10 +14,10 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
-	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // adminPort is the admin socket. It records which processes are connected, because a process
@@ -27,13 +28,15 @@ type adminPort struct {
 	peers map[net.Conn]int // the pid of the process at the other end, or 0
 }
 
-// listenAdmin opens the admin socket. It returns nil if the socket is off. If the option is not
-// given and the socket cannot be opened, the node runs without it.
+// listenAdmin opens the admin socket. It returns nil if the option turns the socket off.
 func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
-	if o.admin == off {
+	given := o.set["admin"]
+	if o.admin == off && given != "" {
 		return nil, nil
 	}
-	given := o.set["admin"]
+	if o.admin == off {
+		return abstractAdmin()
+	}
 	var err error
 	if given == "" {
 		err = os.MkdirAll(filepath.Dir(o.admin), 0o755)
@@ -46,12 +49,38 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	case err == nil:
 		return &adminPort{Listener: ln, peers: map[net.Conn]int{}}, nil
 	case given == "":
-		log.Warn("cannot open the admin socket, so this node accepts no orders from lockctl freeze: give another path with --admin, or --admin off", "error", err)
-		return nil, nil
+		log.Warn("cannot open the default admin socket, so lockctl freeze does not find this node: give another path with --admin, or --admin off", "error", err)
+		return abstractAdmin()
 	case errors.Is(err, syscall.EINVAL):
 		return nil, fmt.Errorf("%w (the path of a socket can have at most 107 bytes)", err)
 	}
 	return nil, fmt.Errorf("%w (set by %s; off means no admin socket)", err, given)
+}
+
+// abstractAdmin opens an admin socket without a file (unix(7)), for a node that has no default
+// path. Otherwise nobody could administer such a node without a key. lockctl learns the name
+// from the node's status.
+func abstractAdmin() (*adminPort, error) {
+	ln, err := net.Listen("unix", "@lockerd-admin-"+rand.Text())
+	if err != nil {
+		return nil, fmt.Errorf("open the admin socket: %w (give a path with --admin, or --admin off)", err)
+	}
+	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}, nil
+}
+
+// Accept closes the connections of other users than root and this program's own. No permissions
+// protect a socket without a file, and a connected process is never frozen.
+func (a *adminPort) Accept() (net.Conn, error) {
+	for {
+		c, err := a.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if cred, err := transport.PeerCredentials(c.(*net.UnixConn)); err == nil && (cred.Uid == 0 || int(cred.Uid) == os.Getuid()) {
+			return c, nil
+		}
+		_ = c.Close() // if it fails, the connection has ended
+	}
 }
 
 // notePeer records which processes are connected. It is made for http.Server.ConnState: the
@@ -65,7 +94,9 @@ func (a *adminPort) notePeer(c net.Conn, state http.ConnState) {
 	defer a.mu.Unlock()
 	switch state {
 	case http.StateNew:
-		a.peers[c] = peerProcess(u)
+		if cred, err := transport.PeerCredentials(u); err == nil {
+			a.peers[c] = int(cred.Pid)
+		}
 	case http.StateClosed, http.StateHijacked:
 		delete(a.peers, c)
 	}
@@ -112,19 +143,4 @@ func children(proc string) map[int][]int {
 		}
 	}
 	return of
-}
-
-// peerProcess returns the pid of the connected process, or 0 if it is not known (SO_PEERCRED
-// in unix(7)).
-func peerProcess(c *net.UnixConn) (pid int) {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return 0
-	}
-	_ = raw.Control(func(fd uintptr) {
-		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			pid = int(cred.Pid)
-		}
-	})
-	return pid
 }

@@ -59,10 +59,11 @@ func TestAdminSocketInUseIsAnErrorOnlyIfGiven(t *testing.T) {
 	if _, _, err := listen(given); err == nil || !strings.Contains(err.Error(), "set by --admin; off means no admin socket") {
 		t.Errorf("a second node on the same socket: got %v, want an error about --admin", err)
 	}
-	// Without --admin, the node runs without the socket.
-	if a, log, err := listen(nil); a != nil || err != nil || !strings.Contains(log, "[WARN]") {
-		t.Errorf("without --admin: got %v, %v, log %q; want no socket, no error and a warning", a, err, log)
+	a, log, err := listen(nil)
+	if err != nil || !strings.HasPrefix(address(a), "@") || !strings.Contains(log, "[WARN]") {
+		t.Fatalf("without --admin: got %v, %v, log %q; want a socket without a file, and a warning", a, err, log)
 	}
+	a.Close()
 }
 
 // The processes that are connected to the admin socket are not frozen, nor are their

@@ -59,6 +59,13 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(doc)) {
 		where := fmt.Sprintf("%s, line %d", path, lineOf(text, key))
+		if key == ruleKey {
+			var err error
+			if o.access.Rules, err = readRules(doc[key]); err != nil {
+				return usagef("%s: %s: %w", path, key, err)
+			}
+			continue
+		}
 		flag := fs.Lookup(key)
 		if flag == nil || flagOnly[key] || key == "config" {
 			return usagef("%s: unknown key %q: a key must be the name of an option, see lockerd --help", where, key)
@@ -101,15 +108,9 @@ func tomlValue(v any, kind string) (string, error) {
 			return strconv.FormatBool(v), nil
 		}
 	case []any:
-		words := make([]string, len(v))
-		for i, e := range v {
-			s, ok := e.(string)
-			if !ok || kind != "stringSlice" {
-				return "", errors.New("wants " + wants[kind])
-			}
-			words[i] = s
+		if words, ok := texts(v); ok && (kind == "stringSlice" || len(words) == 0) {
+			return strings.Join(words, ","), nil
 		}
-		return strings.Join(words, ","), nil
 	}
 	return "", errors.New("wants " + wants[kind])
 }
@@ -183,6 +184,9 @@ func (o *options) validate(ctx context.Context) error {
 	if err := o.validateExecutors(os.Geteuid()); err != nil {
 		return err
 	}
+	if err := o.validateAccess(); err != nil {
+		return err
+	}
 	return o.validateReach(ctx)
 }
 
@@ -226,8 +230,9 @@ const maxHookTimeout = 30 * time.Second
 
 // validateReach checks the addresses for other nodes. It returns an error if other nodes would
 // only learn an address like 0.0.0.0, to which they cannot connect. It also returns an error
-// if other hosts could connect without encryption, and --insecure is missing.
+// if other hosts could connect and the node has neither a key nor --insecure.
 func (o *options) validateReach(ctx context.Context) error {
+	mayOpen := o.secured() || o.access.Insecure
 	ports := []struct{ flag, addr string }{{"peer", o.peer}, {"gossip", o.gossip}}
 	for _, p := range ports {
 		if p.flag == "peer" && o.agent || p.addr == off && p.flag == "gossip" {
@@ -237,8 +242,8 @@ func (o *options) validateReach(ctx context.Context) error {
 		if err != nil {
 			return usagef("--%s %s: %w", p.flag, p.addr, err)
 		}
-		if !o.insecure && !loopback(ctx, host) {
-			return usagef("--%s %s is open to other hosts, without encryption or passwords: use 127.0.0.1, or give --insecure if you trust everyone on the network", p.flag, p.addr)
+		if !mayOpen && !loopback(ctx, host) {
+			return usagef("--%s %s is open to other hosts, and the node has no key: %s; or give --insecure if you trust everyone on the network", p.flag, p.addr, makeKey)
 		}
 		if ip := net.ParseIP(host); o.advertise == "" && (host == "" || ip != nil && ip.IsUnspecified()) {
 			return usagef("--%s %s means all addresses of this host, but other nodes need a single one to connect to: name it with --advertise", p.flag, p.addr)
@@ -254,8 +259,8 @@ func (o *options) validateReach(ctx context.Context) error {
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 		return usagef("--advertise %s is not an address that other nodes can connect to", o.advertise)
 	}
-	if !o.insecure && !loopback(ctx, host) {
-		return usagef("--advertise %s is for other hosts, and they connect without encryption or passwords: give --insecure if you trust everyone on the network", o.advertise)
+	if !mayOpen && !loopback(ctx, host) {
+		return usagef("--advertise %s is for other hosts, and the node has no key: %s; or give --insecure if you trust everyone on the network", o.advertise, makeKey)
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ admin = "/file.sock"
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.name != "flag" || o.host != "h.env" || o.http != off || o.dataDir != "/d" || o.expect != 3 || !o.insecure {
+	if o.name != "flag" || o.host != "h.env" || o.http != off || o.dataDir != "/d" || o.expect != 3 || !o.access.Insecure {
 		t.Errorf("got %+v, want the name from the flag, the host and data directory from the environment, and the rest from the file", o)
 	}
 	if strings.Join(o.executors, " ") != "fs" || o.hooks != "/file" || o.hookTimeout != 5*time.Second || strings.Join(o.protect, " ") != "/srv/a /srv/b" || o.admin != "/env.sock" {

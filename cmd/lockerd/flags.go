@@ -28,8 +28,8 @@ type options struct {
 	join, httpNames  []string
 	peer, gossip     string
 	http, advertise  string
-	insecure         bool
 	config           string
+	access           cluster.Access
 
 	executors, protect []string
 	hooks, admin       string
@@ -61,12 +61,18 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.http, "http", "127.0.0.1:1755", "`address` of the status page, the HTTP API and the metrics, or off")
 	fs.StringSliceVar(&o.httpNames, "http-names", nil, "more host `names` that browsers and scripts may use for the HTTP port")
 	fs.StringVar(&o.advertise, "advertise", "", "host `name` or address that other nodes use for this one (default the address of --peer)")
-	fs.BoolVar(&o.insecure, "insecure", false, "allow --peer and --gossip to use the network, although they have no encryption and no passwords")
+	fs.StringVar(&o.access.KeyFile, "key-file", "", "`file` with the cluster's key, from lockctl keygen. With it, nodes encrypt their traffic and accept only nodes that have the key")
+	fs.StringVar(&o.access.TLSCert, "tls-cert", "", "PEM `file` with the node's certificate, for a site with its own authority; its subject needs OU=lockerd-server or OU=lockerd-agent")
+	fs.StringVar(&o.access.TLSKey, "tls-key", "", "PEM `file` with the private key of --tls-cert")
+	fs.StringVar(&o.access.TLSCA, "tls-ca", "", "PEM `file` with the certificates of the site's authorities")
+	fs.BoolVar(&o.access.Insecure, "insecure", false, "trust nodes without a key, also on other hosts. With --key-file, this lets a running cluster get its first key")
+	fs.StringVar(&o.access.Plaintext, "plaintext", "any", "`which` clients may connect over TCP without a key: any, loopback or off")
+	fs.StringVar(&o.access.Break, "break", "any", "`who` may break a lock: any client, its owner, or only an admin. Operators always may")
 	fs.StringSliceVar(&o.executors, "executors", nil, "`list` of what orders of the cluster may do on this host: procs (freeze processes), fs (freeze file systems), checkpoint (save and restart jobs). Needs root")
 	fs.StringVar(&o.hooks, "hooks", "", "`directory` of programs to run before a freeze, with the argument freeze, and after the thaw, with the argument thaw")
 	fs.DurationVar(&o.hookTimeout, "hook-timeout", freezer.DefaultHookTimeout, "how long one program of --hooks may take")
 	fs.StringSliceVar(&o.protect, "protect", nil, "more `paths` whose file systems must never be frozen")
-	fs.StringVar(&o.admin, "admin", "", "UNIX `socket` at which root, and the user that lockerd runs as, can order a freeze; off for none (default admin.sock in $RUNTIME_DIRECTORY, or in /run/lockerd for root, or in $XDG_RUNTIME_DIR/lockerd)")
+	fs.StringVar(&o.admin, "admin", "", "UNIX `socket` at which root, and the user that lockerd runs as, administer the cluster; off for none (default admin.sock in $RUNTIME_DIRECTORY, or in /run/lockerd for root, or in $XDG_RUNTIME_DIR/lockerd)")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
@@ -176,13 +182,13 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 
 // otherVariables has the LOCKERD_* variables that are not options of lockerd, without the
 // prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU.
-// The tests read LOCKERD_REQUIRE_CRIU. lockerd sets the others for hooks.
-var otherVariables = map[string]bool{"CRIU": true, "REQUIRE_CRIU": true, "ORDER": true, "ACTION": true, "TARGETS": true}
+// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_CRIU. lockerd sets the others for hooks.
+var otherVariables = map[string]bool{"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "ORDER": true, "ACTION": true, "TARGETS": true}
 
 // complete fills in the defaults that depend on the host, the user and the environment.
 func (o *options) complete(getenv func(string) string) error {
 	o.host = strings.Trim(o.host, "[]") // of an IPv6 address
-	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.admin, &o.hooks} {
+	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err
 		}
@@ -294,7 +300,8 @@ lockerd stays in the foreground and logs to stderr. Under systemd it reports
 when it is ready (Type=notify). SIGTERM and SIGINT stop it within 5 s. It first
 thaws this host, hands leadership to another server, and sends its clients to
 other nodes. If --hooks run after the thaw, it waits until they have ended. A
-second signal ends this wait. SIGHUP is ignored.
+second signal ends this wait. SIGHUP makes lockerd read its keys, certificates
+and lock rules again. The rules are tables [[rule]] in the file of --config.
 
 Exit status:
    0  stopped by a signal
@@ -312,11 +319,11 @@ Examples:
   lockerd --pidstat-port 0                     one node, without pidstat
   lockerd --bootstrap-expect 3 --join a:1754,b:1754,c:1754 \
           --host 0.0.0.0 --peer 0.0.0.0:1753 --gossip 0.0.0.0:1754 \
-          --advertise a --insecure             node a of three, for the network
+          --advertise a --key-file server.key  node a of three, for the network
   lockerd --agent --join a:1754,b:1754 --gossip 0.0.0.0:1754 \
-          --advertise x --insecure             an agent on host x
+          --advertise x --key-file agent.key   an agent on host x
   lockerd --agent --join a:1754 --gossip 0.0.0.0:1754 \
-          --advertise x --insecure \
+          --advertise x --key-file agent.key \
           --executors fs --hooks /etc/hooks.d  the same, with freezes
 `
 

@@ -99,6 +99,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 		}
 		return printError(stderr, err)
 	}
+	o.warnOfAccess(ctx, ports, log)
 	return o.serve(ports, node, cfg.Executor, signals, getenv("NOTIFY_SOCKET"), log)
 }
 
@@ -115,6 +116,8 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Advertise:       o.advertise,
 		PeerListener:    ports.peer,
 		Clients:         []net.Listener{ports.client},
+		HTTPNames:       append(o.webNames(), "localhost", "127.0.0.1", "::1"),
+		Access:          o.access,
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),
@@ -149,10 +152,10 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	web.ConnState = limit.note
 	if ports.admin != nil {
 		web.ConnState = func(c net.Conn, s http.ConnState) { limit.note(c, s); ports.admin.notePeer(c, s) }
-		go serve(ports.admin.Listener)
+		go serve(ports.admin)
 	}
 	if ports.http != nil {
-		go serve(netutil.LimitListener(ports.http, maxWeb))
+		go serve(node.SecureHTTP(netutil.LimitListener(ports.http, maxWeb)))
 	}
 	log.Info("serving", "name", o.name, "version", version, "clients", address(ports.client),
 		"http", address(ports.http), "peers", address(ports.peer), "pidstat", packetAddress(ports.pidstat),
@@ -162,7 +165,7 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	}
 	tellSystemd(log, socket, "READY=1\n")
 
-	code := awaitEnd(node, signals, failed, log)
+	code := o.awaitEnd(node, signals, failed, log)
 	tellSystemd(log, socket, "STOPPING=1\n")
 	halt := stopping{limit: stopTime, signals: signals, log: log, extend: func() { tellSystemd(log, socket, extendStop) }}
 	if x, ok := orderExecutor.(executors); ok {
@@ -220,12 +223,12 @@ func (o *options) webNames() []string {
 
 // awaitEnd waits until a signal tells the node to stop, or until the node, its HTTP port or
 // its admin socket has failed. It returns the exit code.
-func awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed <-chan error, log hclog.Logger) int {
+func (o *options) awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed <-chan error, log hclog.Logger) int {
 	for {
 		select {
 		case s := <-signals:
 			if s == syscall.SIGHUP {
-				log.Info("SIGHUP ignored: lockerd reads its options only when it starts; restart it to change them")
+				o.reload(node, log)
 				continue
 			}
 			log.Info("stopping", "signal", s.String())
@@ -248,11 +251,10 @@ func awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed <-chan error,
 
 // printError prints one line that says why the node could not start, and returns the exit code.
 func printError(w io.Writer, err error) int {
-	line := strings.ReplaceAll(err.Error(), "\n", "; ")
-	fmt.Fprintf(w, "lockerd: %s\n", line)
+	fmt.Fprintf(w, "lockerd: %s\n", oneLine(err))
 	var usage usageError
 	switch {
-	case errors.As(err, &usage):
+	case errors.As(err, &usage), errors.Is(err, cluster.ErrAccess):
 		return exitUsage
 	case errors.Is(err, syscall.EADDRINUSE):
 		return exitInUse
@@ -263,6 +265,8 @@ func printError(w io.Writer, err error) int {
 	}
 	return exitServe
 }
+
+func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // diskFailed says whether err is an error of the disk.
 func diskFailed(err error) bool {

@@ -159,7 +159,7 @@ func TestDaemonStartsServesAndStops(t *testing.T) {
 	c.Close()
 
 	cmd.Process.Signal(syscall.SIGHUP)
-	d.logged("SIGHUP ignored")
+	d.logged("SIGHUP: keys, certificates and lock rules were read again")
 	began := time.Now()
 	cmd.Process.Signal(syscall.SIGTERM)
 	if code := d.end(); code != 0 {

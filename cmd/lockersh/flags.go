@@ -88,6 +88,10 @@ Environment:
                   them (default localhost)
   IPCLOCKER_PORT  port number, name of a service, or path of a UNIX socket
                   (default: the service lockerd in /etc/services, or else 1751)
+  IPCLOCKER_KEY_FILE
+                  file with a key from lockctl keygen; lockersh then uses TLS
+  IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY, IPCLOCKER_TLS_CA
+                  instead of a key: PEM files of your own authority
 
 Exit status: that of the command, 128+n if signal n ended it, or
    64  wrong usage

@@ -24,6 +24,9 @@ type Options struct {
 	// [CanName]. Hosts implies it.
 	Named bool
 	Args  []string // further arguments of every node
+	// Key is the path of a key file for all nodes. If it is empty, they have no key. If
+	// AgentKey is set too, the agents use that file.
+	Key, AgentKey string
 	// Files is the limit on open files of each node. 0 means the limit of this process.
 	Files uint64
 	// Run is a directory in memory where nodes with executors record what they freeze, each in
@@ -131,7 +134,15 @@ func (f *Farm) build(o Options, binary string) error {
 		}
 		if o.Hosts {
 			n.host = f.net[i]
-			n.args = append(n.args, "--advertise", a.Host, "--insecure")
+			n.args = append(n.args, "--advertise", a.Host)
+		}
+		switch {
+		case o.AgentKey != "" && i >= o.Servers:
+			n.SetAccess("--key-file", o.AgentKey)
+		case o.Key != "":
+			n.SetAccess("--key-file", o.Key)
+		case o.Hosts:
+			n.SetAccess("--insecure")
 		}
 		if o.Wrap != nil {
 			n.command = append(o.Wrap(n.Name), binary)

@@ -23,6 +23,7 @@ type Node struct {
 
 	command []string // the command of Options.Wrap, if there is one, and then the program
 	args    []string
+	access  []string // the options for keys
 	env     []string // added to our own environment
 	dir     string
 	log     string
@@ -43,6 +44,9 @@ func (n *Node) Admin() string { return n.dir + ".admin" }
 // SetBinary makes the next Start run another lockerd.
 func (n *Node) SetBinary(path string) { n.command[len(n.command)-1] = path }
 
+// SetAccess replaces the node's options --key-file and --insecure for the next Start.
+func (n *Node) SetAccess(args ...string) { n.access = args }
+
 // Start runs the node. It does not wait until the node serves.
 func (n *Node) Start() error {
 	if n.Running() {
@@ -53,7 +57,7 @@ func (n *Node) Start() error {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
 	defer log.Close()
-	cmd := exec.Command(n.command[0], slices.Concat(n.command[1:], n.args)...)
+	cmd := exec.Command(n.command[0], slices.Concat(n.command[1:], n.args, n.access)...)
 	cmd.Env = append(Environ(), n.env...)
 	cmd.Stderr, cmd.Stdout = log, log
 	// Ctrl-C at a terminal must reach only this process, which ends the nodes itself.

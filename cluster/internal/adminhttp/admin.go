@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/keys"
 )
 
 // maxServerName is the longest server name in a request, in bytes. It leaves room for a host
@@ -21,6 +22,10 @@ func (r Refusal) Error() string { return string(r) }
 
 // transfer answers POST /v1/transfer.
 func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.admin(w, r)
+	if !ok {
+		return
+	}
 	var req api.TransferRequest
 	if code, err := readJSON(r, &req); err != nil {
 		fail(w, code, err)
@@ -33,7 +38,7 @@ func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
 	leader, err := p.node.Transfer(ctx, req.To)
-	p.log.Info("transfer", "to", req.To, "from", r.RemoteAddr, "leader", leader, "error", err)
+	p.log.Info("transfer", "to", req.To, "who", who.String(), "from", who.From, "leader", leader, "error", err)
 	if err != nil {
 		failAdmin(w, err)
 		return
@@ -43,6 +48,10 @@ func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
 
 // remove answers POST /v1/remove.
 func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.admin(w, r)
+	if !ok {
+		return
+	}
 	var req api.RemoveRequest
 	if code, err := readJSON(r, &req); err != nil {
 		fail(w, code, err)
@@ -59,12 +68,39 @@ func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
 	s, err := p.node.Remove(ctx, req.Node, req.Force)
-	p.log.Info("remove", "node", req.Node, "force", req.Force, "from", r.RemoteAddr, "id", s.ID, "error", err)
+	p.log.Info("remove", "node", req.Node, "force", req.Force, "who", who.String(), "from", who.From, "id", s.ID, "error", err)
 	if err != nil {
 		failAdmin(w, err)
 		return
 	}
 	answer(w, http.StatusOK, s)
+}
+
+// revoke answers POST /v1/tokens/revoke.
+func (p *webPort) revoke(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.admin(w, r)
+	if !ok {
+		return
+	}
+	var req api.RevokeRequest
+	if code, err := readJSON(r, &req); err != nil {
+		fail(w, code, err)
+		return
+	}
+	id, err := keys.ParseTokenID(req.ID)
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	err = p.access.Revoke(ctx, id)
+	p.log.Info("revoke", "token", id.String(), "who", who.String(), "from", who.From, "error", err)
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	answer(w, http.StatusOK, api.RevokeRequest{ID: id.String()})
 }
 
 // failAdmin reports that an operator's command has failed. A Refusal becomes "409 Conflict",

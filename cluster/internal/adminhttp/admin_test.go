@@ -1,11 +1,42 @@
 package adminhttp
 
 import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 )
+
+// postAsAdmin sends a request over the admin socket of a fake node, whose calls fail with err.
+func postAsAdmin(t *testing.T, err error, path, body string) (int, string) {
+	t.Helper()
+	n, s := fakeWeb(t)
+	n.Fail = err
+	ln, err := Listen(filepath.Join(t.TempDir(), "admin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	go s.Config.Serve(ln)
+	web := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", ln.Addr().String())
+	}}}
+	resp, err := web.Post("http://lockerd"+path, "application/json", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	answer, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, string(answer)
+}
 
 func TestHTTPTransfer(t *testing.T) {
 	for _, c := range []struct {
@@ -23,9 +54,7 @@ func TestHTTPTransfer(t *testing.T) {
 		{`{"to":"` + strings.Repeat("n", maxServerName+1) + `"}`, nil, 400, "at most"},
 		{``, nil, 400, "read the request"},
 	} {
-		n, s := fakeWeb(t)
-		n.Fail = c.fail
-		if code, body := nodetest.Post(t, s.URL+"/v1/transfer", c.body); code != c.code || !strings.Contains(body, c.want) {
+		if code, body := postAsAdmin(t, c.fail, "/v1/transfer", c.body); code != c.code || !strings.Contains(body, c.want) {
 			t.Errorf("%.40s with error %v: got %d %s; want %d %s", c.body, c.fail, code, body, c.code, c.want)
 		}
 	}
@@ -49,9 +78,7 @@ func TestHTTPRemove(t *testing.T) {
 		{`{"node":"n2","to":"n3"}`, nil, 400, "to"},
 		{`{"node":"` + strings.Repeat("n", maxServerName+1) + `"}`, nil, 400, "at most"},
 	} {
-		n, s := fakeWeb(t)
-		n.Fail = c.fail
-		if code, body := nodetest.Post(t, s.URL+"/v1/remove", c.body); code != c.code || !strings.Contains(body, c.want) {
+		if code, body := postAsAdmin(t, c.fail, "/v1/remove", c.body); code != c.code || !strings.Contains(body, c.want) {
 			t.Errorf("%.40s with error %v: got %d %s; want %d %s", c.body, c.fail, code, body, c.code, c.want)
 		}
 	}

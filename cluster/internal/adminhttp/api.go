@@ -10,6 +10,7 @@ import (
 	"mime"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -31,6 +32,7 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
+	s.AdminSocket = p.socketPath()
 	answer(w, http.StatusOK, s)
 }
 
@@ -48,6 +50,10 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 
 // locks answers GET /v1/locks[?lock=NAME][&stale=1].
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.reader(w, r)
+	if !ok {
+		return
+	}
 	stale, err := flag(r, "stale")
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
@@ -60,7 +66,7 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
-	list := view.Locks(t, r.URL.Query().Get("lock"))
+	list := view.Locks(p.access.Visible(who, t), r.URL.Query().Get("lock"))
 	w.Header().Set("Content-Type", "application/json")
 	// A table may be too long for one buffer, so each element is written by itself, on its own
 	// line.
@@ -101,6 +107,10 @@ func flag(r *http.Request, name string) (bool, error) {
 
 // breakLocks answers POST /v1/break.
 func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.caller(w, r)
+	if !ok {
+		return
+	}
 	req, code, err := readBreak(r)
 	if err != nil {
 		fail(w, code, err)
@@ -108,8 +118,13 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	res, err := p.node.Submit(ctx, fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence)})
-	p.log.Info("break", "locks", transport.ExcerptList(req.Locks), "fence", req.Fence, "by", transport.Excerpt(req.By), "from", r.RemoteAddr,
+	user, _, _ := strings.Cut(req.By, "@")
+	who = who.Claiming(user)
+	res, err := p.access.Break(ctx, who, fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence)})
+	if failDenied(w, err) {
+		return
+	}
+	p.log.Info("break", "locks", transport.ExcerptList(req.Locks), "fence", req.Fence, "by", transport.Excerpt(req.By), "who", who.String(), "from", who.From,
 		"broken", transport.ExcerptList(res.Locks), "owners", transport.ExcerptList(res.Broken), "refused", res.Reason, "error", err)
 	switch {
 	case err != nil:

@@ -28,6 +28,10 @@ const (
 // from now on, when this server's replica applies it. Every watchPulse it also writes an empty
 // line. The last line of a stream that the server ends is {"error": ...}.
 func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.reader(w, r)
+	if !ok {
+		return
+	}
 	lock := r.URL.Query().Get("lock")
 	if err := p.hasEvents(r.Context()); err != nil {
 		fail(w, http.StatusNotImplemented, err)
@@ -75,15 +79,13 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 				_ = enc.Encode(api.Failure{Error: "events were lost: this client read too slowly, or the server got a snapshot, or it is stopping; connect again"})
 				return
 			}
-			if lock != "" && !view.HasLock(e.Locks, lock) {
-				continue
-			}
-			if enc.Encode(view.Event(e)) != nil {
+			wanted := (lock == "" || view.HasLock(e.Locks, lock)) && p.access.Sees(who, e.Locks)
+			if wanted && enc.Encode(view.Event(e)) != nil {
 				return
 			}
 			// Flush once for all queued events. If the stream is for one lock, flush now,
-			// because the queued events may all be for other locks.
-			if lock == "" && len(ch) > 0 {
+			// because a busy cluster may keep the queue filled with events of other locks.
+			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
 				continue
 			}
 		}

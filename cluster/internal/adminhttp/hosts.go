@@ -62,7 +62,7 @@ func bareHost(host string) string {
 // checkHost refuses a request for lock data if a script of an outsider's web page may have
 // sent it.
 func (p *webPort) checkHost(r *http.Request) error {
-	if _, local := r.Context().Value(callerKey{}).(caller); local || r.Header.Get(transport.ProgramHeader) != "" || p.hosts.has(r.Host) {
+	if r.Header.Get(transport.ProgramHeader) != "" || p.hosts.has(r.Host) || connected(r).OnSocket() {
 		return nil
 	}
 	name := transport.Excerpt(bareHost(r.Host))

@@ -7,105 +7,127 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/user"
-	"strconv"
-	"syscall"
+	"path/filepath"
+	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/transport"
 )
-
-// errNoAdmin returns the error for a client that may not give orders. Orders stop processes on
-// other hosts, so the kernel must confirm that the client is an administrator. It can do that
-// only for connections to the admin socket, so the error says where that socket is.
-func (p *webPort) errNoAdmin() error {
-	host, err := os.Hostname()
-	socket := p.socket.Load()
-	if err != nil || socket == nil {
-		return errors.New("only administrators can give orders, and this node has no admin socket: run lockctl as root on the host of a node that has one")
-	}
-	return fmt.Errorf("only administrators can give orders: run lockctl as root on host %s (admin socket %s)", host, *socket)
-}
 
 // noteSocket notes the path of the admin socket. The HTTP server calls it for each listener.
 func (p *webPort) noteSocket(ln net.Listener) context.Context {
 	if a, ok := ln.Addr().(*net.UnixAddr); ok {
-		p.socket.Store(&a.Name)
+		path := a.Name
+		if abs, err := filepath.Abs(path); err == nil && !strings.HasPrefix(path, "@") { // @ means that it has no file
+			path = abs
+		}
+		p.socket.Store(&path)
 	}
 	return context.Background()
 }
 
-// caller is the user who sent a request over the admin socket, as the kernel reports it.
-type caller struct{ uid uint32 }
-
-type callerKey struct{}
-
-// withPeer adds the caller to the context of a connection over a UNIX socket.
-func withPeer(ctx context.Context, conn net.Conn) context.Context {
-	u, ok := conn.(*net.UnixConn)
-	if !ok {
-		return ctx
+// socketPath returns the path of the admin socket, or "".
+func (p *webPort) socketPath() string {
+	if path := p.socket.Load(); path != nil {
+		return *path
 	}
-	raw, err := u.SyscallConn()
-	if err != nil {
-		return ctx
-	}
-	var cred *unix.Ucred
-	if raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }) != nil || err != nil {
-		return ctx
-	}
-	return context.WithValue(ctx, callerKey{}, caller{cred.Uid})
+	return ""
 }
 
-// admin returns the client as USER@HOST, or an error if that user may not give orders. Only
-// root and the user that the node runs as may give orders.
-func (p *webPort) admin(r *http.Request) (by string, err error) {
-	c, ok := r.Context().Value(callerKey{}).(caller)
-	if !ok || c.uid != 0 && int(c.uid) != p.uid {
-		return "", p.errNoAdmin()
-	}
-	name := "uid" + strconv.Itoa(int(c.uid))
-	if u, err := user.LookupId(strconv.Itoa(int(c.uid))); err == nil {
-		name = u.Username
-	}
-	host, err := os.Hostname()
-	if err != nil {
-		return "", fmt.Errorf("learn this host's name: %w", err)
-	}
-	return name + "@" + host, nil
+type connKey struct{}
+
+// withConn lets a request find its connection. The HTTP server calls it before the handshake,
+// so it cannot find out yet who has connected.
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// callerName identifies a client that may not give orders, for the log. It returns the user id
-// that the kernel reports, or else the client's address.
-func callerName(r *http.Request) string {
-	if c, ok := r.Context().Value(callerKey{}).(caller); ok {
-		return "uid" + strconv.Itoa(int(c.uid))
+// connected returns who has opened the connection of a request.
+func connected(r *http.Request) access.Caller {
+	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok {
+		return access.CallerOf(conn)
 	}
-	return r.RemoteAddr
+	return access.At(r.RemoteAddr)
 }
 
-// Listen opens the admin socket. Only root and this program's own user can connect to it.
-// Listen replaces the socket file of a dead node. If a running node uses the file, Listen
-// fails.
-func Listen(path string) (net.Listener, error) {
-	if conn, err := net.Dial("unix", path); err == nil {
-		_ = conn.Close()
-		return nil, fmt.Errorf("admin socket %s is in use by another lockerd: %w", path, syscall.EADDRINUSE)
-	} else if errors.Is(err, syscall.ECONNREFUSED) {
-		if info, err := os.Lstat(path); err != nil || info.Mode().Type() != os.ModeSocket {
-			return nil, fmt.Errorf("%s exists, but is not a socket", path)
-		}
-		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("replace the admin socket: %w", err)
-		}
+// describe names a request for the log.
+func describe(r *http.Request) string { return transport.Excerpt(r.Method + " " + r.URL.Path) }
+
+// caller returns who has sent a request. A token in the request counts instead of the
+// connection's certificate. If the token is not valid, caller answers the request, and ok is
+// false.
+func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
+	c = connected(r)
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return c, true // other schemes may be for a proxy before this node
 	}
-	ln, err := net.Listen("unix", path)
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	c, err := p.access.WithToken(ctx, c, token, describe(r))
 	if err != nil {
-		return nil, fmt.Errorf("open the admin socket: %w", err)
+		failNode(w, err)
 	}
-	// A client that connects before this chmod gains nothing, because SO_PEERCRED reports its
-	// user too.
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("open the admin socket: %w", err), ln.Close())
+	return c, err == nil
+}
+
+// reader is caller for a request that lists locks. It checks a token only if a lock rule hides
+// locks. The check needs a leader, and people read most when there is none.
+func (p *webPort) reader(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
+	if !p.access.HidesLocks() {
+		return connected(r), true
 	}
-	return ln, nil
+	return p.caller(w, r)
+}
+
+// admin is caller for a request that only administrators may send.
+func (p *webPort) admin(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
+	if c, ok = p.caller(w, r); !ok || c.IsAdmin() {
+		return c, ok
+	}
+	var ways []string
+	if socket := p.socketPath(); socket != "" {
+		ways = append(ways, fmt.Sprintf("run lockctl as root on host %s (admin socket %s)", hostname(), socket))
+	} else {
+		ways = append(ways, "this node has no admin socket, so run lockctl as root on the host of a node that has one")
+	}
+	if len(p.access.Keys()) > 0 {
+		ways = append(ways, "give lockctl the server key or a token with the role admin")
+	}
+	failNode(w, p.access.Refuse(c, access.Permission, describe(r), "only administrators can do this: %s", strings.Join(ways, ", or ")))
+	return c, false
+}
+
+// orderedBy returns an administrator as USER@HOST, for the record of an order.
+func orderedBy(c access.Caller) string {
+	host := c.IP.String()
+	if c.OnSocket() {
+		host = hostname()
+	}
+	user := strings.Join(strings.Fields(transport.Excerpt(c.User)), "_")
+	return user + "@" + host
+}
+
+func hostname() string {
+	name, err := os.Hostname()
+	if err != nil {
+		return "localhost"
+	}
+	return name
+}
+
+// failDenied answers a request that package access has refused, and reports whether err is such
+// a refusal.
+func failDenied(w http.ResponseWriter, err error) bool {
+	var denied *access.Denied
+	if !errors.As(err, &denied) {
+		return false
+	}
+	code := http.StatusForbidden
+	if denied.Reason == access.BadToken {
+		code = http.StatusUnauthorized
+		w.Header().Set("WWW-Authenticate", `Bearer error="invalid_token"`) // RFC 6750, section 3
+	}
+	fail(w, code, denied)
+	return true
 }

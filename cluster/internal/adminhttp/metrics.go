@@ -8,6 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
 )
 
 // metric is one series. Every scrape takes its value from the node's status.
@@ -108,6 +110,12 @@ func (c *nodeCollector) Collect(ch chan<- prometheus.Metric) {
 // metrics answers GET /metrics in Prometheus's text format.
 func (p *webPort) metrics() http.Handler {
 	r := prometheus.NewRegistry()
+	for _, reason := range access.Reasons {
+		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "lockerd_refusals_total", Help: "Connections, packets and requests that this node has refused since its start, by reason.",
+			ConstLabels: prometheus.Labels{"reason": string(reason)},
+		}, func() float64 { return float64(p.access.Refusals(reason)) }))
+	}
 	r.MustRegister(newNodeCollector(p.node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: 4})
 }

@@ -40,12 +40,11 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 // ends too. Any other order ends only if the stream has not reported the state "frozen" yet,
 // because its requester would not know that the order is frozen.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
-	by, err := p.admin(r)
-	if err != nil {
-		p.log.Warn("order refused", "by", callerName(r), "reason", err)
-		fail(w, http.StatusForbidden, err)
+	who, ok := p.admin(w, r)
+	if !ok {
 		return
 	}
+	by := orderedBy(who)
 	var req api.OrderRequest
 	if code, err := readJSON(r, &req); err != nil {
 		fail(w, code, err)
@@ -64,6 +63,7 @@ func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	asked := []any{
 		"action", req.Action, "by", by, "nodes", req.Nodes, "all", req.All,
 		"timeout_ms", req.TimeoutMS, "within_ms", req.WithinMS, "attached", req.Attached, "fence", req.Fence,
+		"who", who.String(), "from", who.From,
 	}
 	if err != nil {
 		p.logFailure("order", err, asked)
@@ -117,12 +117,11 @@ func (p *webPort) stream(w http.ResponseWriter, r *http.Request, id uint64, atta
 
 // thawOrders answers POST /v1/orders/thaw.
 func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
-	by, err := p.admin(r)
-	if err != nil {
-		p.log.Warn("thaw refused", "by", callerName(r), "reason", err)
-		fail(w, http.StatusForbidden, err)
+	who, ok := p.admin(w, r)
+	if !ok {
 		return
 	}
+	by := orderedBy(who)
 	var req api.ThawRequest
 	if code, err := readJSON(r, &req); err != nil {
 		fail(w, code, err)
@@ -135,7 +134,7 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	list, err := p.node.Thaw(ctx, req, by)
-	asked := []any{"action", req.Action, "by", by, "order", req.ID, "node", req.Node, "all", req.All}
+	asked := []any{"action", req.Action, "by", by, "order", req.ID, "node", req.Node, "all", req.All, "who", who.String(), "from", who.From}
 	if err != nil {
 		p.logFailure("thaw", err, asked)
 		failAdmin(w, err)

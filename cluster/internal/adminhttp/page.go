@@ -23,6 +23,10 @@ const (
 // asks the leader which servers and members there are, and waits at most httpWait for the
 // answers.
 func (p *webPort) page(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.reader(w, r)
+	if !ok {
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	s, err := p.node.Report(ctx, false)
@@ -41,7 +45,7 @@ func (p *webPort) page(w http.ResponseWriter, r *http.Request) {
 			failNode(w, err)
 			return
 		}
-		v.Holds = view.Locks(t, "").Holds
+		v.Holds = view.Locks(p.access.Visible(who, t), "").Holds
 		if len(v.Holds) > pageHolds {
 			v.Holds = v.Holds[:pageHolds]
 		}

@@ -8,15 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -69,10 +68,10 @@ type Node interface {
 // webPort serves people, scrapers and lockctl.
 type webPort struct {
 	node    Node
+	access  *access.Control
 	log     hclog.Logger
 	hosts   hostNames
 	origin  *http.CrossOriginProtection
-	uid     int                    // the user that the node runs as
 	socket  atomic.Pointer[string] // path of the admin socket; nil without one
 	watches chan struct{}          // holds one token for each open event stream
 
@@ -81,16 +80,19 @@ type webPort struct {
 
 // New makes the server of the HTTP port: a status page, /healthz, /readyz, /metrics and the
 // JSON API under /v1/. Closing it ends event streams too. The caller must serve the UNIX
-// socket of [Listen] with this server too. Orders are accepted only there, because there the
-// kernel says which user connects. Lock data is served only if the Host header is an IP
+// socket of [Listen] with this server too. There the kernel says which user connects, so
+// administrators need no key. Lock data is served only if the Host header is an IP
 // address, a name without a public domain, this host's name, or one of the names that were
 // passed to New. A program that uses another name must send [transport.ProgramHeader].
-func New(node Node, log hclog.Logger, names ...string) *http.Server {
+// If control is nil, the node has no keys and no lock rules.
+func New(node Node, control *access.Control, log hclog.Logger, names ...string) *http.Server {
+	if control == nil {
+		control = access.Open(access.Cluster{Submit: node.Submit}, log)
+	}
 	p := &webPort{
-		node: node, log: log,
+		node: node, access: control, log: log,
 		hosts:   newHostNames(names),
 		origin:  http.NewCrossOriginProtection(),
-		uid:     os.Getuid(),
 		watches: make(chan struct{}, maxWatches),
 
 		orderStreams: make(chan struct{}, maxOrderStreams),
@@ -98,7 +100,7 @@ func New(node Node, log hclog.Logger, names ...string) *http.Server {
 	return &http.Server{
 		Handler:           p.routes(),
 		BaseContext:       p.noteSocket,
-		ConnContext:       withPeer,
+		ConnContext:       withConn,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      60 * time.Second,
@@ -121,6 +123,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/break", p.breakLocks)
 	m.HandleFunc("POST /v1/transfer", p.transfer)
 	m.HandleFunc("POST /v1/remove", p.remove)
+	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)
 	m.HandleFunc("GET /v1/orders", p.orders)
 	m.HandleFunc("POST /v1/orders", p.openOrder)
 	m.HandleFunc("POST /v1/orders/thaw", p.thawOrders)
@@ -130,8 +133,7 @@ func (p *webPort) routes() http.Handler {
 		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")
 		h.Set("Cache-Control", "no-store")
 		if err := p.checkOrigin(r); err != nil {
-			p.log.Warn("refused", "method", r.Method, "path", transport.Excerpt(r.URL.Path), "from", r.RemoteAddr, "reason", err)
-			fail(w, http.StatusForbidden, err)
+			failNode(w, p.access.Refuse(connected(r), access.Origin, describe(r), "%v", err))
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
@@ -183,5 +185,9 @@ func answer(w http.ResponseWriter, code int, v any) {
 }
 
 // failNode reports an error of the node as "503 Service Unavailable": the request failed now,
-// but a retry may soon succeed.
-func failNode(w http.ResponseWriter, err error) { fail(w, http.StatusServiceUnavailable, err) }
+// but a retry may soon succeed. A refusal of package access gets its own status.
+func failNode(w http.ResponseWriter, err error) {
+	if !failDenied(w, err) {
+		fail(w, http.StatusServiceUnavailable, err)
+	}
+}

@@ -81,7 +81,7 @@ func fakeWeb(t *testing.T) (*adminFake, *httptest.Server) {
 	}
 	n.Apply(fsm.Acquire{Owner: "dan", Locks: []string{"d"}}, nil)
 	s := httptest.NewUnstartedServer(nil)
-	s.Config = New(n, hclog.NewNullLogger(), "lock.example")
+	s.Config = New(n, nil, hclog.NewNullLogger(), "lock.example")
 	s.Start()
 	t.Cleanup(s.Close)
 	return n, s
@@ -372,7 +372,7 @@ func TestHTTPEvents(t *testing.T) {
 func TestHTTPEventsOutlastTimeouts(t *testing.T) {
 	n := &adminFake{Node: nodetest.New(t), events: feed.New(), role: "follower"}
 	s := httptest.NewUnstartedServer(nil)
-	s.Config = New(n, hclog.NewNullLogger())
+	s.Config = New(n, nil, hclog.NewNullLogger())
 	s.Config.ReadTimeout, s.Config.WriteTimeout = time.Second, time.Second
 	s.Start()
 	t.Cleanup(s.Close)

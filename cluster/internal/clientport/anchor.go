@@ -3,6 +3,7 @@ package clientport
 import (
 	"errors"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
@@ -21,6 +22,7 @@ func (s *session) anchor(q transport.Request) bool {
 	}
 	s.out = transport.AppendAnchored(s.out, q.Fence)
 	s.hasAnchor = true
+	access.Exempt(s.conn)
 	if s.flush() != nil || s.awaitAnchorEnd() {
 		lift()
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -33,6 +34,7 @@ func FuzzSession(f *testing.F) {
 		n := nodetest.New(t)
 		n.LockAs(t, "X", "busy")
 		near, far := net.Pipe()
+		cfg.Access = access.Open(access.Cluster{Submit: n.Submit}, cfg.Logger)
 		over := make(chan struct{})
 		go func() {
 			defer close(over)

@@ -367,13 +367,10 @@ func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string,
 // hungUp reports whether the client has closed the connection, or its sending side. Writing to
 // a connection whose other end has closed succeeds once, so a grant would be lost.
 func hungUp(conn net.Conn) bool {
-	if st, ok := conn.(*streams.Stream); ok {
-		if st.HasEnded() {
-			return true
-		}
-		conn = st.NetConn()
+	if st, ok := conn.(*streams.Stream); ok && st.HasEnded() {
+		return true
 	}
-	sc, ok := conn.(syscall.Conn)
+	sc, ok := transport.Find[syscall.Conn](conn)
 	if !ok {
 		return false
 	}

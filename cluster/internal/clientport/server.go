@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -43,6 +44,9 @@ type Config struct {
 	// HTTP is the address of the node's HTTP port. A client that speaks HTTP to the client
 	// port is told this address. It is empty if the node has no HTTP port.
 	HTTP string
+
+	// Access decides who may do what. If it is nil, all clients may do everything.
+	Access *access.Control
 
 	Logger hclog.Logger
 
@@ -82,6 +86,7 @@ type Server struct {
 	cfg      Config
 	maxFiles int // the largest number of sessions that have a socket
 	node     Node
+	port     *access.Port
 	ctx      context.Context // ends when the server gives up waiting for its sessions
 	cancel   context.CancelFunc
 	closing  chan struct{}
@@ -114,11 +119,15 @@ func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 	if cfg.WriteTimeout <= 0 {
 		cfg.WriteTimeout = defaultWriteTimeout
 	}
+	if cfg.Access == nil {
+		cfg.Access = access.Open(access.Cluster{Submit: node.Submit}, cfg.Logger)
+	}
 	cfg.memory = transport.NewMemory(inputMemory)
 	s := &Server{
 		cfg:      cfg,
 		maxFiles: min(cfg.MaxClients, fileLimit()),
 		node:     node,
+		port:     cfg.Access.ClientPort(),
 		closing:  make(chan struct{}),
 		refusals: make(chan struct{}, maxRefusals),
 		sessions: make(map[*session]struct{}),
@@ -151,7 +160,7 @@ func (s *Server) accept(ln net.Listener) {
 		conn, err := ln.Accept()
 		switch {
 		case err == nil:
-			s.admit(conn)
+			s.admit(s.port.Secure(conn))
 			pause = acceptPause
 		case errors.Is(err, net.ErrClosed):
 			return
@@ -216,7 +225,8 @@ func (s *Server) refuse(ss *session) {
 // abort closes a connection, and resets it if it is TCP. A client could mistake a normal close
 // for an answer.
 func abort(conn net.Conn) {
-	if tcp, ok := conn.(*net.TCPConn); ok {
+	_, carried := conn.(*streams.Stream)
+	if tcp, ok := transport.Find[*net.TCPConn](conn); ok && !carried {
 		tcp.SetLinger(0)
 	}
 	conn.Close()

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -189,6 +190,7 @@ func TestUndeliveredGrantIsUndone(t *testing.T) {
 	cfg := &Config{Idle: time.Minute, WriteTimeout: time.Minute}
 	for _, lock := range []string{"a", "b"} {
 		near, far := net.Pipe()
+		cfg.Access = access.Open(access.Cluster{Submit: n.Submit}, cfg.Logger)
 		over := make(chan struct{})
 		go func() {
 			defer close(over)

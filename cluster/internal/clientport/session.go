@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
@@ -70,6 +71,7 @@ type session struct {
 	admit     func(net.Conn)             // starts the session of a stream that this connection carries; nil if it can carry none
 	waiting   bool                       // a LOCK waits, and waitEnd is the read deadline
 	waitEnd   time.Time                  // zero = none
+	client    *access.Caller             // nil until it is needed: see caller
 
 	mu           sync.Mutex
 	notices      []notice
@@ -396,6 +398,8 @@ func fault(err error) *transport.Fault {
 	switch {
 	case errors.As(err, &f):
 		return f
+	case access.IsDenied(err):
+		return transport.Faultf(transport.WordRefused, "%v", err)
 	case errors.Is(err, ErrClosed), errors.Is(err, context.Canceled):
 		return errStopping
 	}

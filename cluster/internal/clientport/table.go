@@ -8,11 +8,11 @@ import (
 )
 
 // list answers LOCK_LIST: a line for each lock of each hold.
-func (s *session) list() bool {
+func (s *session) list(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	t, err := s.node.Table(s.ctx, false)
+	t, err := s.visibleTable(q)
 	if err != nil {
 		return s.refuse(fault(err))
 	}
@@ -29,11 +29,11 @@ func (s *session) list() bool {
 }
 
 // holds answers HOLDS.
-func (s *session) holds() bool {
+func (s *session) holds(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	t, err := s.node.Table(s.ctx, false)
+	t, err := s.visibleTable(q)
 	if err != nil {
 		return s.refuse(fault(err))
 	}

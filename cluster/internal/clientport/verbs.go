@@ -11,6 +11,10 @@ import (
 // execute answers a request, and reports whether the session goes on.
 func (s *session) execute(q transport.Request) bool {
 	s.addHost(&q)
+	if err := s.checkPlaintext(q); err != nil {
+		s.sendFinalError(fault(err))
+		return false
+	}
 	switch q.Verb {
 	case transport.VerbEOF:
 		s.flush()
@@ -38,6 +42,9 @@ func (s *session) execute(q transport.Request) bool {
 		s.dead(q)
 		return true
 	}
+	if q.Fault == nil && s.cfg.Access.HasRules() {
+		q.Fault = s.checkRules(q)
+	}
 	if q.Fault != nil {
 		if q.Verb == transport.VerbLock {
 			s.last = nil
@@ -54,13 +61,13 @@ func (s *session) execute(q transport.Request) bool {
 	case transport.VerbStatus:
 		return s.status(q)
 	case transport.VerbList:
-		return s.list()
+		return s.list(q)
 	case transport.VerbRenew:
 		return s.renew(q)
 	case transport.VerbCancel:
 		return s.cancelLast()
 	case transport.VerbHolds:
-		return s.holds()
+		return s.holds(q)
 	case transport.VerbAnchor:
 		return s.anchor(q)
 	}
@@ -152,7 +159,7 @@ func (s *session) breakLock(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	res, err := s.node.Submit(s.ctx, fsm.Break{Locks: q.Locks, By: q.User, Fence: fsm.Fence(q.Fence)})
+	res, err := s.cfg.Access.Break(s.ctx, s.caller(q), fsm.Break{Locks: q.Locks, By: q.User, Fence: fsm.Fence(q.Fence)})
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
@@ -160,7 +167,7 @@ func (s *session) breakLock(q transport.Request) bool {
 		return s.refuse(refusedFault(res))
 	}
 	if len(res.Broken) > 0 {
-		s.log.Info("locks broken", "locks", transport.ExcerptList(q.Locks), "owners", transport.ExcerptList(res.Broken), "by", transport.Excerpt(q.User), "client", s.conn.RemoteAddr())
+		s.log.Info("locks broken", "locks", transport.ExcerptList(q.Locks), "owners", transport.ExcerptList(res.Broken), "by", transport.Excerpt(q.User), "who", s.caller(q).String(), "client", s.conn.RemoteAddr())
 	}
 	for _, owner := range res.Broken {
 		s.out = transport.AppendBroke(s.out, owner)
@@ -206,7 +213,7 @@ func (s *session) dead(q transport.Request) {
 	err := error(nil)
 	if q.Fault != nil {
 		err = q.Fault
-	} else {
+	} else if err = s.cfg.Access.MayReportDeath(s.caller(q)); err == nil {
 		err = s.node.Dead(s.ctx, fsm.Process{Host: q.DeadHost, PID: q.DeadPID})
 	}
 	if err != nil {

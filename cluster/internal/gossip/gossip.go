@@ -1,5 +1,6 @@
 // Package gossip uses memberlist to tell nodes about each other, and about processes that have
-// ended.
+// ended. With keys, it encrypts (keys.go), and believes nothing about a server without a proof
+// (proof.go).
 package gossip
 
 import (
@@ -15,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,6 +24,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
 )
 
 const (
@@ -48,7 +51,14 @@ type Member struct {
 	Agent   bool   `json:"a,omitempty"`
 	Version string `json:"v,omitempty"`
 
+	Keys     string `json:"k,omitempty"` // ids of its keys, with blanks between them
+	Insecure bool   `json:"o,omitempty"` // it has keys, and accepts plaintext too
+
 	IP net.IP `json:"-"` // where its gossip comes from
+
+	gossipAddr string
+	generation int  // of the memberlist that has reported it
+	failed     bool // the log says that it could not be proved
 }
 
 // Config is what Gossip needs from its node.
@@ -67,6 +77,15 @@ type Config struct {
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when a process has ended; repeated calls do no harm
+
+	// The following fields are for a node with keys.
+	Keys     func() []Key           // at least one, the preferred one first; nil for a node without keys
+	Insecure bool                   // plaintext is accepted, and is sent while a member has no key
+	Refused  func(from, why string) // called for each packet and connection that cannot be decrypted
+
+	// Prove returns nil if the server with this id answers at this address of a peer port. If
+	// Prove is nil, gossip about servers is believed.
+	Prove func(id, addr string) error
 }
 
 // Gossip is this node's membership in memberlist. It knows the other members and their
@@ -74,14 +93,27 @@ type Config struct {
 type Gossip struct {
 	Config
 	log     hclog.Logger
-	list    *memberlist.Memberlist
+	conf    *memberlist.Config
+	list    atomic.Pointer[memberlist.Memberlist]
 	deaths  *memberlist.TransmitLimitedQueue
 	changed chan struct{} // gets a token when members come, go or change
 	named   chan struct{} // gets a token when a member has told its name
 
-	mu      sync.Mutex
-	members map[string]Member // by id
-	foreign map[string]bool   // ids of other clusters that the log has already reported
+	// These get a token when a member has come, gone or changed; when a server needs a proof;
+	// when Rekey is called; and when no other node has answered.
+	regrouped, claimed, rekeyed, joinFailed chan struct{}
+
+	sending string // id of the key that encrypts; only for keepKeyed
+
+	replacing sync.Mutex // held while list is replaced or closed
+	stopped   bool       // list has been shut down
+	closed    bool
+
+	mu         sync.Mutex
+	generation int               // counts the values of list
+	members    map[string]Member // by id
+	unproved   map[string]Member // servers that Config.Prove has not confirmed yet, by id
+	foreign    map[string]bool   // ids of other clusters that the log has already reported
 
 	lost map[string]bool // ids of members that have left or do not answer
 
@@ -94,10 +126,12 @@ type Gossip struct {
 func Open(c Config) (*Gossip, error) {
 	g := &Gossip{
 		Config: c, log: c.Log.Named("gossip"),
-		changed: make(chan struct{}, 1),
-		named:   make(chan struct{}, 1),
-		members: make(map[string]Member),
-		foreign: make(map[string]bool),
+		changed:   make(chan struct{}, 1),
+		named:     make(chan struct{}, 1),
+		regrouped: make(chan struct{}, 1), claimed: make(chan struct{}, 1), rekeyed: make(chan struct{}, 1), joinFailed: make(chan struct{}, 1),
+		members:  make(map[string]Member),
+		unproved: make(map[string]Member),
+		foreign:  make(map[string]bool),
 
 		lost:       make(map[string]bool),
 		lastGossip: make(map[string]string),
@@ -145,16 +179,51 @@ func Open(c Config) (*Gossip, error) {
 	conf.Delegate = g
 	conf.Events = g
 	conf.Conflict = g
-	conf.Logger = log.New(memberlistLog{g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), g.log}, "", 0)
-	list, err := memberlist.Create(conf)
+	conf.Logger = log.New(memberlistLog{g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), g.log, c.Refused}, "", 0)
+	if g.conf = conf; c.Keys != nil {
+		choices := g.choices()
+		if g.sending = choices[0]; c.Insecure {
+			g.sending = plaintext // until it is known that all members have keys
+		}
+		conf.Keyring, conf.GossipVerifyIncoming = &memberlist.Keyring{}, !c.Insecure
+		installKeys(conf.Keyring, c.Keys(), g.sending)
+	}
+	err = g.create()
 	if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) {
 		err = syscall.EADDRINUSE // memberlist returns this error only as text
 	}
 	if err != nil {
 		return nil, fmt.Errorf("gossip on %s: %w (give another --gossip, or stop the program that uses this address)", c.Bind, err)
 	}
-	g.list = list
 	return g, nil
+}
+
+// create makes the memberlist.
+func (g *Gossip) create() error {
+	g.mu.Lock()
+	g.generation++
+	g.mu.Unlock()
+	conf := *g.conf
+	conf.GossipVerifyOutgoing = g.sending != plaintext
+	list, err := memberlist.Create(&conf)
+	if err == nil {
+		g.conf.BindPort, g.conf.AdvertisePort = conf.BindPort, conf.AdvertisePort // Create has chosen them if they were 0
+		g.list.Store(list)
+	}
+	return err
+}
+
+// Run does the regular work of gossip until the node stops.
+func (g *Gossip) Run() {
+	var jobs sync.WaitGroup
+	defer jobs.Wait()
+	if g.Keys != nil {
+		jobs.Go(g.keepKeyed)
+	}
+	if g.Prove != nil {
+		jobs.Go(g.keepProving)
+	}
+	g.keepJoined()
 }
 
 func (g *Gossip) size() int {
@@ -165,17 +234,23 @@ func (g *Gossip) size() int {
 
 // Announce tells the others that something about this node has changed.
 func (g *Gossip) Announce() {
-	if err := g.list.UpdateNode(leaveTimeout); err != nil {
+	if err := g.list.Load().UpdateNode(leaveTimeout); err != nil {
 		g.log.Debug("cannot tell the other nodes about a change of this node", "error", err)
 	}
 }
 
 // Close tells the other members that this node leaves, and stops gossip.
 func (g *Gossip) Close() {
-	if err := g.list.Leave(leaveTimeout); err != nil {
+	g.replacing.Lock()
+	defer g.replacing.Unlock()
+	if g.closed = true; g.stopped {
+		return // Leave panics after Shutdown
+	}
+	g.stopped = true
+	if err := g.list.Load().Leave(leaveTimeout); err != nil {
 		g.log.Debug("cannot tell the other nodes that this node leaves", "error", err)
 	}
-	if err := g.list.Shutdown(); err != nil {
+	if err := g.list.Load().Shutdown(); err != nil {
 		g.log.Debug("cannot stop gossip", "error", err)
 	}
 }
@@ -208,6 +283,9 @@ func (g *Gossip) pick(wanted func(Member) bool) (list []Member) {
 func (g *Gossip) checkSelf() error {
 	m := g.Self()
 	m.Cluster = strings.Repeat("0", idLength)
+	if m.Keys != "" {
+		m.Keys = strings.Repeat("0", keys.MaxKeys*(keys.IDLength+1)) // the key file may grow
+	}
 	m.Host, m.Client, m.Version = "", "", ""
 	if over := len(encoded(m)) - memberlist.MetaMaxSize; over > 0 {
 		return fmt.Errorf("the node's name and its advertised address are together %d bytes too long for gossip (give a shorter --name or --advertise)", over)
@@ -272,7 +350,7 @@ func (g *Gossip) Spread(gone fsm.ProcessGone) {
 		}
 		b = encoded(gone)
 	}
-	if g.list.NumMembers() > 1 { // without other members, the broadcast would stay in the queue for ever
+	if g.list.Load().NumMembers() > 1 { // without other members, the broadcast would stay in the queue for ever
 		g.deaths.QueueBroadcast(broadcast(b))
 	}
 }
@@ -300,10 +378,12 @@ func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	g.mu.Lock()
 	was := g.members[m.Name]
 	delete(g.members, m.Name)
+	delete(g.unproved, m.Name)
 	g.lost[m.Name] = true
 	g.mu.Unlock()
 	g.logGone(was, m.State)
-	g.signalChanged()
+	signal(g.changed)
+	signal(g.regrouped)
 }
 
 // NotifyConflict implements memberlist.ConflictDelegate.
@@ -318,37 +398,47 @@ func (g *Gossip) note(node *memberlist.Node) {
 		g.log.Warn("another node is ignored, because its description of itself cannot be read", "addr", node.Address(), "error", errors.Join(err))
 		return
 	}
-	m.IP = node.Addr
+	m.IP, m.gossipAddr = node.Addr, node.Address()
 	own := g.Cluster()
 	g.mu.Lock()
-	g.members[m.ID] = m
-	if m.Addr != "" {
-		g.lastAddr[m.ID], g.lastName[m.ID], g.lastGossip[m.ID] = m.Addr, m.Name, node.Address()
+	m.generation = g.generation
+	if g.needsProof(m) {
+		g.unproved[m.ID] = m
+		signal(g.claimed)
+	} else {
+		g.admit(m)
 	}
-	back := g.lost[m.ID]
-	delete(g.lost, m.ID)
 	warnOfCluster := own != "" && m.Cluster != "" && m.Cluster != own && !g.foreign[m.Cluster]
 	if warnOfCluster {
 		g.foreign[m.Cluster] = true
 	}
 	g.mu.Unlock()
-	if back {
-		g.logBack(m)
-	}
 	if warnOfCluster {
 		g.log.Error("a node of another cluster has connected by gossip: correct --join, or start one of the two nodes with an empty --data-dir",
 			"name", m.Name, "addr", node.Address(), "cluster", m.Cluster, "own", own)
 	}
-	g.signalChanged()
-	select {
-	case g.named <- struct{}{}:
-	default:
-	}
+	signal(g.regrouped)
 }
 
-func (g *Gossip) signalChanged() {
+// admit lists a member. The caller holds g.mu.
+func (g *Gossip) admit(m Member) {
+	g.members[m.ID] = m
+	delete(g.unproved, m.ID)
+	if m.Addr != "" {
+		g.lastAddr[m.ID], g.lastName[m.ID], g.lastGossip[m.ID] = m.Addr, m.Name, m.gossipAddr
+	}
+	if g.lost[m.ID] {
+		delete(g.lost, m.ID)
+		g.logBack(m)
+	}
+	signal(g.changed)
+	signal(g.named)
+}
+
+// signal puts a token into a channel, unless it has one.
+func signal(ch chan<- struct{}) {
 	select {
-	case g.changed <- struct{}{}:
+	case ch <- struct{}{}:
 	default:
 	}
 }

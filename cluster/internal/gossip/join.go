@@ -39,9 +39,9 @@ func (g *Gossip) checkJoin() error {
 	return nil
 }
 
-// KeepJoined looks for the cluster, and for its lost servers. memberlist forgets dead members,
-// so without KeepJoined neither side would look for the other after a long network partition.
-func (g *Gossip) KeepJoined() {
+// keepJoined looks for the cluster, and for its lost servers. memberlist forgets dead members,
+// so without keepJoined neither side would look for the other after a long network partition.
+func (g *Gossip) keepJoined() {
 	wait, began, warned := joinEvery, time.Now(), false
 	for {
 		to, all := g.toJoin()
@@ -51,7 +51,7 @@ func (g *Gossip) KeepJoined() {
 		var err error
 		for _, i := range rand.Perm(len(to)) {
 			// One node that answers knows the others of its cluster.
-			if _, failed := g.list.Join(to[i : i+1]); failed != nil {
+			if _, failed := g.list.Load().Join(to[i : i+1]); failed != nil {
 				err = failed
 			} else if !all {
 				break
@@ -60,13 +60,17 @@ func (g *Gossip) KeepJoined() {
 				break
 			}
 		}
-		switch alone := len(to) > 0 && all && g.alone(); {
+		alone := len(to) > 0 && all && g.alone()
+		if alone {
+			signal(g.joinFailed)
+		}
+		switch {
 		case alone && !warned && time.Since(began) > joinWarn:
 			warned = true
-			g.log.Warn("no other node answers at the addresses of --join; will retry", "join", g.Join, "error", inOneLine(err))
+			g.log.Warn("no other node answers at the addresses of --join, or the nodes there have another key; will retry", "join", g.Join, "error", inOneLine(err))
 		case warned && !alone:
 			warned = false
-			g.log.Info("other nodes found", "members", g.list.NumMembers())
+			g.log.Info("other nodes found", "members", g.list.Load().NumMembers())
 		}
 		next := lookEvery
 		if len(to) > 0 {
@@ -101,7 +105,7 @@ func (g *Gossip) alone() bool {
 	return !slices.ContainsFunc(g.Servers(), func(m Member) bool { return m.ID != g.ID })
 }
 
-// toJoin returns the gossip addresses that KeepJoined should join now. A node that knows no
+// toJoin returns the gossip addresses that keepJoined should join now. A node that knows no
 // other server joins the addresses of --join. So does a server that has no cluster yet. Any
 // other server joins the addresses of the lost servers. An agent does not look for lost
 // servers, because the servers do that. If the result all is true, the caller must join the

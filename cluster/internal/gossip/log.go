@@ -3,6 +3,7 @@ package gossip
 import (
 	"bytes"
 	"io"
+	"regexp"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
@@ -10,12 +11,22 @@ import (
 
 // memberlistLog receives memberlist's log lines, and lowers routine ones to debug level.
 type memberlistLog struct {
-	out   io.Writer
-	debug hclog.Logger
+	out     io.Writer
+	debug   hclog.Logger
+	refused func(from, why string) // nil for a node without keys
 }
+
+// undecrypted matches the lines with which memberlist drops a packet or a connection before it
+// has read a message from it. It has no other way to report them (ingestPacket and handleConn in
+// its net.go).
+var undecrypted = regexp.MustCompile(`memberlist: (?:Decrypt packet failed|failed to receive): (.*(?:crypt|too small).*) from=(\S+)`)
 
 // Write implements io.Writer. Each call is a line.
 func (l memberlistLog) Write(line []byte) (int, error) {
+	if m := undecrypted.FindSubmatch(line); m != nil && l.refused != nil {
+		l.refused(string(m[2]), string(m[1]))
+		return len(line), nil
+	}
 	for _, routine := range []string{"Suspect ", "Marking ", "Refuting ", "Failed UDP ping", "Failed fallback", "Got ping for unexpected", "Push/Pull with", "Was able to connect"} {
 		if bytes.Contains(line, []byte(routine)) {
 			l.debug.Debug(string(bytes.TrimSpace(line)))

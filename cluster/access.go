@@ -1,0 +1,98 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+// Access has a node's keys, and says who may do what.
+type Access = access.Config
+
+// Rule says who may take, break and list the locks whose names begin with a prefix.
+type Rule = access.Rule
+
+// ErrAccess is wrapped by the error of [Open] if Config.Access or one of its files is wrong.
+var ErrAccess = access.ErrConfig
+
+func (n *Node) openAccess() (err error) {
+	id := keys.Identity{Role: keys.Server, Name: n.cfg.Name, Hosts: append([]string{n.host, n.cfg.Host}, n.cfg.HTTPNames...)}
+	if n.cfg.Agent {
+		id.Role = keys.Agent
+	}
+	n.access, err = access.New(n.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.holds, Token: n.token}, n.log)
+	if err == nil {
+		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
+	}
+	return err
+}
+
+// Reload reads the node's keys and certificates again, and replaces its lock rules. If the files
+// or the rules are wrong, the old ones stay in use.
+func (n *Node) Reload(rules []Rule) error {
+	err := n.access.Reload()
+	if n.gossip != nil {
+		n.gossip.Rekey()
+	}
+	return errors.Join(err, n.access.SetRules(n.ctx, rules))
+}
+
+// SecureHTTP returns a listener for the HTTP port that also speaks TLS, if the node has keys or
+// certificates.
+func (n *Node) SecureHTTP(ln net.Listener) net.Listener { return n.access.HTTPPort().Listener(ln) }
+
+// accessControl is for NewHTTPServer. AdminNode cannot get this method, because other programs
+// implement that interface.
+func (n *Node) accessControl() *access.Control { return n.access }
+
+// secureGossip adds the keys to the configuration of gossip.
+func (n *Node) secureGossip(c *gossip.Config) {
+	if n.access.Strict() {
+		dial := func(ctx context.Context, addr string) (net.Conn, error) { return n.dialPeer(ctx, addr, headerProof) }
+		c.Prove = func(id, addr string) error { return n.access.Prove(n.ctx, dial, id, addr) }
+	}
+	if len(n.access.Keys()) == 0 {
+		return
+	}
+	c.Insecure = n.cfg.Access.Insecure
+	c.Refused = func(from, why string) { _ = n.access.Refuse(access.At(from), access.Gossip, "gossip", "%s", why) }
+	c.Keys = func() (list []gossip.Key) {
+		for _, k := range n.access.Keys() {
+			list = append(list, gossip.Key{ID: k.ID(), Secret: k.Gossip()})
+		}
+		return list
+	}
+}
+
+func (n *Node) holds(ctx context.Context, q access.HoldQuery) (list []access.Hold, err error) {
+	if n.replica == nil {
+		return decoded[[]access.Hold](n.askServer(ctx, askHolds, mustJSON(q)))
+	}
+	err = n.view(ctx, func(m *fsm.Machine) { list = q.Answer(m) })
+	return list, err
+}
+
+func (n *Node) token(ctx context.Context, q access.TokenQuery) (revoked bool, err error) {
+	if n.replica == nil {
+		return decoded[bool](n.askServer(ctx, askToken, mustJSON(q)))
+	}
+	if err := n.view(ctx, func(m *fsm.Machine) { revoked = m.Revoked(q.ID) }); err != nil || revoked || !q.Revoke {
+		return revoked, err
+	}
+	if n.format() < fsm.FormatTokens {
+		_, behind := n.sharedFormat()
+		return false, Refusal(fmt.Sprintf("tokens can be revoked once all nodes are upgraded and connected (missing: %s): try again then, or rotate the key", strings.Join(behind, ", ")))
+	}
+	res, err := n.Submit(ctx, fsm.RevokeToken{ID: q.ID})
+	if err == nil && res.Code == fsm.Refused {
+		err = Refusal(res.Reason)
+	}
+	return err == nil, err
+}

@@ -1,0 +1,149 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/user"
+	"regexp"
+	"strconv"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Caller is the other end of a connection, or the sender of a request.
+type Caller struct {
+	// Role is the role of its certificate (server, agent or client), the role of its token
+	// (admin, operator or reader), or none. On a UNIX socket, root and the node's own user have
+	// the role admin.
+	Role string
+
+	User string     // empty if it is not known
+	From string     // its address, or the path of a UNIX socket
+	IP   netip.Addr // 127.0.0.1 on a UNIX socket
+
+	proof string // where Role or User comes from, for the log
+	tls   bool
+	unix  bool
+}
+
+// String describes the caller for the log.
+func (c Caller) String() string {
+	s := cmp.Or(transport.Excerpt(c.User), "unknown") + " (role " + cmp.Or(c.Role, keys.None.String())
+	if c.proof != "" {
+		s += ", " + c.proof
+	}
+	return s + ")"
+}
+
+// IsAdmin reports whether the caller is an administrator.
+func (c Caller) IsAdmin() bool { return c.Role == keys.Admin || c.Role == keys.Server.String() }
+
+// isOperator reports whether the caller may break all locks.
+func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operator }
+
+// OnSocket reports whether the caller has connected to a UNIX socket.
+func (c Caller) OnSocket() bool { return c.unix }
+
+// Claiming returns the caller with the user that its request names, unless the user is known.
+func (c Caller) Claiming(user string) Caller {
+	if c.User == "" {
+		c.User, c.proof = user, "name not proved"
+	}
+	return c
+}
+
+// defaultOwner matches HOST_PID_USER, which clients use as the owner by default.
+var defaultOwner = regexp.MustCompile(`^.*?_[0-9]+_(.*)$`)
+
+// UserOf returns the user in the name of an owner. A name of another form is itself the user.
+func UserOf(owner string) string {
+	if m := defaultOwner.FindStringSubmatch(owner); m != nil {
+		return m[1]
+	}
+	return owner
+}
+
+// At returns a caller of which only the address is known.
+func At(addr string) Caller {
+	c := Caller{Role: keys.None.String(), From: addr}
+	if a, err := netip.ParseAddrPort(addr); err == nil {
+		c.IP = a.Addr().Unmap().WithZone("")
+	}
+	return c
+}
+
+// CallerOf returns who is at the other end of a connection. Something must have been read from
+// the connection, because the first Read makes the handshake.
+func CallerOf(conn net.Conn) Caller {
+	if u, ok := transport.Find[*net.UnixConn](conn); ok {
+		return onSocket(u)
+	}
+	c := At(conn.RemoteAddr().String())
+	if s := secured(conn); s != nil {
+		c.tls = true
+		if p := s.Peer(); p.Role != keys.None {
+			c.Role, c.User, c.proof = p.Role.String(), p.Name, "certificate"
+			if p.Key != "" {
+				c.proof = "key " + p.Key
+			}
+		}
+	}
+	return c
+}
+
+// onSocket asks the kernel which user has connected.
+func onSocket(conn *net.UnixConn) Caller {
+	c := Caller{Role: keys.None.String(), From: conn.LocalAddr().String(), IP: netip.AddrFrom4([4]byte{127, 0, 0, 1}), unix: true}
+	cred, err := transport.PeerCredentials(conn)
+	if err != nil {
+		return c
+	}
+	uid := strconv.Itoa(int(cred.Uid))
+	c.User, c.proof = "uid"+uid, "uid "+uid
+	if u, err := user.LookupId(uid); err == nil {
+		c.User = u.Username
+	}
+	if cred.Uid == 0 || int(cred.Uid) == os.Getuid() {
+		c.Role = keys.Admin
+	}
+	return c
+}
+
+// WithToken returns the caller with the role and the name in its token. An error that is not a
+// [Denied] means that the cluster could not say whether the token is revoked.
+func (a *Control) WithToken(ctx context.Context, c Caller, text, what string) (Caller, error) {
+	switch {
+	case len(a.Keys()) == 0:
+		return c, a.Refuse(c, BadToken, what, "this node has no key, so it cannot check a token")
+	case !c.tls && !c.IP.IsLoopback():
+		return c, a.Refuse(c, BadToken, what, "the token has crossed the network without TLS: revoke it, and use https with a new one")
+	}
+	t, err := a.creds.CheckToken(text)
+	if err != nil {
+		return c, a.Refuse(c, BadToken, what, "%v", err)
+	}
+	bearer := c
+	bearer.Role, bearer.User, bearer.proof = t.Role, t.Name, t.String()
+	switch revoked, err := a.cluster.Token(ctx, TokenQuery{ID: uint64(t.ID)}); {
+	case err != nil:
+		return c, fmt.Errorf("cannot find out whether the token is revoked: %w", err)
+	case revoked:
+		return c, a.Refuse(bearer, BadToken, what, "%v is revoked", t)
+	}
+	return bearer, nil
+}
+
+// Revoke makes the whole cluster refuse a token from now on.
+func (a *Control) Revoke(ctx context.Context, id keys.TokenID) error {
+	if a.cluster.Token == nil {
+		return errors.ErrUnsupported
+	}
+	_, err := a.cluster.Token(ctx, TokenQuery{ID: uint64(id), Revoke: true})
+	return err
+}

@@ -1,0 +1,141 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+// Config has a node's settings for access. With the zero value, the node has no credentials,
+// and every client may take, list and break every lock.
+type Config struct {
+	// KeyFile has the cluster keys, one on each line.
+	KeyFile string
+
+	// TLSCert, TLSKey and TLSCA are PEM files of a site with its own authority. With them,
+	// KeyFile is only for gossip and tokens.
+	TLSCert, TLSKey, TLSCA string
+
+	// Insecure makes a node with credentials also work with nodes that have none.
+	Insecure bool
+
+	// Plaintext says which clients may connect without TLS: "any" (the default), "loopback"
+	// or "off". Clients on a UNIX socket always may.
+	Plaintext string
+
+	// Break says who may break a lock: "any" (the default), "owner" or "admin". Operators
+	// and administrators always may.
+	Break string
+
+	Rules []Rule
+}
+
+// Check returns an error if a setting has an unknown value.
+func (c Config) Check() error {
+	switch c.Plaintext {
+	case "", "any", "loopback", "off":
+	default:
+		return fmt.Errorf("--plaintext %q is unknown: use any, loopback or off", c.Plaintext)
+	}
+	switch c.Break {
+	case "", "any", "owner", "admin":
+	default:
+		return fmt.Errorf("--break %q is unknown: use any, owner or admin", c.Break)
+	}
+	return nil
+}
+
+// Cluster is what a Control needs of its node.
+type Cluster struct {
+	Submit func(context.Context, fsm.Command) (fsm.Result, error)
+	Holds  func(context.Context, HoldQuery) ([]Hold, error)            // a linearizable read
+	Token  func(context.Context, TokenQuery) (revoked bool, err error) // nil if tokens cannot be revoked
+}
+
+// TokenQuery asks whether a token is revoked. With Revoke, it revokes the token first.
+type TokenQuery struct {
+	ID     uint64 `json:"id"`
+	Revoke bool   `json:"revoke,omitempty"`
+}
+
+// Control is the access control of one node. Any goroutine may call its methods.
+type Control struct {
+	cfg     Config
+	cluster Cluster
+	log     hclog.Logger
+	creds   *keys.Credentials // nil if the node has none
+	rules   atomic.Pointer[rules]
+	refused refusals
+}
+
+// ErrConfig is wrapped by the errors about a wrong setting or file.
+var ErrConfig = errors.New("wrong setting")
+
+type configError struct{ error }
+
+func (configError) Is(target error) bool { return target == ErrConfig }
+
+// New reads the files of a node. The identity goes into the certificates that the node issues
+// itself.
+func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log hclog.Logger) (*Control, error) {
+	a := Open(cluster, log)
+	a.cfg = c
+	a.cfg.Plaintext, a.cfg.Break = cmp.Or(c.Plaintext, "any"), cmp.Or(c.Break, "any")
+	err := c.Check()
+	if files := (keys.Files{Keys: c.KeyFile, Cert: c.TLSCert, CertKey: c.TLSKey, CA: c.TLSCA}); err == nil && files != (keys.Files{}) {
+		a.creds, err = keys.Load(files, id)
+	}
+	if err == nil {
+		err = a.SetRules(ctx, c.Rules)
+	}
+	if err != nil {
+		return nil, configError{err}
+	}
+	return a, nil
+}
+
+// Open returns the Control for the zero Config. Of the cluster, it needs only Submit.
+func Open(cluster Cluster, log hclog.Logger) *Control {
+	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log}
+	a.rules.Store(&rules{})
+	return a
+}
+
+// Keys returns the cluster keys, in the order of the file.
+func (a *Control) Keys() []keys.Key {
+	if a.creds == nil {
+		return nil
+	}
+	return a.creds.Keys()
+}
+
+// KeyIDs returns the ids of [Control.Keys].
+func (a *Control) KeyIDs() (ids []string) {
+	for _, k := range a.Keys() {
+		ids = append(ids, k.ID())
+	}
+	return ids
+}
+
+// Strict reports whether other nodes must prove their role.
+func (a *Control) Strict() bool { return a.creds != nil && !a.cfg.Insecure }
+
+// Reload reads the keys and certificates again. It closes the connections that were made with a
+// key or an authority that is gone. After an error, everything stays as it was.
+func (a *Control) Reload() error {
+	if a.creds == nil {
+		return nil
+	}
+	changed, err := a.creds.Reload()
+	if changed {
+		a.log.Info("new keys or certificates are in use", "keys", a.KeyIDs(), "connections_closed", a.creds.CloseUntrusted())
+	}
+	return err
+}

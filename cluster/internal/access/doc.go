@@ -1,0 +1,18 @@
+// Package access decides who may do what at a node's ports. It finds out who is at the other end
+// of a connection, applies the node's settings and lock rules, and logs and counts each refusal.
+// Package keys has the cryptography, and docs/security.md the design.
+//
+// Each port gets its connections through a [Control]. A connection that begins with the first
+// byte of TLS gets a handshake; any other one is plaintext. [CallerOf] then tells who has
+// connected.
+//
+// # What must hold
+//
+//   - A node with credentials and without Config.Insecure sends and accepts nothing in
+//     plaintext on its peer port. It never falls back to plaintext.
+//   - Only a server's certificate opens a Raft connection.
+//   - Only an administrator changes the cluster. The kernel, a server's certificate or a token
+//     proves that.
+//   - Without lock rules and with the default settings, clients may do all that they could do
+//     with IPC::Locker.
+package access

@@ -1,0 +1,180 @@
+package access
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// HoldQuery asks for the hold with a fence. If Fence is 0, it asks for the holds of Locks. Names
+// are in the form of transport.ToUTF8, here and in [Hold], because nodes send both as JSON.
+type HoldQuery struct {
+	Locks []string  `json:"locks,omitempty"`
+	Fence fsm.Fence `json:"fence,omitempty"`
+}
+
+// Hold is what a Control needs to know of a hold.
+type Hold struct {
+	Fence fsm.Fence `json:"fence"`
+	Owner string    `json:"owner"`
+	Locks []string  `json:"locks"`
+}
+
+// Answer looks the query up in a table.
+func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
+	holds := []*fsm.Hold{m.Hold(q.Fence)}
+	if q.Fence == 0 {
+		for _, name := range transport.ListFromUTF8(q.Locks) {
+			holds = append(holds, m.Holders(name)...)
+		}
+	}
+	seen := make(map[fsm.Fence]bool)
+	for _, h := range holds {
+		if h != nil && !seen[h.Fence] {
+			seen[h.Fence] = true
+			answer = append(answer, Hold{Fence: h.Fence, Owner: transport.ToUTF8(h.Owner), Locks: transport.ListToUTF8(h.Locks)})
+		}
+	}
+	return answer
+}
+
+// HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse, Sees and
+// Visible allow everything, so a port need not find out who the caller is.
+func (a *Control) HasRules() bool { return a.rules.Load().any() }
+
+// HidesLocks reports whether Sees can return false.
+func (a *Control) HidesLocks() bool { return len(a.rules.Load()[list]) > 0 }
+
+// may returns an error if a lock rule forbids an action for one of the locks.
+func (a *Control) may(c Caller, act action, locks []string) error {
+	r := a.rules.Load()
+	for _, lock := range locks {
+		if !r.allow(c, act, lock) {
+			return a.Refuse(c, Permission, act.String()+" "+transport.ExcerptList(locks), "the lock rule for %q does not let %v at %v %v %s",
+				r.decides(act, lock).prefix, c, c.IP, act, transport.Excerpt(lock))
+		}
+	}
+	return nil
+}
+
+// MayTake returns an error if the caller may not take or release one of the locks.
+func (a *Control) MayTake(c Caller, locks []string) error { return a.may(c, take, locks) }
+
+// MayAsk returns an error if the caller may not learn who holds one of the locks. A caller that
+// a rule allows to take a lock may learn that, as it would from the answer to its LOCK.
+func (a *Control) MayAsk(c Caller, locks []string) error {
+	r := a.rules.Load()
+	return a.may(c, list, slices.DeleteFunc(slices.Clone(locks), func(lock string) bool {
+		return r.decides(take, lock) != nil && r.allow(c, take, lock)
+	}))
+}
+
+// MayUse is MayTake for the locks of the hold with a fence. If there is no such hold, exists is
+// false. The request must then end, because the fence may be given out a moment later.
+func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
+	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
+		return true, nil
+	}
+	holds, err := a.cluster.Holds(ctx, HoldQuery{Fence: fence})
+	if err != nil || len(holds) == 0 {
+		return false, err
+	}
+	return true, a.MayTake(c, transport.ListFromUTF8(holds[0].Locks))
+}
+
+// Sees reports whether the caller may list all of the locks.
+func (a *Control) Sees(c Caller, locks []string) bool {
+	r := a.rules.Load()
+	return !slices.ContainsFunc(locks, func(lock string) bool { return !r.allow(c, list, lock) })
+}
+
+// Visible returns the table without the holds and waiters that the caller may not list.
+func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
+	if a.HidesLocks() {
+		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !a.Sees(c, h.Locks) })
+		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *fsm.Wait) bool { return !a.Sees(c, w.Request.Locks) })
+	}
+	return t
+}
+
+// limitsBreaks reports whether the caller may be unable to break some locks.
+func (a *Control) limitsBreaks(c Caller) bool {
+	r := a.rules.Load()
+	return !c.IsAdmin() && (len(r[breakLock]) > 0 || !c.isOperator() && (a.cfg.Break != "any" || len(r[take]) > 0))
+}
+
+// MayReportDeath returns an error if the caller may not report that a process has ended. The
+// cluster cannot always check such a report, so it is as good as a break of any lock.
+func (a *Control) MayReportDeath(c Caller) error {
+	if a.limitsBreaks(c) {
+		return a.Refuse(c, Permission, "report the end of a process", "this could free any lock, and --break or a lock rule limits that")
+	}
+	return nil
+}
+
+// Break carries out a break if the caller may. If it may not, the error is a [Denied], and
+// nothing is broken.
+func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result, error) {
+	what := "break " + transport.ExcerptList(b.Locks)
+	switch {
+	case c.Role == keys.Reader:
+		return fsm.Result{}, a.Refuse(c, Permission, what, "a reader cannot break locks: use a token with the role operator")
+	case a.cfg.Break == "admin" && !c.isOperator():
+		return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break admin: only administrators and operators can break locks")
+	}
+	if err := a.MayConnect(c, what); err != nil {
+		return fsm.Result{}, err
+	}
+	if !a.limitsBreaks(c) {
+		return a.cluster.Submit(ctx, b)
+	}
+	if err := a.mayBreak(c, b.Locks); err != nil {
+		return fsm.Result{}, err
+	}
+	holds, err := a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	for _, h := range holds {
+		if err := a.mayBreak(c, transport.ListFromUTF8(h.Locks)); err != nil { // a hold can have further locks
+			return fsm.Result{}, err
+		}
+		if a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(transport.FromUTF8(h.Owner)) != c.User) {
+			return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break owner, and another user holds the lock: ask an operator")
+		}
+	}
+	return a.breakEach(ctx, b, holds)
+}
+
+// mayBreak applies the lock rules to a break. If no rule says who may break a lock, the callers
+// that may take it may break it, and so may operators.
+func (a *Control) mayBreak(c Caller, locks []string) error {
+	r := a.rules.Load()
+	if err := a.may(c, breakLock, locks); err != nil || c.isOperator() {
+		return err
+	}
+	return a.may(c, take, slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(breakLock, lock) != nil }))
+}
+
+// breakEach breaks holds by their fences. So it cannot hit a later hold, which was not checked.
+func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all fsm.Result, err error) {
+	if b.Fence != 0 {
+		all.Code = fsm.NotHeld // unless it is broken below
+	}
+	for _, h := range holds {
+		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence})
+		if err != nil || res.Code == fsm.Refused {
+			return res, err
+		}
+		if all.Owner = res.Owner; res.Code == fsm.Done {
+			all.Code, all.Locks, all.Broken = fsm.Done, append(all.Locks, res.Locks...), append(all.Broken, res.Broken...)
+		}
+	}
+	slices.Sort(all.Locks)
+	slices.Sort(all.Broken)
+	all.Locks, all.Broken = slices.Compact(all.Locks), slices.Compact(all.Broken)
+	return all, nil
+}

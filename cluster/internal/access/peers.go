@@ -1,0 +1,105 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+// DialFunc connects to the peer port of another node.
+type DialFunc func(ctx context.Context, addr string) (net.Conn, error)
+
+// Dialer returns a function that calls dial, and then makes the other node prove that it is a
+// server. With Config.Insecure, it connects again without TLS if the handshake fails.
+func (a *Control) Dialer(dial DialFunc) DialFunc {
+	if a.creds == nil {
+		return dial
+	}
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		raw, err := dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := a.creds.Connect(ctx, raw, keys.Server)
+		switch {
+		case err == nil:
+			return conn, nil
+		case a.cfg.Insecure && ctx.Err() == nil:
+			return dial(ctx, addr)
+		case keys.Refused(err):
+			return nil, a.Refuse(At(addr), Handshake, "answer as a server", "%v", err)
+		}
+		return nil, fmt.Errorf("TLS handshake: %w", err)
+	}
+}
+
+// MustBeServer returns an error if a connection to the peer port is from a node that has proved
+// a lower role. A connection without TLS gets here only if this node trusts all nodes.
+func (a *Control) MustBeServer(conn net.Conn, what string) error {
+	if s := secured(conn); s == nil || s.Peer().Role == keys.Server {
+		return nil
+	}
+	return a.Refuse(CallerOf(conn), WrongRole, what, "only servers may do this, and a server needs the server key")
+}
+
+// OnlyServers returns a listener that closes the connections that MustBeServer refuses.
+func (a *Control) OnlyServers(ln net.Listener, what string) net.Listener {
+	return listener{ln, func(conn net.Conn) net.Conn {
+		if a.MustBeServer(conn, what) != nil {
+			_ = conn.Close() // if it fails, the connection has ended
+			return nil
+		}
+		return conn
+	}}
+}
+
+// proofTime bounds each side's part in a proof.
+const proofTime = 2 * time.Second
+
+// proof is what a server says about itself when it is asked.
+func proof(id, addr string) string { return id + " " + addr + "\n" }
+
+// ServeProofs tells each connection the id and the advertised address of this server, until ln
+// is closed. The text fits into the socket's buffer, so no connection can delay the next one.
+func ServeProofs(ln net.Listener, id, addr string) {
+	for {
+		conn, err := ln.Accept()
+		if err != nil {
+			return
+		}
+		// After an error, the other node asks again.
+		_ = conn.SetWriteDeadline(time.Now().Add(proofTime))
+		_, _ = io.WriteString(conn, proof(id, addr))
+		_ = conn.Close()
+	}
+}
+
+// Prove checks what gossip says about a server. All nodes have the gossip key, so an agent could
+// say the same. The function dial must check that a server answers, and must reach its
+// [ServeProofs]. The server also confirms its address. Otherwise an agent could announce a relay
+// of its own, and cut the server off later.
+func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, proofTime)
+	defer cancel()
+	conn, err := dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	want := proof(id, addr)
+	got, err := io.ReadAll(io.LimitReader(conn, int64(len(want))))
+	switch {
+	case string(got) == want:
+		return nil
+	case err != nil:
+		return err
+	case len(got) == 0:
+		return io.ErrUnexpectedEOF
+	}
+	return a.Refuse(At(addr), Gossip, "announce a server", "gossip says that the server %s is at this address, but the server there has another id or address", id)
+}

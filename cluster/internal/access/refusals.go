@@ -1,0 +1,86 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Reason is the kind of a refusal, for the counters.
+type Reason string
+
+const (
+	Handshake  Reason = "handshake"  // no certificate, one that is not trusted, or an older TLS
+	Plaintext  Reason = "plaintext"  // no TLS where it is required
+	WrongRole  Reason = "role"       // a node's certificate does not allow what the node tries
+	Gossip     Reason = "gossip"     // gossip without the right key, or about a server that cannot prove itself
+	BadToken   Reason = "token"      // a token that is wrong, expired or revoked, or that came without TLS
+	Permission Reason = "permission" // the caller may not do this
+	Origin     Reason = "origin"     // a request that a foreign web page may have sent
+)
+
+// Reasons lists all values of Reason.
+var Reasons = []Reason{Handshake, Plaintext, WrongRole, Gossip, BadToken, Permission, Origin}
+
+// The log gets at most logLines refusals of one reason in each logPeriod. Otherwise anybody on
+// the network could fill the disk. The counters count all refusals.
+const (
+	logLines  = 100
+	logPeriod = time.Minute
+)
+
+type refusals struct {
+	mu     sync.Mutex
+	total  map[Reason]uint64
+	recent map[Reason]int // refusals since the time in the field since
+	since  time.Time
+}
+
+// note counts a refusal, and returns how many of its kind this logPeriod has had.
+func (r *refusals) note(reason Reason) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.total == nil {
+		r.total = make(map[Reason]uint64)
+	}
+	if r.recent == nil || time.Since(r.since) > logPeriod {
+		r.recent, r.since = make(map[Reason]int), time.Now()
+	}
+	r.total[reason]++
+	r.recent[reason]++
+	return r.recent[reason]
+}
+
+// Refusals returns the number of refusals of one kind since the node's start.
+func (a *Control) Refusals(reason Reason) uint64 {
+	a.refused.mu.Lock()
+	defer a.refused.mu.Unlock()
+	return a.refused.total[reason]
+}
+
+// Denied is the error of a request that was refused here. It says why, and what to do.
+type Denied struct {
+	Reason Reason
+	Text   string
+}
+
+func (d *Denied) Error() string { return d.Text }
+
+// IsDenied reports whether err is a [Denied].
+func IsDenied(err error) bool { return errors.As(err, new(*Denied)) }
+
+// Refuse logs and counts a refusal, and returns it as a [Denied]. The parameter what names the
+// request. The format and its arguments say why it is refused.
+func (a *Control) Refuse(c Caller, reason Reason, what, format string, args ...any) error {
+	text := transport.Printable(fmt.Sprintf(format, args...))
+	switch n := a.refused.note(reason); {
+	case n <= logLines:
+		a.log.Warn("refused", "what", what, "who", c.String(), "from", c.From, "reason", string(reason), "why", text)
+	case n == logLines+1:
+		a.log.Warn("too many refusals: further ones of this kind are only counted, for up to a minute", "reason", string(reason))
+	}
+	return &Denied{Reason: reason, Text: text}
+}

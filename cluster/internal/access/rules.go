@@ -1,0 +1,188 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Rule says who may use the locks whose names begin with Prefix. For each action, the rule with
+// the longest prefix decides, among the rules whose list for this action is not nil. If there is
+// none, everybody may. Administrators always may.
+//
+// A caller must match one entry of the list. An entry is "*", or conditions with blanks between
+// them that must all hold: "role:NAME", "user:NAME", and "host:ADDRESS", "host:NETWORK/BITS" or
+// "host:NAME".
+type Rule struct {
+	Prefix            string
+	Take, Break, List []string
+}
+
+// action is an index of rules.
+type action int
+
+const (
+	take action = iota
+	breakLock
+	list
+)
+
+func (a action) String() string { return [...]string{"take", "break", "list"}[a] }
+
+// rules has the rules of each action, the longest prefix first.
+type rules [list + 1][]allowed
+
+type allowed struct {
+	prefix string
+	who    []match
+}
+
+// match is one entry of a list. Empty fields match all callers.
+type match struct {
+	role, user string
+	hosts      []netip.Prefix
+}
+
+const (
+	maxRules   = 1000
+	lookupTime = 10 * time.Second // for all host names together
+)
+
+var roles = []string{
+	keys.None.String(), keys.Client.String(), keys.Agent.String(), keys.Server.String(), keys.Reader, keys.Operator, keys.Admin,
+}
+
+// SetRules replaces the lock rules. It looks their host names up now. After an error, the old
+// rules stay.
+func (a *Control) SetRules(ctx context.Context, given []Rule) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	defer cancel()
+	r, err := compile(given, func(name string) ([]netip.Addr, error) { return net.DefaultResolver.LookupNetIP(ctx, "ip", name) })
+	if err == nil {
+		a.rules.Store(r)
+	}
+	return err
+}
+
+func compile(given []Rule, lookup func(string) ([]netip.Addr, error)) (*rules, error) {
+	if len(given) > maxRules {
+		return nil, fmt.Errorf("%d lock rules are too many: use at most %d", len(given), maxRules)
+	}
+	var r rules
+	seen := make(map[string]bool)
+	for _, g := range given {
+		where := fmt.Sprintf("lock rule for %q", transport.Excerpt(g.Prefix))
+		switch {
+		case seen[g.Prefix]:
+			return nil, fmt.Errorf("%s: there are two: merge them", where)
+		case strings.ContainsFunc(g.Prefix, func(r rune) bool { return r <= ' ' }):
+			return nil, fmt.Errorf("%s: the name of a lock has no blanks: remove them from the prefix", where)
+		case strings.HasSuffix(g.Prefix, "*"):
+			return nil, fmt.Errorf("%s: a prefix is not a pattern: leave out the *", where)
+		}
+		seen[g.Prefix] = true
+		for act, entries := range [...][]string{take: g.Take, breakLock: g.Break, list: g.List} {
+			if entries == nil {
+				continue
+			}
+			rule := allowed{prefix: g.Prefix}
+			for _, text := range entries {
+				m, err := parseMatch(text, lookup)
+				if err != nil {
+					return nil, fmt.Errorf("%s, %v, %q: %w", where, action(act), transport.Excerpt(text), err)
+				}
+				rule.who = append(rule.who, m)
+			}
+			r[act] = append(r[act], rule)
+		}
+	}
+	for _, list := range r {
+		slices.SortFunc(list, func(a, b allowed) int { return cmp.Compare(len(b.prefix), len(a.prefix)) })
+	}
+	return &r, nil
+}
+
+var errEntry = errors.New(`wants "*", or at most one each of role:NAME, user:NAME and host:ADDRESS, with blanks between them`)
+
+func parseMatch(text string, lookup func(string) ([]netip.Addr, error)) (m match, err error) {
+	words := strings.Fields(text)
+	if len(words) == 1 && words[0] == "*" {
+		return m, nil
+	}
+	if len(words) == 0 {
+		return m, errEntry
+	}
+	for _, w := range words {
+		switch kind, value, _ := strings.Cut(w, ":"); {
+		case value == "", strings.ContainsAny(value, ",*"):
+			return m, errEntry
+		case kind == "user" && m.user == "":
+			m.user = value
+		case kind == "role" && m.role == "":
+			if m.role = value; !slices.Contains(roles, value) {
+				return m, fmt.Errorf("the role is unknown: use one of %s", strings.Join(roles, ", "))
+			}
+		case kind == "host" && m.hosts == nil:
+			if m.hosts, err = parseHost(value, lookup); err != nil {
+				return m, err
+			}
+		default:
+			return m, errEntry
+		}
+	}
+	return m, nil
+}
+
+func parseHost(text string, lookup func(string) ([]netip.Addr, error)) (hosts []netip.Prefix, err error) {
+	if strings.Contains(text, "/") {
+		p, err := netip.ParsePrefix(text)
+		if err != nil {
+			return nil, errors.New("a network is an address, a slash and a number of bits, as in 192.0.2.0/24")
+		}
+		return []netip.Prefix{p}, nil
+	}
+	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
+	ips := []netip.Addr{ip}
+	if err != nil {
+		if ips, err = lookup(text); err != nil || len(ips) == 0 {
+			return nil, fmt.Errorf("the host has no address: correct its name, or give its address (%w)", err)
+		}
+	}
+	for _, ip := range ips {
+		ip = ip.Unmap().WithZone("")
+		hosts = append(hosts, netip.PrefixFrom(ip, ip.BitLen()))
+	}
+	return hosts, nil
+}
+
+func (m match) has(c Caller) bool {
+	return (m.role == "" || m.role == c.Role) && (m.user == "" || m.user == c.User) &&
+		(m.hosts == nil || slices.ContainsFunc(m.hosts, func(p netip.Prefix) bool { return p.Contains(c.IP) }))
+}
+
+// decides returns the rule for an action on a lock, or nil.
+func (r *rules) decides(act action, lock string) *allowed {
+	for i := range r[act] {
+		if strings.HasPrefix(lock, r[act][i].prefix) {
+			return &r[act][i]
+		}
+	}
+	return nil
+}
+
+// allow reports whether the caller may do an action with a lock.
+func (r *rules) allow(c Caller, act action, lock string) bool {
+	rule := r.decides(act, lock)
+	return rule == nil || c.IsAdmin() || slices.ContainsFunc(rule.who, func(m match) bool { return m.has(c) })
+}
+
+func (r *rules) any() bool { return len(r[take])+len(r[breakLock])+len(r[list]) > 0 }

@@ -1,0 +1,70 @@
+package clientport
+
+import (
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// caller returns who has sent a request.
+func (s *session) caller(q transport.Request) access.Caller {
+	if s.client == nil {
+		s.client = new(access.CallerOf(s.conn))
+	}
+	if s.client.User != "" {
+		return *s.client
+	}
+	return s.client.Claiming(access.UserOf(q.User))
+}
+
+// checkPlaintext returns an error if this client needs TLS and does not use it. It lets
+// "proto 2" pass, so that the client gets the error in the protocol that it expects.
+func (s *session) checkPlaintext(q transport.Request) error {
+	if !s.cfg.Access.LimitsPlaintext() || q.Verb == transport.VerbProto {
+		return nil
+	}
+	return s.cfg.Access.MayConnect(s.caller(q), "use the client port")
+}
+
+// checkRules applies the lock rules to the verbs that need them before they start. It returns
+// nil if the request may go on.
+func (s *session) checkRules(q transport.Request) *transport.Fault {
+	var err error
+	switch q.Verb {
+	case transport.VerbLock:
+		err = s.cfg.Access.MayTake(s.caller(q), q.Locks)
+	case transport.VerbStatus:
+		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)
+	case transport.VerbUnlock, transport.VerbRenew, transport.VerbAnchor:
+		err = s.checkHold(q)
+	}
+	if err != nil {
+		return fault(err)
+	}
+	return nil
+}
+
+// checkHold returns an error if the client may not release, renew or anchor the hold that it
+// names. A hold that this connection has got stays usable, even if the rules have changed.
+func (s *session) checkHold(q transport.Request) error {
+	if s.held[fsm.Fence(q.Fence)] != nil {
+		return nil
+	}
+	if err := s.cfg.Access.MayTake(s.caller(q), q.Locks); err != nil || q.Fence == 0 {
+		return err
+	}
+	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Fence))
+	if err != nil || exists {
+		return err
+	}
+	if q.Verb == transport.VerbUnlock {
+		s.tellCause(q)
+	}
+	return notHeldFault(q, fsm.Result{})
+}
+
+// visibleTable returns the holds and waiters that the client may list.
+func (s *session) visibleTable(q transport.Request) (fsm.Table, error) {
+	t, err := s.node.Table(s.ctx, false)
+	return s.cfg.Access.Visible(s.caller(q), t), err
+}

@@ -1,0 +1,238 @@
+package gossip
+
+import (
+	"bytes"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A node decrypts gossip with each of its keys, but encrypts with only one. So it must choose a
+// key that all members have. Each member announces the ids of its keys for this. With the same
+// rule, a cluster changes from plaintext to its first key, and from one key to the next.
+
+// Key is a key for gossip.
+type Key struct {
+	ID     string
+	Secret []byte
+}
+
+// plaintext stands for no key, where the id of a key is expected.
+const plaintext = ""
+
+const (
+	// When all members have got keys, a node goes on in plaintext for settleTime, and for a
+	// random time of up to settlePerMember for each member. The change makes it exchange its
+	// whole state with others, so the members of a large cluster must not change all at once.
+	settleTime      = 2 * time.Second
+	settlePerMember = 100 * time.Millisecond
+
+	// rejoinCount is how many members a node joins after it has replaced its memberlist.
+	rejoinCount = 5
+
+	// staleAfter is how long a member stays listed if the new memberlist does not report it.
+	staleAfter = time.Minute
+
+	// choosePause is the least time between two choices, each of which looks at all members.
+	choosePause = 50 * time.Millisecond
+)
+
+// KeyIDs returns the ids of the member's keys.
+func (m Member) KeyIDs() []string { return strings.Fields(m.Keys) }
+
+// choices returns the keys that this node may encrypt with, the best one first.
+func (g *Gossip) choices() (ids []string) {
+	for _, k := range g.Keys() {
+		ids = append(ids, k.ID)
+	}
+	if g.Insecure {
+		ids = append(ids, plaintext)
+	}
+	return ids
+}
+
+// bestKey returns the first of the choices that all members can read. If there is none, it
+// returns the one that most of them can read.
+func bestKey(choices []string, members []Member) string {
+	best, most := choices[0], -1
+	for _, id := range choices {
+		n := 0
+		for _, m := range members {
+			if m.reads(id) {
+				n++
+			}
+		}
+		if n > most {
+			best, most = id, n
+		}
+	}
+	return best
+}
+
+func (m Member) reads(id string) bool {
+	if id == plaintext {
+		return m.Keys == "" || m.Insecure
+	}
+	return slices.Contains(m.KeyIDs(), id)
+}
+
+// others returns all other members, including the servers that have not proved themselves yet.
+func (g *Gossip) others() []Member {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	all := maps.Clone(g.members)
+	maps.Copy(all, g.unproved)
+	delete(all, g.ID)
+	return slices.Collect(maps.Values(all))
+}
+
+// Rekey makes gossip use the keys that Config.Keys returns now.
+func (g *Gossip) Rekey() { signal(g.rekeyed) }
+
+// keepKeyed chooses the key for sending again whenever the members or this node's keys change.
+func (g *Gossip) keepKeyed() {
+	var settled, swept <-chan time.Time
+	for {
+		var rekeyed, failed, waited bool
+		select {
+		case <-g.Context.Done():
+			return
+		case <-swept:
+			g.dropStale()
+		case <-g.regrouped:
+		case <-g.rekeyed:
+			rekeyed = true
+		case <-g.joinFailed:
+			failed = true
+		case <-settled:
+			waited = true
+		}
+		choices := g.choices()
+		if len(choices) == 1 && !rekeyed {
+			continue
+		}
+		members, next := g.others(), g.sending
+		switch at := slices.Index(choices, g.sending); {
+		case len(members) > 0:
+			next = bestKey(choices, members)
+		case failed, at < 0: // the cluster may use any of the choices, so try each in turn
+			next = choices[(at+1)%len(choices)]
+		}
+		needless := len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return !m.reads(plaintext) })
+		if g.sending == plaintext && next != plaintext && needless && !waited {
+			if next = plaintext; settled == nil {
+				settled = time.After(settleTime + rand.N(time.Duration(len(members))*settlePerMember))
+			}
+		} else {
+			settled = nil
+		}
+		if g.send(next, members) {
+			swept = time.After(staleAfter)
+		}
+		if rekeyed {
+			g.Announce()
+		}
+		g.pause(choosePause)
+	}
+}
+
+// send makes this node encrypt with a key from now on. It reports whether it has replaced the
+// memberlist for that: memberlist cannot turn its encryption on or off while it runs
+// (Config.GossipVerifyOutgoing is read without a lock).
+func (g *Gossip) send(id string, members []Member) (replaced bool) {
+	installKeys(g.conf.Keyring, g.Keys(), id)
+	was := g.sending
+	if g.sending = id; was == id {
+		return false
+	}
+	if len(members) > 0 && id == plaintext {
+		g.log.Warn("gossip is sent in plaintext, because a member has no key")
+	} else if len(members) > 0 {
+		g.log.Info("gossip is encrypted with another key from now on", "key", id)
+	}
+	if (was == plaintext) == (id == plaintext) || !g.replaceList() {
+		return false
+	}
+	// A member without keys comes first, because the others may not have heard of it.
+	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	rank := func(m Member) int { return slices.Index([]bool{m.Keys == "", !m.Agent, true}, true) }
+	slices.SortStableFunc(members, func(a, b Member) int { return rank(a) - rank(b) })
+	for _, m := range members[:min(len(members), rejoinCount)] {
+		if _, err := g.list.Load().Join([]string{m.gossipAddr}); err != nil {
+			g.log.Debug("cannot join a member again", "name", m.Name, "error", inOneLine(err))
+		}
+	}
+	return true
+}
+
+// installKeys makes a keyring hold exactly these keys, and encrypt with the one that has the id.
+func installKeys(ring *memberlist.Keyring, keys []Key, id string) {
+	primary := keys[max(slices.IndexFunc(keys, func(k Key) bool { return k.ID == id }), 0)]
+	old := ring.GetKeys()
+	if len(old) == len(keys) && bytes.Equal(old[0], primary.Secret) && !slices.ContainsFunc(keys, func(k Key) bool {
+		return !slices.ContainsFunc(old, func(secret []byte) bool { return bytes.Equal(secret, k.Secret) })
+	}) {
+		return
+	}
+	// Keyring.RemoveKey shifts the later keys within a list that a decryption may be reading.
+	// So first move the wanted keys to the front, and then remove from the end. The calls fail
+	// only for a key of the wrong length.
+	for _, k := range append(slices.Clone(keys), primary) {
+		_ = ring.AddKey(k.Secret)
+		_ = ring.UseKey(k.Secret)
+	}
+	for _, secret := range slices.Backward(ring.GetKeys()[len(keys):]) {
+		_ = ring.RemoveKey(secret)
+	}
+}
+
+// replaceList ends the memberlist without telling the others, and makes a new one at the same
+// address. It returns false if gossip has stopped.
+func (g *Gossip) replaceList() bool {
+	g.replacing.Lock()
+	defer g.replacing.Unlock()
+	if g.closed {
+		return false
+	}
+	_ = g.list.Load().Shutdown() // it logs its own errors
+	g.stopped = true
+	// A child process may have the old socket for a moment, between its fork and its exec.
+	for said := false; g.Context.Err() == nil; said = true {
+		err := g.create()
+		if err == nil {
+			g.stopped = false
+			return true
+		}
+		if !said {
+			g.log.Error("cannot open the gossip port again; will retry", "error", err)
+		}
+		g.replacing.Unlock()
+		g.pause(joinEvery)
+		if g.replacing.Lock(); g.closed {
+			break
+		}
+	}
+	return false
+}
+
+// dropStale forgets the members that only an earlier memberlist has known.
+func (g *Gossip) dropStale() {
+	g.mu.Lock()
+	stale := func(_ string, m Member) bool { return m.generation != g.generation }
+	maps.DeleteFunc(g.members, stale)
+	maps.DeleteFunc(g.unproved, stale)
+	g.mu.Unlock()
+	signal(g.changed)
+}
+
+// pause waits for a time, or until the node stops.
+func (g *Gossip) pause(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-g.Context.Done():
+	}
+}

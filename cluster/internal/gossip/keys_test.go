@@ -1,0 +1,164 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/memberlist"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// keyed is a member whose keys are single letters.
+type keyed struct {
+	*Gossip
+	ids   atomic.Value // string
+	heard atomic.Int32 // the pid in the latest report of a death
+	stop  func()
+}
+
+func startKeyed(t *testing.T, id, ids string, insecure bool, join *keyed) *keyed {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	k := &keyed{}
+	k.ids.Store(ids)
+	c := Config{
+		Log: hclog.NewNullLogger(), Context: ctx, ID: id, Bind: "127.0.0.1:0", Insecure: insecure,
+		Cluster: func() string { return "c" }, ServerIDs: func() []string { return nil }, Deaths: func() []fsm.ProcessGone { return nil },
+		Heard: func(gone fsm.ProcessGone) { k.heard.Store(gone.Process.PID) },
+		Self: func() Member {
+			return Member{ID: id, Name: id, Addr: id + ":1", Keys: k.ids.Load().(string), Insecure: insecure}
+		},
+	}
+	if ids != "" {
+		c.Keys = func() (list []Key) {
+			for _, id := range strings.Fields(k.ids.Load().(string)) {
+				list = append(list, Key{id, bytes.Repeat([]byte(id), 32)})
+			}
+			return list
+		}
+	}
+	if join != nil {
+		c.Join = []string{join.address()}
+	}
+	var err error
+	if k.Gossip, err = Open(c); err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	running.Go(k.Run)
+	k.stop = sync.OnceFunc(func() { k.Close(); cancel(); running.Wait() })
+	t.Cleanup(k.stop)
+	return k
+}
+
+func (k *keyed) address() string { return fmt.Sprint("127.0.0.1:", k.list.Load().LocalNode().Port) }
+
+func await(t *testing.T, what string, check func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	if err := farm.Await(ctx, what, check); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var lastPID atomic.Int32
+
+// awaitTalk waits until all members know each other's keys, and a datagram of each has reached
+// all others.
+func awaitTalk(t *testing.T, all ...*keyed) {
+	t.Helper()
+	for _, from := range all {
+		gone := fsm.ProcessGone{Process: fsm.Process{PID: lastPID.Add(1)}}
+		await(t, "a message of "+from.ID, func() error {
+			for _, to := range all {
+				if to == from || to.heard.Load() == gone.Process.PID && slices.ContainsFunc(to.All(), func(m Member) bool { return m.ID == from.ID && m.Keys == from.ids.Load() }) {
+					continue
+				}
+				return errors.Join(fmt.Errorf("%s knows %+v", to.ID, to.All()), from.list.Load().SendToAddress(memberlist.Address{Addr: to.address(), Name: to.ID}, encoded(gone)))
+			}
+			return nil
+		})
+	}
+}
+
+func TestMembersTalkAtEveryStepOfARotation(t *testing.T) {
+	t.Parallel()
+	a := startKeyed(t, "a", "x", false, nil)
+	all := []*keyed{a, startKeyed(t, "b", "x", false, a), startKeyed(t, "c", "y x", false, a)}
+	awaitTalk(t, all...)
+	for _, ids := range []string{"y x", "y", "y z", "z"} {
+		for _, k := range all {
+			k.ids.Store(ids)
+			k.Rekey()
+			awaitTalk(t, all...)
+		}
+	}
+}
+
+func TestMembersTalkAtEveryStepToTheFirstKey(t *testing.T) {
+	t.Parallel()
+	a := startKeyed(t, "a", "", false, nil)
+	b := startKeyed(t, "b", "x", true, a)
+	c := startKeyed(t, "c", "x", true, b)
+	awaitTalk(t, a, b, c)
+	before := b.list.Load()
+	a.stop()
+	await(t, "encryption", func() error {
+		if b.list.Load() == before {
+			return errors.New("b sends plaintext")
+		}
+		return nil
+	})
+	a = startKeyed(t, "late", "", false, b)
+	awaitTalk(t, a, b, c)
+	a.stop()
+	awaitTalk(t, startKeyed(t, "strict", "x", false, b), b, c)
+}
+
+func TestServerMovesOnlyAfterItsProof(t *testing.T) {
+	var honest atomic.Value
+	honest.Store("old:1")
+	g, err := Open(Config{
+		Log: hclog.NewNullLogger(), Context: t.Context(), ID: "me", Bind: "127.0.0.1:0",
+		Cluster: func() string { return "" }, Self: func() Member { return Member{ID: "me", Agent: true} },
+		Prove: func(_, addr string) error {
+			if addr != honest.Load() {
+				return errors.New("no proof")
+			}
+			return nil
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.Close()
+	hear := func(m Member) string {
+		g.note(&memberlist.Node{Name: m.ID, Meta: encoded(m)})
+		g.prove(m)
+		if list := g.Servers(); len(list) != 1 || list[0].Addr != g.Address("s") {
+			t.Fatalf("got the servers %+v and the address %q", list, g.Address("s"))
+		}
+		return g.Address("s")
+	}
+	for _, m := range []Member{{ID: "s", Addr: "old:1"}, {ID: "s", Addr: "new:1"}, {ID: "s", Agent: true}, {ID: "t", Addr: "new:1"}} {
+		if got := hear(m); got != "old:1" {
+			t.Errorf("after %+v: got %q, want the proved address", m, got)
+		}
+	}
+	honest.Store("new:1")
+	if got := hear(Member{ID: "s", Addr: "new:1"}); got != "new:1" {
+		t.Errorf("got %q, want the new address", got)
+	}
+}

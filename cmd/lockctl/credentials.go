@@ -1,0 +1,166 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+// dialTime bounds the wait for a connection to a node, and for its TLS handshake.
+const dialTime = 5 * time.Second
+
+// credentials are what lockctl shows to a node's HTTP port.
+type credentials struct {
+	keyFile, tokenFile string // from the options
+}
+
+// files returns the files with keys and certificates.
+func (c credentials) files() keys.Files {
+	if c.keyFile != "" {
+		return keys.Files{Keys: c.keyFile}
+	}
+	return keys.FromEnvironment(os.Getenv)
+}
+
+// chosen reports whether the user has chosen a role with a token or with --key-file. lockctl then
+// acts in that role, and does not look for an admin socket. A key in the environment is mainly
+// for lockersh.
+func (c credentials) chosen() bool {
+	return c.keyFile != "" || c.tokenFile != "" || os.Getenv("LOCKERD_TOKEN") != ""
+}
+
+// token returns the user's token. Without one, its Text is empty.
+func (c credentials) token() (t keys.Token, err error) {
+	if c.tokenFile != "" {
+		return keys.ReadToken(c.tokenFile)
+	}
+	if text := os.Getenv("LOCKERD_TOKEN"); text != "" {
+		if t, err = keys.ParseToken(text); err != nil {
+			err = fmt.Errorf("LOCKERD_TOKEN: %w", err)
+		}
+	}
+	return t, err
+}
+
+// route is a way to a node.
+type route struct {
+	scheme, host string
+	web          *http.Client
+	token        string // empty if there is none
+}
+
+// route returns the way to the admin socket or to the HTTP port. With a key or a token, it uses
+// TLS. The node must prove itself before it gets the token.
+func (p *program) route() (route, error) {
+	plain := &net.Dialer{Timeout: dialTime}
+	t, err := p.token()
+	if err != nil {
+		return route{}, err
+	}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: plain.DialContext} // without a proxy
+	r := route{scheme: "http", host: p.addr, web: &http.Client{Transport: transport}, token: t.Text()}
+	r.web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // could leave TLS
+	if p.socket != "" {
+		r.host = "lockerd"
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return plain.DialContext(ctx, "unix", p.socket)
+		}
+		return r, nil
+	}
+	if _, _, err := net.SplitHostPort(p.addr); err != nil {
+		return route{}, fmt.Errorf("--addr %s: must be host:port", p.addr)
+	}
+	var creds *keys.Credentials
+	switch files := p.files(); {
+	case files != keys.Files{}:
+		creds, err = keys.Load(files, keys.Identity{Name: userName()})
+	case r.token != "":
+		creds, err = t.Credentials()
+	default:
+		return r, nil
+	}
+	r.scheme = "https"
+	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, dialTime)
+		defer cancel()
+		raw, err := plain.DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := creds.Connect(ctx, raw, keys.Agent)
+		if err != nil {
+			return nil, unsent{err}
+		}
+		return conn, nil
+	}
+	return r, err
+}
+
+// lookTime bounds each question of findAdminSocket.
+const lookTime = 3 * time.Second
+
+// A scope says which nodes can carry out a command in place of the node at --addr.
+type scope bool
+
+const (
+	sameNode    scope = false
+	sameCluster scope = true
+)
+
+// findAdminSocket makes lockctl use an admin socket on this host, if the user may use one that
+// leads to the node at --addr, or to its cluster. It tries the path that this node reports, and
+// the default path. If the node does not answer and no address was given, the default path is
+// enough.
+func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
+	if p.socket != "" || p.chosen() {
+		return
+	}
+	status := func(socket string) (s api.Status, err error) {
+		q := *p
+		q.socket, q.timeout = socket, min(p.timeout, lookTime)
+		err = q.get(cmd.Context(), "/v1/status", &s)
+		return s, err
+	}
+	want, err := status("")
+	if err != nil && (cmd.Flags().Changed("addr") || p.addr != defaultAddr) {
+		return
+	}
+	for _, socket := range []string{want.AdminSocket, p.admin} {
+		if socket == "" {
+			continue
+		}
+		got, failed := status(socket)
+		if failed == nil && (err != nil || got.ID == want.ID || in == sameCluster && got.Cluster != "" && got.Cluster == want.Cluster) {
+			p.socket = socket
+			return
+		}
+	}
+}
+
+// useAdminSocket chooses the node for an order. That is the node at the admin socket, unless the
+// user has given --addr or has chosen a role. Without a socket, a key in the environment is used.
+func (p *program) useAdminSocket(cmd *cobra.Command) error {
+	given := cmd.Flags().Changed
+	switch {
+	case given("addr") && given("admin"):
+		return errors.New("--addr and --admin exclude each other")
+	case given("addr"), p.chosen() && !given("admin"):
+		return nil
+	case p.admin == "":
+		return errors.New("--admin is empty: give the path of lockerd's admin socket")
+	}
+	if _, err := os.Stat(p.admin); err != nil && !given("admin") && p.files() != (keys.Files{}) {
+		return nil
+	}
+	p.socket = p.admin
+	return nil
+}

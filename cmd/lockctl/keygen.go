@@ -1,0 +1,103 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+func (p *program) keygenCommand() *cobra.Command {
+	var agent, client, ca string
+	c := &cobra.Command{
+		Use:   "keygen",
+		Short: "Print a new cluster key, or derive the key of a lower role",
+		Long: `keygen prints a new server key. Give the file to every lockerd with --key-file. The nodes then
+encrypt their traffic, and accept only nodes that have the key. keygen needs no node.
+
+The server key allows everything. Hosts that need less can get a derived key, from which the
+server key cannot be computed. If FILE has several keys, keygen derives one from each.`,
+		Example: `  lockctl keygen >server.key
+  lockctl keygen --agent server.key >agent.key
+  lockctl keygen --client server.key >client.key
+  lockctl keygen >>server.key      # the first step of a rotation`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			var text string
+			switch given := cmd.Flags().Changed; {
+			case given("agent"):
+				text, err = fromKeys(agent, deriving(keys.Agent))
+			case given("client"):
+				text, err = fromKeys(client, deriving(keys.Client))
+			case given("ca"):
+				if text, err = fromKeys(ca, authorities); err == nil {
+					fmt.Fprint(p.out, text)
+				}
+				return err
+			default:
+				text = keys.New().Line() + "\n"
+			}
+			if err == nil {
+				p.printSecret(text)
+			}
+			return err
+		},
+	}
+	c.Flags().StringVar(&agent, "agent", "", "print the key for agents, from the key in this `file`")
+	c.Flags().StringVar(&client, "client", "", "print the key for hosts without a node, from the key in this `file`")
+	c.Flags().StringVar(&ca, "ca", "", "print the certificates with which curl checks a node, from the server key in this `file`")
+	c.MarkFlagsMutuallyExclusive("agent", "client", "ca")
+	return c
+}
+
+// fromKeys calls f for each key of a file, and joins the results.
+func fromKeys(path string, f func(keys.Key) (string, error)) (string, error) {
+	if path == "" {
+		return "", errors.New("the name of the key file is empty")
+	}
+	list, err := keys.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	var all strings.Builder
+	for _, k := range list {
+		text, err := f(k)
+		if err != nil {
+			return "", fmt.Errorf("key file %s: %w", path, err)
+		}
+		all.WriteString(text)
+	}
+	return all.String(), nil
+}
+
+func deriving(role keys.Role) func(keys.Key) (string, error) {
+	return func(k keys.Key) (string, error) {
+		lower, err := k.For(role)
+		if err != nil {
+			return "", err
+		}
+		return lower.Line() + "\n", nil
+	}
+}
+
+func authorities(k keys.Key) (string, error) {
+	text, err := k.Authorities()
+	return string(text), err
+}
+
+// printSecret prints a key or a token. If the output is a new file, it first makes the file
+// private, because a shell creates files that all users can read.
+func (p *program) printSecret(text string) {
+	if f, ok := p.out.Writer.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			if err := f.Chmod(0o600); err != nil {
+				fmt.Fprintf(p.errs, "lockctl: warning: other users may be able to read the new file: %v\n", err)
+			}
+		}
+	}
+	fmt.Fprint(p.out, text)
+}

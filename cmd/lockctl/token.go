@@ -1,0 +1,118 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+const (
+	day         = 24 * time.Hour
+	maxLifetime = 3650 * day
+)
+
+// lifetime is a flag for how long a token is valid.
+type lifetime time.Duration
+
+// Set implements pflag.Value.
+func (l *lifetime) Set(text string) error {
+	text = strings.ToLower(strings.TrimSpace(text))
+	d, err := time.ParseDuration(text)
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(number, 10, 16)
+		d = time.Duration(days) * day
+	}
+	if err != nil || d < time.Second || d > maxLifetime {
+		return fmt.Errorf("must be a time from 1s to %dd, such as 90d or 12h", maxLifetime/day)
+	}
+	*l = lifetime(d)
+	return nil
+}
+
+func (l *lifetime) String() string { return fmt.Sprintf("%dd", time.Duration(*l)/day) }
+
+// Type implements pflag.Value.
+func (*lifetime) Type() string { return "time" }
+
+func (p *program) tokenCommand() *cobra.Command {
+	var role, name string
+	valid := lifetime(30 * day)
+	c := &cobra.Command{
+		Use:   "token --role admin|operator|reader",
+		Short: "Print a token for the HTTP port, or revoke one",
+		Long: `token prints a token that is signed with the server key. It needs no node. The key comes from
+--key-file or $IPCLOCKER_KEY_FILE; of several keys, the first one signs. The token's id goes to
+standard error: keep it, to revoke the token later.
+
+The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and needs no key.
+
+  admin     may do everything
+  operator  may also break the locks of others, whatever lockerd's --break says
+  reader    may only read; lock rules can show it locks that they hide from others`,
+		Example: `  lockctl token --key-file server.key --role admin --name ann --for 90d >ann.token
+  lockctl --token-file ann.token --addr lock1:1755 transfer
+  lockctl token revoke 5f3a9c0e7b21d486`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			path := p.files().Keys
+			switch {
+			case role == "":
+				return errors.New("--role is missing: give admin, operator or reader")
+			case path == "":
+				return errors.New("a token is signed with the server key: give its file with --key-file")
+			}
+			list, err := keys.ReadFile(path)
+			if err != nil {
+				return err
+			}
+			t, err := list[0].Sign(role, name, time.Now().Add(time.Duration(valid)))
+			if err != nil {
+				return err
+			}
+			expires := time.Unix(t.Expires, 0).UTC().Format(time.RFC3339)
+			if p.json {
+				return p.printJSON(map[string]string{"token": t.Text(), "id": t.ID.String(), "role": t.Role, "name": t.Name, "expires": expires})
+			}
+			p.printSecret(t.Text() + "\n")
+			fmt.Fprintf(p.errs, "Token %v: %s as %s, until %s, signed with the key %s\n", t.ID, t.Name, t.Role, expires, list[0].ID())
+			return nil
+		},
+	}
+	c.Flags().StringVar(&role, "role", "", "`role` of the bearer: admin, operator or reader")
+	c.Flags().StringVar(&name, "name", userName(), "`name` of the bearer, for logs and lock rules")
+	c.Flags().Var(&valid, "for", "how long the token is valid, such as 90d or 12h")
+	c.AddCommand(p.revokeCommand())
+	return c
+}
+
+func (p *program) revokeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke ID|FILE",
+		Short: "Make all nodes refuse a token from now on",
+		Long: `revoke makes all nodes refuse the token with this id, or the token in this file. The log of a
+node has the id of each token that was used there. Only an administrator can revoke a token.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, err := keys.ParseTokenID(strings.TrimSpace(args[0]))
+			if err != nil {
+				t, unread := keys.ReadToken(args[0])
+				if unread != nil {
+					return fmt.Errorf("%w, and the argument is not a token file either: %w", err, unread)
+				}
+				id = t.ID
+			}
+			p.findAdminSocket(cmd, sameCluster)
+			_, err = show(cmd, p, "/v1/tokens/revoke", nil, api.RevokeRequest{ID: id.String()},
+				func(v api.RevokeRequest) { fmt.Fprintf(p.out, "Revoked: token %s\n", plain(v.ID)) })
+			return err
+		},
+	}
+}

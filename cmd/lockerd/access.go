@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"slices"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster"
+)
+
+// makeKey is the advice for a node that lacks a key.
+const makeKey = `run "lockctl keygen >server.key" once, copy the file to all hosts, and run "lockerd --key-file server.key ..."`
+
+// validateAccess checks the options for keys and permissions. The node reads the files.
+func (o *options) validateAccess() error {
+	a := o.access
+	own := a.TLSCert != "" || a.TLSKey != "" || a.TLSCA != ""
+	switch err := a.Check(); {
+	case err != nil:
+		return usageError{err}
+	case o.set["key-file"] != "" && a.KeyFile == "":
+		return usagef("--key-file is empty: give the file that lockctl keygen has made")
+	case own && (a.TLSCert == "" || a.TLSKey == "" || a.TLSCA == ""):
+		return usagef("--tls-cert, --tls-key and --tls-ca work only together: give all three")
+	case own && a.KeyFile == "" && o.gossip != off && !a.Insecure:
+		return usagef("certificates cannot encrypt gossip: give --key-file too; an agent key is enough (lockctl keygen --agent)")
+	case a.Plaintext == "off" && !o.secured() && o.path == "":
+		return usagef("--plaintext off leaves no way for clients to connect, because the node has no key: %s", makeKey)
+	}
+	return nil
+}
+
+// secured reports whether the node has a key or a certificate.
+func (o *options) secured() bool { return o.access.KeyFile != "" || o.access.TLSCert != "" }
+
+// warnOfAccess logs what is open to others.
+func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.Logger) {
+	for _, path := range []string{o.access.KeyFile, o.access.TLSKey} {
+		if info, err := os.Stat(path); err == nil && info.Mode()&0o006 != 0 {
+			log.Warn("all users of this host can use this key to administer the cluster: run chmod o-rw on it", "file", path)
+		}
+	}
+	if o.secured() {
+		if o.access.Insecure {
+			log.Warn("with --insecure, nodes without a key are trusted too: remove the option when all nodes have the key")
+		}
+		return
+	}
+	open := func(ln net.Listener) bool {
+		host, _, err := net.SplitHostPort(address(ln))
+		return err == nil && !loopback(ctx, host)
+	}
+	if open(ports.client) && o.access.Plaintext != "loopback" {
+		log.Warn("the client port is open to other hosts, and the node has no key: everyone there can take and break locks; see --key-file and --plaintext", "address", address(ports.client))
+	}
+	if open(ports.http) {
+		log.Warn("the HTTP port is open to other hosts, and the node has no key: everyone there can list and break locks; see --key-file and --break", "address", address(ports.http))
+	}
+}
+
+// reload handles SIGHUP.
+func (o *options) reload(node *cluster.Node, log hclog.Logger) {
+	var errFile error
+	if o.config != "" {
+		fresh := &options{set: map[string]string{}}
+		if errFile = fromFile(fresh, flags(fresh), o.config); errFile == nil {
+			o.access.Rules = fresh.access.Rules
+		}
+	}
+	if err := errors.Join(errFile, node.Reload(o.access.Rules)); err != nil {
+		log.Error("SIGHUP: a file cannot be used, so its old content stays in use", "error", oneLine(err))
+		return
+	}
+	log.Info("SIGHUP: keys, certificates and lock rules were read again; other options change only with a restart", "rules", len(o.access.Rules))
+}
+
+// ruleKey is the name of the tables with lock rules in the configuration file.
+const ruleKey = "rule"
+
+// readRules converts the tables [[rule]].
+func readRules(v any) (rules []cluster.Rule, err error) {
+	tables, ok := v.([]map[string]any)
+	if !ok {
+		return nil, errors.New("begin each rule with a line [[rule]]")
+	}
+	for i, table := range tables {
+		var r cluster.Rule
+		if r.Prefix, ok = table["prefix"].(string); !ok {
+			return nil, fmt.Errorf(`number %d needs a prefix in quotes; prefix = "" is for all locks`, i+1)
+		}
+		lists := map[string]*[]string{"take": &r.Take, "break": &r.Break, "list": &r.List}
+		for _, key := range slices.Sorted(maps.Keys(table)) {
+			if key == "prefix" {
+				continue
+			}
+			if lists[key] == nil {
+				return nil, fmt.Errorf("number %d has the unknown key %q: use prefix, take, break and list, and put options before the first rule", i+1, key)
+			}
+			if *lists[key], ok = texts(table[key]); !ok {
+				return nil, fmt.Errorf("number %d: %s wants %s", i+1, key, wants["stringSlice"])
+			}
+		}
+		rules = append(rules, r)
+	}
+	return rules, nil
+}
+
+// texts converts a TOML text, or a list of texts. The result is not nil for an empty list.
+func texts(v any) (list []string, ok bool) {
+	items, ok := v.([]any)
+	if !ok {
+		items = []any{v}
+	}
+	list = make([]string, len(items))
+	for i, item := range items {
+		if list[i], ok = item.(string); !ok {
+			return nil, false
+		}
+	}
+	return list, true
+}
