@@ -38,14 +38,24 @@ type Options struct {
 
 	// Volumes gives each node executors, and a second file system that they can freeze.
 	Volumes bool
+
+	// Lockctl is the path of the lockctl program, which makes a key for the nodes. If it is
+	// empty, the nodes run with --insecure.
+	Lockctl string
+
+	// DialAdmin connects to an admin socket. If it is nil, this process connects itself.
+	DialAdmin func(socket string) (net.Conn, error)
 }
 
 // Cluster is a running cluster.
 type Cluster struct {
 	Nodes []*Node
 	Far   *Far // the host without a node; nil if there is none
-	net   *netns.Network
-	data  string
+
+	ClientKey string // path of the key file for clients; empty if the nodes have no key
+
+	net  *netns.Network
+	data string
 }
 
 // Far is a host that runs pidstatd but no node, like the hosts of old clients.
@@ -78,7 +88,8 @@ type Node struct {
 	*proc.Proc
 	Host *netns.Host
 	Disk *disk.Disk
-	http string // base URL of its HTTP port
+
+	web, socket endpoint // its HTTP port, and its admin socket
 
 	Volume *disk.Disk // file system that may be frozen; nil = none
 	admin  string
@@ -142,6 +153,14 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{net: w, data: o.data()}
+	access := []string{"--insecure"}
+	if o.Lockctl != "" {
+		var key string
+		if key, c.ClientKey, err = o.makeKeys(); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+		access = []string{"--key-file", key}
+	}
 	var join []string
 	for _, h := range w.Hosts() {
 		join = append(join, net.JoinHostPort(h.IP, gossipPort))
@@ -156,9 +175,9 @@ func New(o Options) (*Cluster, error) {
 		args := []string{
 			"--name", name, "--data-dir", filepath.Join(d.Dir, "data"), "--host", h.IP, "--port", clientPort,
 			"--peer", net.JoinHostPort(h.IP, peerPort), "--gossip", net.JoinHostPort(h.IP, gossipPort),
-			"--http", net.JoinHostPort(h.IP, httpPort), "--advertise", h.IP, "--insecure",
-			"--admin", admin,
+			"--http", net.JoinHostPort(h.IP, httpPort), "--advertise", h.IP, "--admin", admin,
 		}
+		args = append(args, access...)
 		if o.Nodes > 1 {
 			args = append(args, "--bootstrap-expect", fmt.Sprint(o.Nodes), "--join", strings.Join(join, ","))
 		}
@@ -166,7 +185,7 @@ func New(o Options) (*Cluster, error) {
 		n := &Node{
 			clock: clock, admin: admin,
 			Proc: &proc.Proc{Name: name, Path: o.Binary, Args: args, Env: []string{"JX_CLOCK=" + clock}, Log: filepath.Join(o.Logs, "lockerd-"+name+".log")},
-			Host: h, Disk: d, http: "http://" + net.JoinHostPort(h.IP, httpPort),
+			Host: h, Disk: d, web: endpoint{observer, "http://" + net.JoinHostPort(h.IP, httpPort)}, socket: adminSocket(admin, o.DialAdmin),
 		}
 		c.Nodes = append(c.Nodes, n)
 		if o.Volumes {

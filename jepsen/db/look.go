@@ -79,14 +79,20 @@ var observer = &http.Client{Transport: &http.Transport{
 	DisableKeepAlives: true,
 }}
 
+// endpoint is a way to a node's HTTP API.
+type endpoint struct {
+	client *http.Client
+	url    string // without a path
+}
+
 // ErrRefused says that the node refused a request and certainly did nothing.
 var ErrRefused = errors.New("the node refused")
 
 func (n *Node) request(ctx context.Context, method, path string, body, into any) error {
-	return n.requestWithin(ctx, requestTimeout, method, path, body, into)
+	return n.requestAt(ctx, n.web, requestTimeout, method, path, body, into)
 }
 
-func (n *Node) requestWithin(ctx context.Context, limit time.Duration, method, path string, body, into any) error {
+func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, method, path string, body, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var in io.Reader
@@ -97,12 +103,12 @@ func (n *Node) requestWithin(ctx context.Context, limit time.Duration, method, p
 		}
 		in = bytes.NewReader(b)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, n.http+path, in)
+	req, err := http.NewRequestWithContext(ctx, method, at.url+path, in)
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := observer.Do(req)
+	resp, err := at.client.Do(req)
 	if err != nil {
 		return err
 	}
@@ -191,11 +197,11 @@ func (c *Cluster) Follow(now func() time.Duration) *Tail {
 func (t *Tail) follow(ctx context.Context, n *Node, now func() time.Duration) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, "GET", n.http+"/v1/events", nil)
+	req, err := http.NewRequestWithContext(ctx, "GET", n.web.url+"/v1/events", nil)
 	if err != nil {
 		return
 	}
-	resp, err := observer.Do(req)
+	resp, err := n.web.client.Do(req)
 	if err != nil {
 		return
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"slices"
 	"time"
 )
@@ -11,19 +13,33 @@ import (
 // adminTime limits a change of the leader or of the servers.
 const adminTime = 10 * time.Second
 
+// adminSocket returns the endpoint for requests that only an administrator may send. Each
+// request has a connection of its own, because a restarted node has a new socket.
+func adminSocket(path string, dial func(string) (net.Conn, error)) endpoint {
+	return endpoint{&http.Client{Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if dial != nil {
+				return dial(path)
+			}
+			return new(net.Dialer).DialContext(ctx, "unix", path)
+		},
+		DisableKeepAlives: true,
+	}}, "http://node"}
+}
+
 // Transfer asks the node to transfer the leadership. The parameter to is the name of the new
 // leader. If it is empty, the cluster chooses the best server. Transfer returns the new leader.
 func (n *Node) Transfer(ctx context.Context, to string) (leader string, err error) {
 	var answer struct {
 		Leader string `json:"leader"`
 	}
-	err = n.requestWithin(ctx, adminTime, "POST", "/v1/transfer", map[string]any{"to": to}, &answer)
+	err = n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/transfer", map[string]any{"to": to}, &answer)
 	return answer.Leader, err
 }
 
 // Remove asks the node to remove a server, given by name or id, from the cluster.
 func (n *Node) Remove(ctx context.Context, server string) error {
-	return n.requestWithin(ctx, adminTime, "POST", "/v1/remove", map[string]any{"node": server}, nil)
+	return n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/remove", map[string]any{"node": server}, nil)
 }
 
 var errNoLeader = errors.New("there is no leader")

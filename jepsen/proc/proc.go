@@ -43,7 +43,7 @@ func (p *Proc) Start(enter func(func() error) error) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(p.Path, p.Args...)
-	cmd.Env = append(cleanEnviron(), p.Env...)
+	cmd.Env = append(Environ(), p.Env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := enter(cmd.Start); err != nil {
@@ -58,9 +58,9 @@ func (p *Proc) Start(enter func(func() error) error) error {
 	return nil
 }
 
-// cleanEnviron returns our environment without the variables that would change the options of a
-// node.
-func cleanEnviron() []string {
+// Environ returns our environment without the variables that would change the options of a node
+// or of a client.
+func Environ() []string {
 	var env []string
 	for _, e := range os.Environ() {
 		name, _, _ := strings.Cut(e, "=")

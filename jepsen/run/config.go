@@ -25,7 +25,8 @@ type Config struct {
 	Rhythm   gen.Rhythm    `json:"rhythm"`           // of the faults; zero means the default
 	Clocks   bool          `json:"clocks,omitempty"` // the binary's clock can be set
 	NoGuard  bool          `json:"no_guard,omitempty"`
-	Raw      bool          `json:"raw,omitempty"` // clients speak the line protocol and never retry
+	Raw      bool          `json:"raw,omitempty"`  // clients speak the line protocol and never retry
+	Keys     bool          `json:"keys,omitempty"` // the nodes have a cluster key, and Go clients use TLS
 	// Race and Snapshots say how the binary was built: with the race detector, and to take
 	// snapshots often.
 	Race      bool   `json:"race,omitempty"`
@@ -33,6 +34,7 @@ type Config struct {
 	Commit    string `json:"commit,omitempty"`
 	Binary    string `json:"binary"`
 	Pidstatd  string `json:"pidstatd,omitempty"` // path of the program, for a workload with a host without a node
+	Lockctl   string `json:"lockctl,omitempty"`  // path of the program, for a run with keys
 	Store     string `json:"store"`              // directory of this run
 }
 

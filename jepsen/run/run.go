@@ -54,7 +54,7 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	}
 	s := &session{Config: c, rec: history.NewRecorder(), freezing: freezing}
 	s.work, _ = workload.Named(c.Workload)
-	s.cluster, err = db.New(db.Options{Binary: c.Binary, Nodes: c.Nodes, Disks: dir, Logs: c.Store, Pidstatd: s.pidstatd(), Volumes: s.work.Freezes})
+	s.cluster, err = db.New(s.clusterOptions(dir))
 	if err != nil {
 		return in, err
 	}
@@ -78,12 +78,21 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	return in, errors.Join(err, Save(c.Store, in))
 }
 
-// pidstatd returns the path of pidstatd if the workload has a host without a node, or "".
-func (s *session) pidstatd() string {
-	if !s.work.Far {
-		return ""
+// clusterOptions describes the cluster of this run. The parameter dir is the sandbox's directory.
+func (s *session) clusterOptions(dir string) db.Options {
+	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: dir, Logs: s.Store}
+	if s.work.Far {
+		o.Pidstatd = s.Pidstatd
 	}
-	return s.Pidstatd
+	if s.Keys {
+		o.Lockctl = s.Lockctl
+	}
+	if s.work.Freezes {
+		// While this process is connected to an admin socket, that node freezes none of its
+		// descendants. So transfers and removals need a relay, as orders do.
+		o.Volumes, o.DialAdmin = true, workload.DialRelay
+	}
+	return o
 }
 
 func (s *session) run(ctx context.Context) (in check.Input, err error) {
@@ -104,7 +113,7 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 	}
 	s.env = &workload.Env{
 		Rec: s.rec, Seed: s.Seed, Clients: s.Clients, Locks: s.Locks, Rate: s.Rate,
-		Guard: !s.NoGuard, Break: s.breaker, Raw: s.Raw,
+		Guard: !s.NoGuard, Break: s.breaker, Raw: s.Raw, KeyFile: s.cluster.ClientKey,
 	}
 	if far := s.cluster.Far; far != nil {
 		s.env.Far, s.env.HostName = far.Host.Within, far.Host.IP

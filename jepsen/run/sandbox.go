@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/jepsen/proc"
 )
 
 // Prefix is the beginning of the name of everything that a run creates outside its namespaces.
@@ -62,7 +64,7 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 
 	cmd := exec.Command("/proc/self/exe", args...)
 	cmd.Args[0] = os.Args[0]
-	cmd.Env = append(os.Environ(), insideVar+"="+dir)
+	cmd.Env = append(proc.Environ(), insideVar+"="+dir)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.ExtraFiles = []*os.File{tell}
 	cmd.SysProcAttr = &syscall.SysProcAttr{

@@ -59,7 +59,7 @@ func (c *Client) options(locks []string) client.Options {
 		hosts = append(hosts, c.env.Hosts[(c.number+i)%len(c.env.Hosts)])
 	}
 	return client.Options{
-		Hosts: hosts, Locks: locks, User: c.user, HoldLimit: client.NoLimit,
+		Hosts: hosts, Locks: locks, User: c.user, HoldLimit: client.NoLimit, KeyFile: c.env.KeyFile,
 		ConnectTries: 1 << 20, ConnectDelay: retryDelay, ConnectTimeout: connectTimeout,
 	}
 }

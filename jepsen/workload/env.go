@@ -24,6 +24,7 @@ type Env struct {
 	Rate    float64 // actions a second, for all clients together
 	Guard   bool    // the register refuses old fences
 	Raw     bool    // clients speak the line protocol themselves and never retry
+	KeyFile string  // with it, package client uses TLS; clients of the line protocol stay plain
 	Break   Breaker
 
 	// Far calls a function in the network namespace of a host without a node. It is nil unless

@@ -224,7 +224,7 @@ var errNotAccepted = errors.New("the order was not accepted")
 func (s *Site) client() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(context.Context, string, string) (net.Conn, error) { return dialRelay(s.Admin) },
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return DialRelay(s.Admin) },
 	}}
 }
 

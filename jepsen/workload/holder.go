@@ -98,6 +98,7 @@ func (c *Client) startHolder(lock string) (*holder, error) {
 		return nil, fmt.Errorf("start a holder: %w", err)
 	}
 	cmd := exec.Command("/proc/self/exe", append([]string{HolderCommand, c.user, lock}, o.Hosts...)...)
+	cmd.Env = append(os.Environ(), "IPCLOCKER_KEY_FILE="+o.KeyFile)
 	cmd.Stdout = w
 	say, err := cmd.StdinPipe()
 	if err == nil {

@@ -59,7 +59,8 @@ func (c *relayConn) Close() error {
 	return c.Conn.Close()
 }
 
-func dialRelay(socket string) (net.Conn, error) {
+// DialRelay connects to a UNIX socket through a new Relay process.
+func DialRelay(socket string) (net.Conn, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("start a relay: %w", err)

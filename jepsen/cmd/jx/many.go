@@ -25,15 +25,16 @@ import (
 type job struct {
 	workload string
 	nemesis  []string
+	keys     bool   // even without --keys
 	seed     uint64 // 0 means the seed of the options plus the job's index
 }
 
 // selection has the runs for continuous integration. Together they cover most kinds of faults,
 // and the workloads that find the most bugs.
 var selection = []job{
-	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}},
+	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}, keys: true},
 	{workload: "mutex", nemesis: []string{"power", "powerall", "stall", "ioerror"}},
-	{workload: "freeze", nemesis: []string{"kill", "transfer"}},
+	{workload: "freeze", nemesis: []string{"kill", "transfer"}, keys: true},
 	{workload: "fenced", nemesis: []string{"pause"}},
 	{workload: "autounlock", nemesis: []string{"pauselead", "clientcut"}},
 	{workload: "faraway", nemesis: []string{"mute"}},
@@ -230,6 +231,7 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 		clock := j.needsClock()
 		next.Workload, next.Nemesis, next.Seed = j.workload, j.nemesis, cmp.Or(j.seed, o.Seed+uint64(i))
 		next.Binary, next.Clocks, next.Race = programs[clock], clock, o.Race && !clock
+		next.Keys = o.Keys || j.keys
 		// The time limit ends no run that has started.
 		if err := next.prepare(context.WithoutCancel(ctx)); err != nil {
 			m.ended(exitHarness, err)
@@ -258,10 +260,16 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 func (j job) needsClock() bool { return slices.ContainsFunc(j.nemesis, nemesis.NeedsClock) }
 
 // programs builds the servers for all runs in advance, so that no build disturbs a run. It
-// builds at most two programs: one with a clock that can be set, and one without.
+// builds at most two programs: one with a clock that can be set, and one without. If a run has
+// keys, it builds lockctl too.
 func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, error) {
 	programs := map[bool]string{}
 	for _, j := range jobs {
+		if o.Keys || j.keys {
+			if err := o.buildLockctl(ctx); err != nil {
+				return nil, err
+			}
+		}
 		clock := j.needsClock()
 		if programs[clock] != "" {
 			continue

@@ -41,6 +41,7 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Nodes, "nodes", o.Nodes, "`number` of servers")
 	fs.StringVar(&o.Binary, "lockerd", o.Binary, "test this `program`; default: built from this source tree")
 	fs.BoolVar(&o.Snapshots, "snapshots", o.Snapshots, "build servers that take a snapshot after every 16 KiB of log")
+	fs.BoolVar(&o.Keys, "keys", o.Keys, "give the nodes a cluster key, and let the Go clients use TLS")
 	o.loadFlags(fs)
 }
 
@@ -110,6 +111,11 @@ func (o *options) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	if o.Keys {
+		if err := o.buildLockctl(ctx); err != nil {
+			return err
+		}
+	}
 	if slices.ContainsFunc(o.Nemesis, nemesis.NeedsClock) {
 		if has, err := overlay.HasClock(o.Binary); err != nil {
 			return err
@@ -158,6 +164,16 @@ func (o *options) build(ctx context.Context) (string, error) {
 		suffix += "-race"
 	}
 	return build(ctx, filepath.Join(o.root, "bin"), "lockerd"+suffix, "lockerd", patches, o.Race)
+}
+
+// buildLockctl builds the program that makes the keys, unless the configuration names one that
+// exists.
+func (o *options) buildLockctl(ctx context.Context) error {
+	_, err := os.Stat(o.Lockctl)
+	if err != nil {
+		o.Lockctl, err = build(ctx, filepath.Join(o.root, "bin"), "lockctl", "lockctl", nil, false)
+	}
+	return err
 }
 
 // buildPrefix is the beginning of the names of directories with patched copies of sources.
@@ -244,7 +260,11 @@ func cmdInside(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if err != nil {
 		return exitHarness, err
 	}
-	fmt.Fprintf(out, "%s under %s, seed %d, %v ... ", c.Workload, brief(c.Nemesis), c.Seed, c.Time)
+	with := ""
+	if c.Keys {
+		with = " with keys"
+	}
+	fmt.Fprintf(out, "%s%s under %s, seed %d, %v ... ", c.Workload, with, brief(c.Nemesis), c.Seed, c.Time)
 	in, err := run.Run(ctx, c)
 	if err != nil {
 		fmt.Fprintln(out, "broken off")
