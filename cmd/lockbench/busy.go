@@ -23,7 +23,7 @@ const (
 // the next server.
 type busy struct {
 	*owner
-	servers []string
+	servers []port
 	pause   time.Duration // after each pair of LOCK and UNLOCK
 
 	pairs  atomic.Int64
@@ -33,7 +33,7 @@ type busy struct {
 	last   atomic.Pointer[error]     // the latest error
 }
 
-func newBusy(name string, servers []string) *busy {
+func newBusy(name string, servers []port) *busy {
 	return &busy{owner: newOwner(name, name), servers: servers}
 }
 
@@ -53,8 +53,8 @@ func (b *busy) run(ctx context.Context) {
 }
 
 // lockAt locks and unlocks over one connection until an error comes or ctx ends.
-func (b *busy) lockAt(ctx context.Context, addr string) error {
-	d := dialerFor(0, 1, addr)
+func (b *busy) lockAt(ctx context.Context, to port) error {
+	d := dialerFor(0, 1, to)
 	if len(b.servers) > 1 {
 		d.Timeout, d.replyTimeout = walkingTimeout, walkingTimeout
 	}
@@ -68,14 +68,14 @@ func (b *busy) lockAt(ctx context.Context, addr string) error {
 		afterMark := b.marked.Load()
 		began := time.Now()
 		if err := c.ask(&b.lock); err != nil {
-			return fmt.Errorf("lock at %s: %w", addr, err)
+			return fmt.Errorf("lock at %s: %w", to.addr, err)
 		}
 		if afterMark && b.grant.Load() == nil {
 			now := time.Now()
 			b.grant.Store(&now)
 		}
 		if err := c.ask(&b.unlock); err != nil {
-			return fmt.Errorf("unlock at %s: %w", addr, err)
+			return fmt.Errorf("unlock at %s: %w", to.addr, err)
 		}
 		b.pairs.Add(1)
 		if took := int64(time.Since(began)); took > b.worst.Load() {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -32,7 +33,7 @@ type conn struct {
 type dialer struct {
 	net.Dialer
 	proto        int
-	addr         string
+	to           port
 	replyTimeout time.Duration // see conn
 }
 
@@ -42,9 +43,9 @@ const perSource = 20_000
 
 // dialerFor returns the dialer for client number i. On IPv4 loopback, each group of perSource
 // clients has its own source address.
-func dialerFor(i, proto int, addr string) dialer {
-	d := dialer{net.Dialer{Timeout: dialTime, KeepAlive: -1}, proto, addr, replyTime}
-	if host, _, err := net.SplitHostPort(addr); err == nil && i >= perSource {
+func dialerFor(i, proto int, to port) dialer {
+	d := dialer{net.Dialer{Timeout: dialTime, KeepAlive: -1}, proto, to, replyTime}
+	if host, _, err := net.SplitHostPort(to.addr); err == nil && i >= perSource {
 		if ip := net.ParseIP(host); ip != nil && ip.IsLoopback() && ip.To4() != nil {
 			d.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(i/perSource))}
 		}
@@ -53,9 +54,16 @@ func dialerFor(i, proto int, addr string) dialer {
 }
 
 func (d dialer) connect(ctx context.Context) (*conn, error) {
-	c, err := d.DialContext(ctx, "tcp", d.addr)
+	c, err := d.DialContext(ctx, "tcp", d.to.addr)
 	if err != nil {
 		return nil, err
+	}
+	if d.to.creds != nil {
+		ctx, cancel := context.WithTimeout(ctx, d.replyTimeout)
+		defer cancel()
+		if c, err = d.to.creds.Connect(ctx, c, keys.Agent); err != nil {
+			return nil, fmt.Errorf("TLS with %s: %w", d.to.addr, err)
+		}
 	}
 	return &conn{Conn: c, in: transport.NewReplyReader(c), proto: d.proto, replyTimeout: d.replyTimeout}, nil
 }

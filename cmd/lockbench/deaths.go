@@ -52,6 +52,7 @@ Goals: p50 under %v, p99 under %v.`, goalDeathMedian, goalDeathP99),
 	f := c.Flags()
 	f.IntVar(&m.runs, "runs", 200, "kill this `many` holders, one after the other")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
+	p.keysFlag(c)
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
 	return p.complete(c, &m)
 }
@@ -80,7 +81,7 @@ func (r *deathsResult) missed() []string {
 
 func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 	named := farm.CanName()
-	f, err := farm.New(ctx, farm.Options{Binary: p.lockerd, Servers: m.servers, Named: named})
+	f, err := p.start(ctx, farm.Options{Servers: m.servers, Named: named})
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +89,7 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Each node has two connections: the first is for holders, the second for waiters.
-	conns, err := connectAll(ctx, 2*m.servers, 2, clientPorts(f.Nodes))
+	conns, err := connectAll(ctx, 2*m.servers, 2, f.ports(f.Nodes))
 	if err != nil {
 		return nil, err
 	}

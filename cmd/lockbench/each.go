@@ -45,10 +45,10 @@ func each(ctx context.Context, n, limit int, f func(ctx context.Context, i int) 
 
 // connectAll connects n clients, spread over the servers. When ctx ends, all connections are
 // closed. This includes those that were made before an error.
-func connectAll(ctx context.Context, n, proto int, addrs []string) ([]*conn, error) {
+func connectAll(ctx context.Context, n, proto int, ports []port) ([]*conn, error) {
 	conns := make([]*conn, n)
 	err := each(ctx, n, parallelDials, func(ctx context.Context, i int) (err error) {
-		conns[i], err = dialerFor(i, proto, addrs[i%len(addrs)]).connect(ctx)
+		conns[i], err = dialerFor(i, proto, ports[i%len(ports)]).connect(ctx)
 		return err
 	})
 	context.AfterFunc(ctx, func() {

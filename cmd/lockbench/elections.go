@@ -89,7 +89,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	clients := make([]*busy, m.clients)
 	for i := range clients {
-		clients[i] = newBusy(fmt.Sprint("calm-", i), []string{f.Nodes[i%len(f.Nodes)].Client()})
+		clients[i] = newBusy(fmt.Sprint("calm-", i), []port{{addr: f.Nodes[i%len(f.Nodes)].Client()}})
 		clients[i].pause = lightPause
 	}
 	began := time.Now()

@@ -62,6 +62,7 @@ attached clients under %v.`, walkingTimeout, goalMedian, goalWorst, goalCut),
 	f.IntVar(&m.clients, "clients", 16, "run this `many` clients of each kind")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
 	f.BoolVar(&m.cut, "cut", false, "drop the leader's packets instead of killing it")
+	p.keysFlag(c)
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
 	return p.complete(c, &m)
 }
@@ -125,7 +126,7 @@ func (m *failover) run(ctx context.Context, p *program) (_ result, err error) {
 	if err := allowFiles(2 * m.clients); err != nil {
 		return nil, err
 	}
-	f, err := farm.New(ctx, farm.Options{Binary: p.lockerd, Servers: m.servers, Hosts: m.cut})
+	f, err := p.start(ctx, farm.Options{Servers: m.servers, Hosts: m.cut})
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +151,7 @@ func (m *failover) run(ctx context.Context, p *program) (_ result, err error) {
 
 // once kills one leader or cuts it off, and brings it back. It returns the times from the kill
 // to the next grant of each client.
-func (m *failover) once(ctx context.Context, f *farm.Farm) (attached, walking samples, err error) {
+func (m *failover) once(ctx context.Context, f *cluster) (attached, walking samples, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTime, fmt.Errorf("the run took longer than %v", runTime))
 	defer cancel()
 	if err := f.AwaitReady(ctx); err != nil {
@@ -160,7 +161,7 @@ func (m *failover) once(ctx context.Context, f *farm.Farm) (attached, walking sa
 	if err != nil {
 		return nil, nil, err
 	}
-	all, others := clientPorts(f.Nodes), clientPorts(f.Followers(lead))
+	all, others := f.ports(f.Nodes), f.ports(f.Followers(lead))
 	var clients []*busy
 	for i := range m.clients {
 		clients = append(clients,
@@ -214,7 +215,7 @@ func (m *failover) once(ctx context.Context, f *farm.Farm) (attached, walking sa
 }
 
 // rotate returns the list with its first elements moved to the end.
-func rotate(list []string, by int) []string {
+func rotate[T any](list []T, by int) []T {
 	by %= len(list)
 	return slices.Concat(list[by:], list[:by])
 }

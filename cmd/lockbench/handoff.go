@@ -28,7 +28,7 @@ gets it. A handoff takes from the sending of the UNLOCK until the next client ha
 read its grant. If the queue gets empty before the time is over, it is filled
 again. The time for that does not count.`,
 	}
-	m.flags(c)
+	m.flags(c, p)
 	c.Flags().IntVar(&m.waiters, "waiters", 100, "this `many` clients wait, spread over the servers")
 	return p.complete(c, &m)
 }
@@ -71,14 +71,14 @@ type waiter struct {
 
 // measure fills the queue and passes the lock through it, again and again until the time is
 // over.
-func (m *handoff) measure(ctx context.Context, addrs []string) (result, error) {
+func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conns, err := connectAll(ctx, m.waiters+1, m.proto, addrs)
+	conns, err := connectAll(ctx, m.waiters+1, m.proto, ports)
 	if err != nil {
 		return nil, err
 	}
-	r := &handoffResult{Servers: len(addrs), Waiters: m.waiters, Proto: m.proto}
+	r := &handoffResult{Servers: len(ports), Waiters: m.waiters, Proto: m.proto}
 	var all samples
 	var queueing, passing time.Duration
 	queued := 0

@@ -95,6 +95,7 @@ type program struct {
 	lockerd string
 	json    bool
 	noGoals bool
+	keys    bool
 }
 
 func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
@@ -104,6 +105,10 @@ func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
 		Short: "Measure a lock cluster",
 		Long: `lockbench measures a lock cluster. It starts the servers by itself, on loopback
 with their data in a temporary directory, and removes them afterwards.
+
+With --keys, these servers get a new cluster key, and the clients use TLS. With
+--connect, the clients use TLS if IPCLOCKER_KEY_FILE names a key file, or if
+IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and IPCLOCKER_TLS_CA name PEM files.
 
 Exit status:
    0  measured, and all goals are met
@@ -116,6 +121,7 @@ Exit status:
   lockbench pairs --clients 64 --reconnect --json
   lockbench handoff --servers 3 --waiters 1000
   lockbench failover --runs 20
+  lockbench failover --runs 20 --keys
   lockbench failover --cut --runs 5
   lockbench deaths --runs 200
   lockbench elections --for 60s
@@ -193,13 +199,15 @@ type target struct {
 	proto   int // the protocol version
 }
 
-func (t *target) flags(c *cobra.Command) {
+func (t *target) flags(c *cobra.Command, p *program) {
 	f := c.Flags()
 	f.IntVar(&t.servers, "servers", 1, "start this `many` servers")
 	f.StringSliceVar(&t.connect, "connect", nil, "measure the running servers at `host:port,...` instead of starting some")
 	f.DurationVar(&t.time, "for", 3*time.Second, "measure for this `long`")
 	f.IntVar(&t.proto, "proto", 1, "protocol `version`: 1 is IPC::Locker's")
+	p.keysFlag(c)
 	c.MarkFlagsMutuallyExclusive("servers", "connect")
+	c.MarkFlagsMutuallyExclusive("keys", "connect")
 }
 
 // validate checks these options, and the number of clients. The parameter option is the name
@@ -212,28 +220,25 @@ func (t *target) validate(option string, clients int) error {
 		inRange("for", t.time, time.Millisecond, maxTime))
 }
 
-// run calls measure with the addresses of all client ports. Without --connect, it first starts
-// the servers, and removes them afterwards.
-func (t *target) run(ctx context.Context, p *program, clients int, measure func(context.Context, []string) (result, error)) (r result, err error) {
+// run calls measure with all client ports. Without --connect, it first starts the servers, and
+// removes them afterwards.
+func (t *target) run(ctx context.Context, p *program, clients int, measure func(context.Context, []port) (result, error)) (r result, err error) {
 	if err := allowFiles(clients); err != nil {
 		return nil, err
 	}
 	if len(t.connect) > 0 {
-		return measure(ctx, t.connect)
+		ports, err := givenPorts(t.connect)
+		if err != nil {
+			return nil, err
+		}
+		return measure(ctx, ports)
 	}
-	f, err := farm.New(ctx, farm.Options{Binary: p.lockerd, Servers: t.servers})
+	f, err := p.start(ctx, farm.Options{Servers: t.servers})
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	return measure(ctx, clientPorts(f.Nodes))
-}
-
-func clientPorts(nodes []*farm.Node) (addrs []string) {
-	for _, n := range nodes {
-		addrs = append(addrs, n.Client())
-	}
-	return addrs
+	return measure(ctx, f.ports(f.Nodes))
 }
 
 func inRange[T int | time.Duration](name string, v, low, high T) error {

@@ -52,6 +52,7 @@ func TestBadArgumentsAreExplained(t *testing.T) {
 		{"pairs --pipeline 1000", "--pipeline 1000"},
 		{"pairs --pipeline 2 --reconnect", "--pipeline exclude each other"},
 		{"pairs --servers 3 --connect a:1", "none of the others can be"},
+		{"pairs --keys --connect a:1", "none of the others can be"},
 		{"handoff --waiters -1", "--waiters -1"},
 		{"handoff --proto 0", "--proto 0"},
 		{"failover --runs 0", "--runs 0: the value must be from 1"},
@@ -145,6 +146,10 @@ func TestEachMeasurementRuns(t *testing.T) {
 		{"failover --runs 1 --clients 2 --no-goals", []string{"attached.p50_ms", "walking.worst_ms", "first.p50_ms"}},
 		{"deaths --runs 6 --no-goals", []string{"death.p50_ms", "death.p99_ms", "watchers"}},
 		{"deaths --runs 2 --servers 1 --no-goals", []string{"death.worst_ms"}},
+		{"pairs --keys --clients 2 --for 100ms --reconnect", []string{"pairs_per_second"}},
+		{"handoff --keys --waiters 5 --for 100ms", []string{"handoffs_per_second"}},
+		{"failover --keys --runs 1 --clients 2 --no-goals", []string{"attached.p50_ms", "walking.worst_ms"}},
+		{"deaths --keys --runs 2 --no-goals", []string{"death.worst_ms"}},
 		{"elections --for 300ms --no-goals", []string{"pairs", "worst_pair_ms"}},
 		{"command --runs 2", []string{"lockersh.p50_ms"}},
 	} {
@@ -176,7 +181,7 @@ func TestFailoverWithLeaderCutOff(t *testing.T) {
 }
 
 func TestInterruptLeavesNoServersOrFiles(t *testing.T) {
-	t.Run("pairs", func(t *testing.T) { interrupt(t, syscall.SIGTERM, "pairs", "--servers", "3", "--for", "60s") })
+	t.Run("pairs", func(t *testing.T) { interrupt(t, syscall.SIGTERM, "pairs", "--keys", "--servers", "3", "--for", "60s") })
 	t.Run("failover --cut", func(t *testing.T) {
 		if os.Geteuid() != 0 {
 			t.Skip("network namespaces need root")

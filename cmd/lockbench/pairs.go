@@ -31,7 +31,7 @@ func (p *program) pairsCommand() *cobra.Command {
 		Long: `Each client locks and unlocks a lock of its own, over and over, on one connection.
 The time of a pair begins when the LOCK is sent, and ends when the answer to the UNLOCK is read.`,
 	}
-	m.flags(c)
+	m.flags(c, p)
 	f := c.Flags()
 	f.IntVar(&m.clients, "clients", 1, "run this `many` clients, spread over the servers")
 	f.BoolVar(&m.reconnect, "reconnect", false, "open a new connection for each request, like IPC::Locker")
@@ -73,14 +73,14 @@ func (r *pairsResult) missed() []string { return nil } // there are no goals
 // window is the time whose samples count, after the warm-up.
 type window struct{ begin, end time.Time }
 
-// measure runs the clients against the servers at addrs.
-func (m *pairs) measure(ctx context.Context, addrs []string) (result, error) {
+// measure runs the clients against the servers at the ports.
+func (m *pairs) measure(ctx context.Context, ports []port) (result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var conns []*conn
 	if !m.reconnect {
 		var err error
-		if conns, err = connectAll(ctx, m.clients, m.proto, addrs); err != nil {
+		if conns, err = connectAll(ctx, m.clients, m.proto, ports); err != nil {
 			return nil, err
 		}
 	}
@@ -91,7 +91,7 @@ func (m *pairs) measure(ctx context.Context, addrs []string) (result, error) {
 	err := each(ctx, m.clients, m.clients, func(ctx context.Context, i int) (err error) {
 		o := newOwner(fmt.Sprintf("bench-%d", i), fmt.Sprintf("bench-%d", i))
 		if m.reconnect {
-			d := dialerFor(i, m.proto, addrs[i%len(addrs)])
+			d := dialerFor(i, m.proto, ports[i%len(ports)])
 			parts[i], err = w.pairs(o, maxPairs, func(q *transport.Request) error { return d.once(ctx, q) })
 			return err
 		}
@@ -118,7 +118,7 @@ func (m *pairs) measure(ctx context.Context, addrs []string) (result, error) {
 		return nil, fmt.Errorf("no client could lock and unlock within %v", m.time)
 	}
 	return &pairsResult{
-		len(addrs), m.clients, m.proto, m.reconnect, m.pipeline, m.time.Seconds(), rate(len(all), m.time), all.spread(),
+		len(ports), m.clients, m.proto, m.reconnect, m.pipeline, m.time.Seconds(), rate(len(all), m.time), all.spread(),
 	}, nil
 }
 

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// port is the client port of a server.
+type port struct {
+	addr  string
+	creds *keys.Credentials // of the clients; nil means no TLS
+}
+
+// identity is the name in the clients' certificate.
+var identity = keys.Identity{Name: "lockbench"}
+
+// givenPorts returns the ports of --connect, with the credentials that the environment names.
+func givenPorts(addrs []string) (ports []port, err error) {
+	var creds *keys.Credentials
+	if files := keys.FromEnvironment(os.Getenv); files != (keys.Files{}) {
+		if creds, err = keys.Load(files, identity); err != nil {
+			return nil, err
+		}
+	}
+	for _, addr := range addrs {
+		ports = append(ports, port{addr, creds})
+	}
+	return ports, nil
+}
+
+// cluster has the servers that lockbench has started. Their clients ignore the credentials of
+// the environment, because these belong to another cluster.
+type cluster struct {
+	*farm.Farm
+	creds  *keys.Credentials // of the clients; nil without --keys
+	keyDir string            // empty without --keys
+}
+
+func (p *program) keysFlag(c *cobra.Command) {
+	c.Flags().BoolVar(&p.keys, "keys", false, "give the servers a new key, and connect with TLS")
+}
+
+// start starts the servers, with a new key if --keys is given.
+func (p *program) start(ctx context.Context, o farm.Options) (_ *cluster, err error) {
+	c := &cluster{}
+	o.Binary = p.lockerd
+	if p.keys {
+		if o.Key, err = c.makeKeys(); err != nil {
+			return nil, errors.Join(fmt.Errorf("make the keys: %w", err), os.RemoveAll(c.keyDir))
+		}
+	}
+	if c.Farm, err = farm.New(ctx, o); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(c.keyDir))
+	}
+	return c, nil
+}
+
+// makeKeys writes a new server key and its client key, and loads the client key. It returns the
+// path of the server key.
+func (c *cluster) makeKeys() (path string, err error) {
+	server := keys.New()
+	client, err := server.For(keys.Client)
+	if err != nil {
+		return "", err
+	}
+	if c.keyDir, err = os.MkdirTemp("", "lockbench-keys-"); err != nil {
+		return "", err
+	}
+	path, clientPath := filepath.Join(c.keyDir, "server.key"), filepath.Join(c.keyDir, "client.key")
+	if err := errors.Join(os.WriteFile(path, []byte(server.Line()), 0o600), os.WriteFile(clientPath, []byte(client.Line()), 0o600)); err != nil {
+		return "", err
+	}
+	c.creds, err = keys.Load(keys.Files{Keys: clientPath}, identity)
+	return path, err
+}
+
+// Close removes the servers and their keys.
+func (c *cluster) Close() error { return errors.Join(c.Farm.Close(), os.RemoveAll(c.keyDir)) }
+
+func (c *cluster) ports(nodes []*farm.Node) (ports []port) {
+	for _, n := range nodes {
+		ports = append(ports, port{n.Client(), c.creds})
+	}
+	return ports
+}
