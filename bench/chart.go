@@ -15,7 +15,7 @@ const (
 )
 
 // colors are easy to tell apart for colour-blind readers too (Okabe and Ito).
-var colors = []string{"#0072b2", "#d55e00", "#e69f00", "#009e73", "#cc79a7", "#56b4e9"}
+var colors = []string{"#0072b2", "#d55e00", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#000000"}
 
 // chart draws the latencies as SVG: for each system a line from the median to the 99th
 // percentile, with a dot at the median. The axis is logarithmic.
@@ -51,7 +51,7 @@ func (r *results) chart() []byte {
 	text(left, 22, "start", "Time to lock and unlock, or to hand a lock to the next client")
 	text(left, 42, "start", r.about)
 	for i, s := range r.systems {
-		x := left + 5 + 118*float64(i)
+		x := left + 5 + min(118, (width-left-right)/float64(len(r.systems)))*float64(i)
 		dot(x, 62, colors[i])
 		text(x+10, 66, "start", s.name)
 	}

@@ -6,14 +6,31 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockerd is the cluster. Autounlock ends a lock when its client ends, as a lease of etcd does.
-type lockerd struct{ *farm.Farm }
+// lockerd is a cluster. Autounlock ends a lock when its client ends, as a lease of etcd does.
+type lockerd struct {
+	*farm.Farm
+	name                 string
+	serverKey, clientKey string // paths of key files; empty for a cluster without keys
+}
+
+// withKeys writes new keys into dir, for a cluster that is not started yet.
+func withKeys(dir string) (*lockerd, error) {
+	l := &lockerd{name: "lockerd keys", serverKey: filepath.Join(dir, "server.key"), clientKey: filepath.Join(dir, "client.key")}
+	server := keys.New()
+	lower, err := server.For(keys.Client)
+	if err != nil {
+		return nil, err
+	}
+	return l, errors.Join(os.WriteFile(l.serverKey, []byte(server.Line()), 0o600), os.WriteFile(l.clientKey, []byte(lower.Line()), 0o600))
+}
 
 // client makes a client of package client.
 func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
@@ -21,7 +38,7 @@ func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
 	for j := range l.Nodes {
 		hosts = append(hosts, l.Nodes[(i+j)%len(l.Nodes)].Client())
 	}
-	return client.New(client.Options{Hosts: hosts, Locks: []string{lock}, User: fmt.Sprint("client-", i), Autounlock: true})
+	return client.New(client.Options{Hosts: hosts, Locks: []string{lock}, User: fmt.Sprint("client-", i), Autounlock: true, KeyFile: l.clientKey})
 }
 
 // waiting counts the waiters for all locks, because only one lock has any.

@@ -29,6 +29,8 @@ type options struct {
 	clients []int
 	waiters int
 	line    bool
+	keys    bool
+	alone   bool // leave out the other products
 	out     string
 	lockerd string            // path of the program
 	peers   map[string]string // paths of the other programs, by the names of the peers
@@ -60,6 +62,8 @@ func parse(args []string) (*options, error) {
 	f.IntSliceVar(&o.clients, "clients", []int{1, 16, 256}, "measure with each of these `numbers` of clients")
 	f.IntVar(&o.waiters, "waiters", 100, "hand one lock through a queue of `N` clients")
 	f.BoolVar(&o.line, "line", false, "also measure lockerd's plain line protocol")
+	f.BoolVar(&o.keys, "keys", false, "also measure a second lockerd cluster, with a key and TLS")
+	f.BoolVar(&o.alone, "alone", false, "with --keys: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -86,7 +90,10 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	if len(o.peers) > 0 {
+	if o.alone && (!o.keys || len(o.peers) > 0) {
+		return errors.New("--alone compares lockerd only with itself: give --keys, and no path of another product")
+	}
+	if o.alone || len(o.peers) > 0 {
 		return nil
 	}
 	var missing []error
@@ -101,7 +108,7 @@ func (o *options) findPeers() error {
 		}
 		o.peers[p.name] = path
 	}
-	if len(o.peers) == 0 {
+	if len(o.peers) == 0 && !o.keys {
 		return errors.Join(missing...)
 	}
 	return nil
@@ -113,22 +120,37 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
 		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
 	}
-	f, err := farm.New(ctx, farm.Options{Binary: o.lockerd, Servers: o.servers})
-	if err != nil {
-		return fmt.Errorf("cannot start lockerd: %w", err)
+	// Package client would use the user's key, which none of these clusters has.
+	for _, name := range []string{"KEY_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"} {
+		_ = os.Unsetenv("IPCLOCKER_" + name) // it cannot fail on Linux
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
 	d, err := newDaemons(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close()) }()
-	r, err := o.measure(lockerd{f}, d)
+	clusters := []*lockerd{{name: "lockerd"}}
+	if o.keys {
+		l, err := withKeys(d.dir)
+		if err != nil {
+			return fmt.Errorf("cannot make the keys: %w", err)
+		}
+		clusters = append(clusters, l)
+	}
+	for _, l := range clusters {
+		if l.Farm, err = farm.New(ctx, farm.Options{Binary: o.lockerd, Servers: o.servers, Key: l.serverKey}); err != nil {
+			return fmt.Errorf("cannot start %s: %w", l.name, err)
+		}
+		defer func() { err = errors.Join(err, l.Close()) }()
+	}
+	r, err := o.measure(clusters, d)
 	if d.ctx.Err() != nil {
 		return context.Cause(d.ctx) // a signal, or the end of a server
 	}
-	if err == nil && len(f.Running()) < o.servers {
-		err = errors.New("a server of lockerd has ended")
+	for _, l := range clusters {
+		if err == nil && len(l.Running()) < o.servers {
+			err = fmt.Errorf("a server of %s has ended", l.name)
+		}
 	}
 	if err != nil {
 		return err
@@ -144,10 +166,13 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 }
 
 // measure starts the peers, connects the clients of all systems, and lets the systems take turns.
-// Each round begins with another system.
-func (o *options) measure(l lockerd, d *daemons) (*results, error) {
+// Each round begins with another system. The first cluster is the one without keys.
+func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 	ctx := d.ctx
-	systems := []*system{{name: "lockerd", ours: true, connect: l.client, waiting: l.waiting}}
+	var systems []*system
+	for _, l := range clusters {
+		systems = append(systems, &system{name: l.name, ours: true, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
+	}
 	about := "lockerd"
 	for _, p := range peers {
 		if o.peers[p.name] == "" {
@@ -164,7 +189,7 @@ func (o *options) measure(l lockerd, d *daemons) (*results, error) {
 		systems = append(systems, more...)
 		about += ", " + version
 	}
-	if o.line {
+	if l := clusters[0]; o.line {
 		systems = append(systems, &system{name: "lockerd line", ours: true, connect: l.line, waiting: l.waiting})
 	}
 	for _, s := range systems {

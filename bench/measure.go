@@ -28,6 +28,7 @@ type locker interface {
 type system struct {
 	name    string
 	ours    bool // lockerd, not a peer
+	keys    bool // lockerd with keys; it is also compared with the first system, which has none
 	connect func(ctx context.Context, i int, lock string) (locker, error)
 	waiting func(ctx context.Context) (int, error) // counts the waiting clients; nil if the system has no queue
 

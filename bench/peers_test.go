@@ -18,6 +18,9 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 	if _, err := parse(nil); err == nil || !strings.Contains(err.Error(), "install Debian's etcd-server") {
 		t.Errorf("without any peer: got error %v, want it to say what to install", err)
 	}
+	if _, err := parse([]string{"--keys"}); err != nil {
+		t.Errorf("--keys without any peer: %v", err)
+	}
 	for _, name := range []string{"etcd", "redis-server", "other"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o755); err != nil {
 			t.Fatal(err)
@@ -31,6 +34,10 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 		{"--servers 1", "etcd redis"},
 		{"--zookeeper other", "zookeeper"},
 		{"--redis redis-server", "--redis needs --servers 1"},
+		{"--keys", "etcd"},
+		{"--keys --alone", ""},
+		{"--alone", "give --keys"},
+		{"--keys --alone --etcd etcd", "no path of another product"},
 		{"--etcd missing", "not found"},
 		{"--servers 0", "greater than 0"},
 	} {
@@ -45,7 +52,7 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 				}
 			}
 		}
-		if got != c.want && (err == nil || !strings.Contains(got, c.want)) {
+		if got != c.want && (err == nil || c.want == "" || !strings.Contains(got, c.want)) {
 			t.Errorf("%s: got %q, want %q", c.args, got, c.want)
 		}
 	}

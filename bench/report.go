@@ -52,14 +52,14 @@ func ratio(ours, other []turn) float64 {
 // print writes the ratios, and then the medians of all systems.
 func (r *results) print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s\n\nLocks per second, as ratios. Above 1, lockerd is faster.\n\n", r.about)
+	fmt.Fprintf(w, "%s\n\nLocks per second, as ratios. Above 1, the first of the two systems is faster.\n\n", r.about)
 	for _, work := range r.work {
 		fmt.Fprint(w, "\t", work)
 	}
 	fmt.Fprintln(w)
 	for i, ours := range r.systems {
 		for j, other := range r.systems {
-			if !ours.ours || other.ours {
+			if compared := ours.ours && !other.ours || ours.keys && j == 0; !compared {
 				continue
 			}
 			fmt.Fprintf(w, "%s / %s", ours.name, other.name)

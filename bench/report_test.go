@@ -96,3 +96,16 @@ func TestTableHasRatios(t *testing.T) {
 		t.Errorf("want %q in\n%s", want, &b)
 	}
 }
+
+func TestKeysAreComparedWithNoKeys(t *testing.T) {
+	r := &results{systems: []*system{{name: "plain", ours: true}, {name: "keys", ours: true, keys: true}, {name: "line", ours: true}}}
+	r.add("clients: 1")
+	r.turns[0] = [][]turn{{{200}}, {{180}}, {{300}}}
+	var b bytes.Buffer
+	if err := r.print(&b); err != nil {
+		t.Fatal(err)
+	}
+	if want := "keys / plain  0.90"; !strings.Contains(b.String(), want) || strings.Count(b.String(), " / ") != 1 {
+		t.Errorf("want %q as the only ratio in\n%s", want, &b)
+	}
+}
