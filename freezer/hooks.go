@@ -350,7 +350,10 @@ func (h *hooks) recoverThawed() (all bool) {
 			continue
 		}
 		r.hooks, r.file, r.path = h, f, path
-		if err != nil || r.rec.Boot != bootID() {
+		if err == nil && r.rec.Boot != bootID() {
+			err = errors.New("the host has restarted since the freeze")
+		}
+		if err != nil {
 			h.log("cannot run the thaw hooks of a killed executor", "file", path, "error", err)
 			r.begun, r.group = nil, 0
 		}

@@ -104,6 +104,9 @@ func endedByItself(fd int) bool {
 func (p process) await() {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err != nil {
+		if err != unix.ESRCH {
+			time.Sleep(searchPause) // for example, no descriptor is free; the caller looks again
+		}
 		return
 	}
 	defer unix.Close(fd)

@@ -12,7 +12,7 @@ const (
 	limitWays = 4
 )
 
-// limiter limits the answers per second, in total and to each source address. It uses token
+// limiter limits the questions per second, in total and from each source address. It uses token
 // buckets that hold a tenth of a second's answers, and at least 64. It remembers a fixed
 // number of sources. A new source replaces the one in its hash set that has been silent
 // longest, and a replaced source starts again with a full bucket. (Source addresses can be

@@ -242,7 +242,7 @@ func (p *tally) add(e ending, o outcome) {
 func (p *tally) err() error {
 	for _, kind := range p.kinds {
 		if p.frozen[kind] == 0 {
-			return fmt.Errorf("%s: nothing was frozen at the fault in any round", kind)
+			return fmt.Errorf("%s: in no round was everything frozen at the fault", kind)
 		}
 		for _, what := range []string{"file system", "process"} {
 			if len(p.took[kind+", "+what+" there"])+len(p.took[kind+", "+what+" elsewhere"]) == 0 {
@@ -264,10 +264,10 @@ func TestSeriesWithoutEvidenceFails(t *testing.T) {
 		want     string
 	}{
 		"good":         {[]outcome{{frozen: true, hit: "n1", lead: "n2", thaws: whole}}, 0, ""},
-		"never_frozen": {[]outcome{{thaws: whole}}, 0, "blow: nothing was frozen at the fault in any round"},
+		"never_frozen": {[]outcome{{thaws: whole}}, 0, "blow: in no round was everything frozen at the fault"},
 		"no_process":   {[]outcome{{frozen: true, thaws: whole[:1]}}, 0, "blow: no process was seen to thaw after the fault in any round"},
 		"no_volume":    {[]outcome{{frozen: true, thaws: whole[1:]}}, 0, "blow: no file system was seen to thaw after the fault in any round"},
-		"not_once":     {nil, 0, "blow: nothing was frozen at the fault in any round"},
+		"not_once":     {nil, 0, "blow: in no round was everything frozen at the fault"},
 		"late":         {[]outcome{{frozen: true, hit: "n1", lead: "n2", thaws: append(whole, thaw{"process", false, 1501 * time.Millisecond}), stall: 500 * time.Millisecond}}, 1, ""},
 		"stalled":      {[]outcome{{frozen: true, hit: "n1", lead: "n2", thaws: append(whole, thaw{"process", false, 1499 * time.Millisecond}), stall: 500 * time.Millisecond}}, 0, ""},
 		"elected":      {[]outcome{{frozen: true, hit: "n1", lead: "n1", thaws: append(whole, thaw{"process", false, 1999 * time.Millisecond})}}, 0, ""},

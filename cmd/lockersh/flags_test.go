@@ -124,10 +124,11 @@ func TestHelpNamesEveryOption(t *testing.T) {
 
 func FuzzOptions(f *testing.F) {
 	f.Add("--lock\x00x\x00true")
+	f.Add("--lock\x00x\x00--for\x005")
 	f.Add("--slots\x004\x00--no-verbose\x00--\x00a")
 	f.Fuzz(func(t *testing.T, line string) {
 		s, err := read(strings.Split(line, "\x00"))
-		if err == nil && !s.Help && !s.Version && !s.list && (len(s.locker.Locks) == 0 || len(s.job.Argv) == 0) {
+		if err == nil && !s.Help && !s.Version && !s.list && (len(s.locker.Locks) == 0 || len(s.job.Argv) == 0 && s.process == 0) {
 			t.Errorf("%q was accepted without a lock or a command", line)
 		}
 	})

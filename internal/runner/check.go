@@ -17,7 +17,9 @@ import (
 func check(b batch.Job) int {
 	code, err := preflight(&b)
 	if err == nil {
-		err = json.NewEncoder(os.Stdout).Encode(b)
+		if err = json.NewEncoder(os.Stdout).Encode(b); err != nil {
+			code = batch.ExitInternal
+		}
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

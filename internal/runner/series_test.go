@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -74,7 +73,7 @@ func TestTakeOverRenamesTheNewestContexts(t *testing.T) {
 			if got := listFiles(t, dir); got != tc.after {
 				t.Errorf("got the files %s, want %s", got, tc.after)
 			}
-			if next := s.next(); !tc.refused && slices.Contains(got, filepath.Base(next)) {
+			if next := s.next(); !tc.refused && strings.Contains(tc.after, filepath.Base(next)+"=") {
 				t.Errorf("next returned %s, which is in use", next)
 			}
 		})

@@ -381,7 +381,7 @@ func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	delete(g.unproved, m.Name)
 	g.lost[m.Name] = true
 	g.mu.Unlock()
-	g.logGone(was, m.State)
+	g.logGone(was)
 	signal(g.changed)
 	signal(g.regrouped)
 }

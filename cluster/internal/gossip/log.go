@@ -6,7 +6,6 @@ import (
 	"regexp"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/memberlist"
 )
 
 // memberlistLog receives memberlist's log lines, and lowers routine ones to debug level.
@@ -36,16 +35,12 @@ func (l memberlistLog) Write(line []byte) (int, error) {
 	return l.out.Write(line)
 }
 
-// logGone logs that a node has left or no longer answers.
-func (g *Gossip) logGone(m Member, state memberlist.NodeStateType) {
-	if !g.logsAbout(m) {
-		return
+// logGone logs that a node has left or no longer answers. memberlist does not tell which: it
+// never sets Node.State (nodeState in its state.go hides that field).
+func (g *Gossip) logGone(m Member) {
+	if g.logsAbout(m) {
+		g.log.Warn("node has stopped, or does not answer any more", "name", m.Name, "host", m.Host, "addr", m.Addr)
 	}
-	if state == memberlist.StateLeft {
-		g.log.Info("node has left", "name", m.Name, "host", m.Host)
-		return
-	}
-	g.log.Warn("node does not answer any more", "name", m.Name, "host", m.Host, "addr", m.Addr)
 }
 
 // logBack logs that a lost node answers again.
