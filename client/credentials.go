@@ -32,6 +32,9 @@ func (o *Options) loadCredentials() (err error) {
 	if o.creds = nil; files == (keys.Files{}) {
 		return nil
 	}
+	if files.CA != "" && files.Cert == "" {
+		return errors.New("IPCLOCKER_TLS_CA is set, but a client also needs a certificate: set IPCLOCKER_TLS_CERT and IPCLOCKER_TLS_KEY")
+	}
 	for _, path := range []*string{&files.Keys, &files.Cert, &files.CertKey, &files.CA} {
 		if _, err := os.Stat(*path); err == nil { // otherwise Load names the file as it was given
 			abs, _ := filepath.Abs(*path) // the process may change its directory later

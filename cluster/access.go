@@ -30,6 +30,7 @@ func (n *Node) openAccess() (err error) {
 	n.access, err = access.New(n.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.holds, Token: n.token}, n.log)
 	if err == nil {
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
+		n.run(func() { n.access.KeepLookingUp(n.ctx) })
 	}
 	return err
 }

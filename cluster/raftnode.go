@@ -67,7 +67,7 @@ func (n *Node) openRaft() error {
 		place = n.serverAddress
 	}
 	n.trans = raftnet.New(raftnet.Config{
-		Context: n.ctx, Log: n.log.Named("raft-net"),
+		Context: n.ctx, Log: raftnet.Logger{Logger: n.log.Named("raft-net")},
 		Listener: n.access.OnlyServers(n.mux.Listen(HeaderRaft), "take part in Raft"),
 		Dial:     n.dialRaft, First: HeaderRaft,
 		ID: raft.ServerID(n.id), Advertise: n.addr, Place: place,

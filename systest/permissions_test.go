@@ -42,9 +42,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 	d := newDesk(t)
 	f := d.start(farm.Options{Servers: 2, Agents: 1, Args: []string{"--plaintext", "off"}})
 	d.expect(0, "", `for role in admin operator reader; do lockctl token --key-file server.key --role $role --name $role-ann --for 90d >$role.token; done`)
-	if info := must1(os.Stat(d.path("admin.token")))(t); info.Mode().Perm() != 0o600 {
-		t.Errorf("the token's file has the mode %v, want 0600", info.Mode())
-	}
+	d.expect(0, "^600\n600\n600\n$", "lockctl token --key-file server.key --role admin --json >json; stat -c %a server.key admin.token json")
 	expired := must1(must1(keys.ReadFile(d.path("server.key")))(t)[0].Sign(keys.Admin, "ann", time.Now().Add(-time.Second)))(t)
 	d.keep(f.Nodes[0], "bob", "x")
 	for _, n := range f.Nodes[1:] { // a server and the agent
@@ -162,12 +160,29 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 	must(t, held.Unlock(t.Context()))
 
 	n := f.Nodes[2]
+	both := must1(client.Acquire(t.Context(), client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: "u", Locks: []string{"a/z", "free"}, All: true}))(t)
+	if got, err := ask(n.Client(), "user u\nlocks free\nUNLOCK", grantTime); err != nil || !strings.Contains(got, "error refused") {
+		t.Errorf("the release of a hold by its open lock: got %q, %v; want a refusal", got, err)
+	}
+	must(t, both.Unlock(t.Context()))
+
+	d.expect(0, "", "cp lockerd.toml whole; : >lockerd.toml")
+	hangUpOn(t, n)
+	d.expect(0, "", "cp whole lockerd.toml")
 	d.expect(0, "", "sed -i s/role:client/role:clients/ lockerd.toml")
 	hangUpOn(t, n)
 	d.refused(n, 69, "permission", "lock rule", bob+"lockersh --lock a/y true")
 	d.expect(0, "", "sed -i 's/user:ann role:clients/user:bob/' lockerd.toml")
 	hangUpOn(t, n)
 	d.expect(0, "^$", bob+"lockersh --lock a/y true")
+
+	// The stream of a token ends soon after its revocation.
+	d.use(f.Nodes[0])
+	d.expect(0, "is revoked", `
+		lockctl --token-file reader.token watch >events 2>&1 &
+		for i in $(seq 600); do grep -q a/y events && break; `+ann+`lockersh --lock a/y true; sleep 0.1; done
+		for i in $(seq 600); do lockctl token revoke reader.token && break; sleep 0.1; done
+		wait; cat events`)
 }
 
 // TestClusterWithOwnCertificates also replaces the authority while the cluster runs.
@@ -205,6 +220,7 @@ func TestUnsafeStartIsRefusedOrWarned(t *testing.T) {
 	for script, want := range map[string]string{
 		"lockerd --peer 0.0.0.0:0 --advertise localhost":                     `"lockctl keygen >server.key".*"lockerd --key-file server.key`,
 		"lockerd --key-file agent.key":                                       "needs one for the role server",
+		"lockctl --token-file '' transfer":                                   "is empty",
 		"lockerd --key-file missing":                                         "missing: no such file",
 		"lockerd --key-file ''":                                              "--key-file is empty",
 		"lockerd --plaintext off":                                            "no way for clients",

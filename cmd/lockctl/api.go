@@ -125,7 +125,7 @@ func (p *program) noAnswer(ctx context.Context, err error) error {
 	}
 	var failed *url.Error
 	if errors.As(err, &failed) && keys.Refused(err) {
-		return fmt.Errorf("%w: TLS with %s: %w; check the key or the token", errRefused, p.addr, failed.Err)
+		return fmt.Errorf("%w: TLS with %s: %w; check the key or the token, or set IPCLOCKER_TLS_CA if the nodes have certificates of your own authority", errRefused, p.addr, failed.Err)
 	}
 	var op *net.OpError
 	if errors.As(err, &op) {

@@ -26,7 +26,7 @@ type credentials struct {
 // files returns the files with keys and certificates.
 func (c credentials) files() keys.Files {
 	if c.keyFile != "" {
-		return keys.Files{Keys: c.keyFile}
+		return keys.Files{Keys: c.keyFile} // and not the certificates in the environment
 	}
 	return keys.FromEnvironment(os.Getenv)
 }

@@ -42,7 +42,8 @@ server key cannot be computed. If FILE has several keys, keygen derives one from
 				text = keys.New().Line() + "\n"
 			}
 			if err == nil {
-				p.printSecret(text)
+				p.makeOutputPrivate()
+				fmt.Fprint(p.out, text)
 			}
 			return err
 		},
@@ -89,9 +90,9 @@ func authorities(k keys.Key) (string, error) {
 	return string(text), err
 }
 
-// printSecret prints a key or a token. If the output is a new file, it first makes the file
-// private, because a shell creates files that all users can read.
-func (p *program) printSecret(text string) {
+// makeOutputPrivate is called before a key or a token is printed. If the output is a new file, it
+// makes the file private, because a shell creates files that all users can read.
+func (p *program) makeOutputPrivate() {
 	if f, ok := p.out.Writer.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
 			if err := f.Chmod(0o600); err != nil {
@@ -99,5 +100,4 @@ func (p *program) printSecret(text string) {
 			}
 		}
 	}
-	fmt.Fprint(p.out, text)
 }

@@ -182,10 +182,15 @@ signal n ended the command. Otherwise:
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
-	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		if cmd.Flags().Changed("admin") {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		given := cmd.Flags().Changed
+		if given("admin") {
 			p.socket = p.admin
 		}
+		if given("key-file") && p.keyFile == "" || given("token-file") && p.tokenFile == "" {
+			return errors.New("--key-file or --token-file is empty: give the name of a file")
+		}
+		return nil
 	}
 	root.AddCommand(p.checkpointCommand(), p.restartCommand())
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())

@@ -78,10 +78,11 @@ The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and n
 				return err
 			}
 			expires := time.Unix(t.Expires, 0).UTC().Format(time.RFC3339)
+			p.makeOutputPrivate()
 			if p.json {
 				return p.printJSON(map[string]string{"token": t.Text(), "id": t.ID.String(), "role": t.Role, "name": t.Name, "expires": expires})
 			}
-			p.printSecret(t.Text() + "\n")
+			fmt.Fprintln(p.out, t.Text())
 			fmt.Fprintf(p.errs, "Token %v: %s as %s, until %s, signed with the key %s\n", t.ID, t.Name, t.Role, expires, list[0].ID())
 			return nil
 		},

@@ -24,6 +24,8 @@ func (o *options) validateAccess() error {
 	switch err := a.Check(); {
 	case err != nil:
 		return usageError{err}
+	case a.Plaintext == "" || a.Break == "":
+		return usagef("--plaintext or --break is empty: give a value, or leave the option out")
 	case o.set["key-file"] != "" && a.KeyFile == "":
 		return usagef("--key-file is empty: give the file that lockctl keygen has made")
 	case own && (a.TLSCert == "" || a.TLSKey == "" || a.TLSCA == ""):
@@ -46,20 +48,17 @@ func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.L
 			log.Warn("all users of this host can use this key to administer the cluster: run chmod o-rw on it", "file", path)
 		}
 	}
-	if o.secured() {
-		if o.access.Insecure {
-			log.Warn("with --insecure, nodes without a key are trusted too: remove the option when all nodes have the key")
-		}
-		return
+	if o.secured() && o.access.Insecure {
+		log.Warn("with --insecure, nodes without a key are trusted too: remove the option when all nodes have the key")
 	}
 	open := func(ln net.Listener) bool {
 		host, _, err := net.SplitHostPort(address(ln))
 		return err == nil && !loopback(ctx, host)
 	}
-	if open(ports.client) && o.access.Plaintext != "loopback" {
-		log.Warn("the client port is open to other hosts, and the node has no key: everyone there can take and break locks; see --key-file and --plaintext", "address", address(ports.client))
+	if open(ports.client) && o.access.Plaintext == "any" {
+		log.Warn("the client port is open to other hosts, and clients need no key: see --key-file and --plaintext", "address", address(ports.client))
 	}
-	if open(ports.http) {
+	if open(ports.http) && !o.secured() {
 		log.Warn("the HTTP port is open to other hosts, and the node has no key: everyone there can list and break locks; see --key-file and --break", "address", address(ports.http))
 	}
 }
@@ -69,8 +68,15 @@ func (o *options) reload(node *cluster.Node, log hclog.Logger) {
 	var errFile error
 	if o.config != "" {
 		fresh := &options{set: map[string]string{}}
-		if errFile = fromFile(fresh, flags(fresh), o.config); errFile == nil {
-			o.access.Rules = fresh.access.Rules
+		errFile = fromFile(fresh, flags(fresh), o.config)
+		allGone := len(fresh.access.Rules) == 0 && len(o.access.Rules) > 0
+		if errFile == nil && allGone && len(fresh.set) == 0 {
+			errFile = fmt.Errorf("%s is empty, perhaps because it is being written: to remove all lock rules, restart lockerd", o.config)
+		}
+		if errFile == nil {
+			if o.access.Rules = fresh.access.Rules; allGone {
+				log.Warn("the configuration file has no lock rules any more: every client may use every lock", "file", o.config)
+			}
 		}
 	}
 	if err := errors.Join(errFile, node.Reload(o.access.Rules)); err != nil {

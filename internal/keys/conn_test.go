@@ -231,7 +231,8 @@ func TestTokens(t *testing.T) {
 		sign(k, keys.Admin, time.Now()).Text():                                                    "has expired",
 		sign(keys.New(), keys.Admin, later).Text():                                                "which this node does not have",
 		admin[:strings.LastIndex(admin, ".")] + good.Text()[strings.LastIndex(good.Text(), "."):]: "not a whole token",
-		k.Line(): "not a whole token",
+		"x":      "not a whole token",
+		k.Line(): "a key, not a token",
 	} {
 		if _, err := node.CheckToken(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

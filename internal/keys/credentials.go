@@ -117,6 +117,9 @@ func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
 	if c.files.Cert == "" {
 		return nil
 	}
+	if bytes.Contains(private, []byte("ENCRYPTED")) {
+		return fmt.Errorf("the private key %s has a pass phrase: remove it with openssl pkey", c.files.CertKey)
+	}
 	pair, err := tls.X509KeyPair(cert, private)
 	if err != nil {
 		return fmt.Errorf("read the certificate %s with its private key %s: %w", c.files.Cert, c.files.CertKey, err)
@@ -132,6 +135,9 @@ func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
 	}
 	if err == nil && role < c.id.Role {
 		err = fmt.Errorf("it is for the role %v, and this node needs OU=%s", role, unit(c.id.Role))
+	}
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		err = fmt.Errorf("%w; check %s, or append the intermediate certificates to this file", err, c.files.CA)
 	}
 	if err != nil {
 		return fmt.Errorf("certificate %s: %w", c.files.Cert, err)

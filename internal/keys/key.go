@@ -149,6 +149,9 @@ var errDamaged = errors.New("the key is incomplete or was changed: copy the file
 
 // parseLine reads what [Key.Line] returns.
 func parseLine(line string) (Key, error) {
+	if strings.Count(line, "-key-1.") > 1 {
+		return Key{}, errors.New("the line has two keys: put each on a line of its own")
+	}
 	for role := Client; role <= Server; role++ {
 		if text, ok := strings.CutPrefix(line, prefix(role)); ok {
 			return decodeKey(role, text)

@@ -101,7 +101,7 @@ func TestKeyFilesAsPeopleSaveThem(t *testing.T) {
 		"\xff\xfel\x00o\x00":                     "UTF-16",
 		a[:len(a)-1]:                             "line 1: the key is incomplete",
 		"\n" + a[:30] + "_" + a[31:]:             "line 2: the key is incomplete or was changed",
-		a + b:                                    "incomplete or was changed",
+		a + b:                                    "two keys",
 		a[:40] + "\n" + a[40:]:                   "incomplete",
 		"-----BEGIN CERTIFICATE-----\n":          "PEM",
 		tokenPrefix + "x":                        "a token",

@@ -112,6 +112,9 @@ func ParseToken(text string) (Token, error) {
 func parseToken(text string) (t Token, signer Key, err error) {
 	text = trim(text)
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
+	if !ok && strings.Contains(text, "-key-1.") {
+		return Token{}, Key{}, errors.New("this is a key, not a token")
+	}
 	if !ok || len(text) > maxToken {
 		return Token{}, Key{}, errNoToken
 	}

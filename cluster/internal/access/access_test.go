@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -164,11 +165,32 @@ func TestRefusalsCannotFillTheLog(t *testing.T) {
 	}
 }
 
-func lookupTwo(name string) ([]netip.Addr, error) {
+func lookupTwo(name string) []netip.Addr {
 	if name != "two" {
-		return nil, errors.New("no such host")
+		return nil
 	}
-	return []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.1"), netip.MustParseAddr("192.0.2.2")}, nil
+	return []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+}
+
+func TestRuleWorksOnceItsHostHasAnAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newControl(t, Config{}, hclog.NewNullLogger())
+		up := time.Now().Add(time.Hour)
+		a.lookup = func(_ context.Context, _, name string) ([]netip.Addr, error) {
+			if time.Now().Before(up) {
+				return nil, errors.New("the name server is down")
+			}
+			return lookupTwo(name), nil
+		}
+		go a.KeepLookingUp(t.Context())
+		may := func() bool { return a.MayTake(At("192.0.2.1:1"), []string{"x"}) == nil }
+		if err := a.SetRules(t.Context(), []Rule{{Take: []string{"host:two"}}}); err != nil || may() {
+			t.Errorf("without an address: got %v, allowed: %v; want a rule that matches nobody", err, may())
+		}
+		if time.Sleep(2 * time.Hour); !may() {
+			t.Error("the rule does not match although the host has an address now")
+		}
+	})
 }
 
 func TestWrongRulesAreNamed(t *testing.T) {
@@ -184,7 +206,6 @@ func TestWrongRulesAreNamed(t *testing.T) {
 		{entry("user:a*"), "user:NAME"},
 		{entry("role:root"), "role is unknown"},
 		{entry("host:192.0.2.0/99"), "number of bits"},
-		{entry("host:three"), "no such host"},
 		{[]Rule{{Prefix: "a*"}}, "not a pattern"},
 		{[]Rule{{Prefix: "a "}}, "blanks"},
 		{[]Rule{{Prefix: "a"}, {Prefix: "a"}}, "there are two"},

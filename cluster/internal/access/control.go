@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -73,6 +76,10 @@ type Control struct {
 	creds   *keys.Credentials // nil if the node has none
 	rules   atomic.Pointer[rules]
 	refused refusals
+	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
+
+	setting    sync.Mutex // held while the rules are replaced
+	incomplete []Rule     // the rules in use, if one of their hosts has no address
 }
 
 // ErrConfig is wrapped by the errors about a wrong setting or file.
@@ -103,7 +110,7 @@ func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log h
 
 // Open returns the Control for the zero Config. Of the cluster, it needs only Submit.
 func Open(cluster Cluster, log hclog.Logger) *Control {
-	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log}
+	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log, lookup: net.DefaultResolver.LookupNetIP}
 	a.rules.Store(&rules{})
 	return a
 }

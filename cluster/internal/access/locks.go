@@ -41,8 +41,8 @@ func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
 	return answer
 }
 
-// HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse, Sees and
-// Visible allow everything, so a port need not find out who the caller is.
+// HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse,
+// MayRelease, Sees and Visible allow everything, so a port need not find out who the caller is.
 func (a *Control) HasRules() bool { return a.rules.Load().any() }
 
 // HidesLocks reports whether Sees can return false.
@@ -83,6 +83,21 @@ func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists
 		return false, err
 	}
 	return true, a.MayTake(c, transport.ListFromUTF8(holds[0].Locks))
+}
+
+// MayRelease returns an error if the caller may not release all that an owner holds of the locks.
+// A release ends a whole hold, and a hold can have further locks.
+func (a *Control) MayRelease(ctx context.Context, c Caller, owner string, locks []string) error {
+	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
+		return nil
+	}
+	holds, err := a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(locks)})
+	for _, h := range holds {
+		if err == nil && h.Owner == transport.ToUTF8(owner) {
+			err = a.MayTake(c, transport.ListFromUTF8(h.Locks))
+		}
+	}
+	return err
 }
 
 // Sees reports whether the caller may list all of the locks.
@@ -143,7 +158,7 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 			return fsm.Result{}, err
 		}
 		if a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(transport.FromUTF8(h.Owner)) != c.User) {
-			return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break owner, and another user holds the lock: ask an operator")
+			return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break owner, and the hold's owner does not name the user %q: ask an operator", transport.Excerpt(c.User))
 		}
 	}
 	return a.breakEach(ctx, b, holds)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -149,9 +150,11 @@ func (c *eitherConn) Read(b []byte) (int, error) {
 	return c.Read(b)
 }
 
-// hasEnded reports whether a handshake has failed only because its connection has ended.
+// hasEnded reports whether a handshake has failed only because its connection has ended. A
+// stopping node ends connections by their deadlines.
 func hasEnded(err error) bool {
-	return slices.ContainsFunc([]error{io.EOF, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE}, func(e error) bool { return errors.Is(err, e) })
+	ends := []error{io.EOF, net.ErrClosed, os.ErrDeadlineExceeded, syscall.ECONNRESET, syscall.EPIPE}
+	return slices.ContainsFunc(ends, func(e error) bool { return errors.Is(err, e) })
 }
 
 // handshake begins TLS. The parameter first has the bytes that were read already.

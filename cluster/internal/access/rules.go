@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -53,27 +52,68 @@ type match struct {
 }
 
 const (
-	maxRules   = 1000
-	lookupTime = 10 * time.Second // for all host names together
+	maxRules    = 1000
+	lookupTime  = 10 * time.Second // for all host names together
+	lookupEvery = 30 * time.Second
 )
 
 var roles = []string{
 	keys.None.String(), keys.Client.String(), keys.Agent.String(), keys.Server.String(), keys.Reader, keys.Operator, keys.Admin,
 }
 
-// SetRules replaces the lock rules. It looks their host names up now. After an error, the old
-// rules stay.
+// SetRules replaces the lock rules. After an error, the old rules stay. It looks the host names
+// up now. A name without an address matches no caller until [Control.KeepLookingUp] has found one:
+// a name server that is down must not keep a node from starting.
 func (a *Control) SetRules(ctx context.Context, given []Rule) error {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
-	defer cancel()
-	r, err := compile(given, func(name string) ([]netip.Addr, error) { return net.DefaultResolver.LookupNetIP(ctx, "ip", name) })
-	if err == nil {
-		a.rules.Store(r)
-	}
-	return err
+	a.setting.Lock()
+	defer a.setting.Unlock()
+	return a.setRules(ctx, given, true)
 }
 
-func compile(given []Rule, lookup func(string) ([]netip.Addr, error)) (*rules, error) {
+func (a *Control) setRules(ctx context.Context, given []Rule, warn bool) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	defer cancel()
+	var missing []string
+	r, err := compile(given, func(name string) []netip.Addr {
+		ips, err := a.lookup(ctx, "ip", name)
+		if err != nil {
+			missing = append(missing, name)
+		}
+		return ips
+	})
+	if err != nil {
+		return err
+	}
+	a.rules.Store(r)
+	if a.incomplete = nil; len(missing) > 0 {
+		a.incomplete = given
+	}
+	if warn && len(missing) > 0 {
+		a.log.Error("lock rules name hosts that have no address, so these entries match nobody; will retry", "hosts", transport.ExcerptList(missing))
+	}
+	return nil
+}
+
+// KeepLookingUp looks the host names of the rules up again while one of them has no address. It
+// returns when ctx ends.
+func (a *Control) KeepLookingUp(ctx context.Context) {
+	t := time.NewTicker(lookupEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		a.setting.Lock()
+		if a.incomplete != nil {
+			_ = a.setRules(ctx, a.incomplete, false) // these rules were valid before
+		}
+		a.setting.Unlock()
+	}
+}
+
+func compile(given []Rule, lookup func(string) []netip.Addr) (*rules, error) {
 	if len(given) > maxRules {
 		return nil, fmt.Errorf("%d lock rules are too many: use at most %d", len(given), maxRules)
 	}
@@ -113,7 +153,7 @@ func compile(given []Rule, lookup func(string) ([]netip.Addr, error)) (*rules, e
 
 var errEntry = errors.New(`wants "*", or at most one each of role:NAME, user:NAME and host:ADDRESS, with blanks between them`)
 
-func parseMatch(text string, lookup func(string) ([]netip.Addr, error)) (m match, err error) {
+func parseMatch(text string, lookup func(string) []netip.Addr) (m match, err error) {
 	words := strings.Fields(text)
 	if len(words) == 1 && words[0] == "*" {
 		return m, nil
@@ -142,7 +182,7 @@ func parseMatch(text string, lookup func(string) ([]netip.Addr, error)) (m match
 	return m, nil
 }
 
-func parseHost(text string, lookup func(string) ([]netip.Addr, error)) (hosts []netip.Prefix, err error) {
+func parseHost(text string, lookup func(string) []netip.Addr) (hosts []netip.Prefix, err error) {
 	if strings.Contains(text, "/") {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -153,10 +193,9 @@ func parseHost(text string, lookup func(string) ([]netip.Addr, error)) (hosts []
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	ips := []netip.Addr{ip}
 	if err != nil {
-		if ips, err = lookup(text); err != nil || len(ips) == 0 {
-			return nil, fmt.Errorf("the host has no address: correct its name, or give its address (%w)", err)
-		}
+		ips = lookup(text)
 	}
+	hosts = []netip.Prefix{} // nil would match all hosts
 	for _, ip := range ips {
 		ip = ip.Unmap().WithZone("")
 		hosts = append(hosts, netip.PrefixFrom(ip, ip.BitLen()))

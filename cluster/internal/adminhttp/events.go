@@ -65,7 +65,15 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		case <-pulse.C:
+			var err error
+			if p.access.HidesLocks() { // the token may have expired, or may be revoked now
+				who, err = p.identify(r)
+			}
 			if extendDeadline(out) != nil {
+				return
+			}
+			if err != nil {
+				_ = enc.Encode(api.Failure{Error: err.Error()})
 				return
 			}
 			if _, err := w.Write([]byte("\n")); err != nil {

@@ -53,18 +53,21 @@ func connected(r *http.Request) access.Caller {
 // describe names a request for the log.
 func describe(r *http.Request) string { return transport.Excerpt(r.Method + " " + r.URL.Path) }
 
-// caller returns who has sent a request. A token in the request counts instead of the
-// connection's certificate. If the token is not valid, caller answers the request, and ok is
-// false.
-func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
-	c = connected(r)
+// identify returns who has sent a request. A token in the request counts instead of the
+// connection's certificate.
+func (p *webPort) identify(r *http.Request) (access.Caller, error) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
-		return c, true // other schemes may be for a proxy before this node
+		return connected(r), nil // other schemes may be for a proxy before this node
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	c, err := p.access.WithToken(ctx, c, token, describe(r))
+	return p.access.WithToken(ctx, connected(r), token, describe(r))
+}
+
+// caller calls identify. After an error, it answers the request, and ok is false.
+func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
+	c, err := p.identify(r)
 	if err != nil {
 		failNode(w, err)
 	}

@@ -50,8 +50,11 @@ func (s *session) checkHold(q transport.Request) error {
 	if s.held[fsm.Fence(q.Fence)] != nil {
 		return nil
 	}
-	if err := s.cfg.Access.MayTake(s.caller(q), q.Locks); err != nil || q.Fence == 0 {
+	if err := s.cfg.Access.MayTake(s.caller(q), q.Locks); err != nil {
 		return err
+	}
+	if q.Fence == 0 {
+		return s.cfg.Access.MayRelease(s.ctx, s.caller(q), q.User, q.Locks)
 	}
 	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Fence))
 	if err != nil || exists {

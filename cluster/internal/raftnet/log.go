@@ -15,6 +15,7 @@ var aboutPeers = map[string]bool{
 	"failed to pipeline appendEntries":        true,
 	"failed to start pipeline replication to": true,
 	"failed to send snapshot to":              true,
+	"failed to decode incoming command":       true, // its connection has ended
 	"failed to contact":                       true,
 	"pipelining replication":                  true,
 	"aborting pipeline replication":           true,
