@@ -56,8 +56,9 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	}
 }
 
-// file returns a copy of the connection's descriptor. That works below TLS too, because nothing
-// more is sent. But a tls.Conn would end the anchor when it is closed.
+// file returns a copy of the socket's descriptor. This also works for a keys.Conn: it uses TLS,
+// but sends nothing more, even when it is closed. file refuses a plain tls.Conn (Options.TLS),
+// because its Close sends close_notify, which would end the anchor.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {

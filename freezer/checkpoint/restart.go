@@ -124,8 +124,9 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	defer private.remove()
 	// Normally the paths of the images begin with /proc/PID/fd of this process (see
 	// privateDir). A stage in a new pid namespace has another /proc, so a restart uses the
-	// real path of the private directory. This is safe: a file in a directory that other users
-	// could change is refused, unless it is trusted.
+	// real path of the private directory. This is safe only if other users cannot replace that
+	// directory. For the directory of the context file, Plan.open has checked this, unless
+	// Plan.Trusted is set. os.TempDir is not checked.
 	private.prefix = private.dir
 	if err := saved.unpack(private.images()); err != nil {
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {

@@ -27,7 +27,7 @@ const (
 	maxUnsent = 256 << 10 // bytes that wait to be written; then Write waits
 	maxUnread = 1 << 20   // bytes of one stream that wait to be read; then the stream fails
 	freeRead  = 4 << 10   // bytes of one stream that do not count in Config.Memory
-	maxQueued = 4 << 20   // bytes that wait to be written, with the ends of streams; then the connection fails
+	maxQueued = 4 << 20   // bytes that wait to be written; then the connection fails. End frames do not wait at maxUnsent
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
 )
 

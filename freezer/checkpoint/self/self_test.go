@@ -50,7 +50,7 @@ func TestProgramContinuesAfterItsCheckpoint(t *testing.T) {
 		t.Errorf("got the file %+v, error %v; want one of root with mode 0600", st, err)
 	}
 	j.kill()
-	// Restart the file three times. Each restarted program gets another word.
+	// Restart the file three times. Outcome.Restart must be a different word each time.
 	j.restart(t, checkpoint.Plan{File: j.path("state.ckpt")})
 	first := j.awaitLine(t, "true")
 	checkListens(t, first[1])
