@@ -13,9 +13,9 @@ const (
 	// the leader's process has ended.
 	electionEvery = 5 * time.Second
 
-	// candidateGap is the time between the elections of two voters. Each voter waits this much
-	// longer than the voter before it, so that they do not split the vote. It is long enough
-	// for an election on a busy machine.
+	// candidateGap is how much longer each voter waits than the voter before it, until it starts
+	// an election. So the voters do not split the vote. The gap is long enough for an election
+	// on a busy machine.
 	candidateGap = 150 * time.Millisecond
 )
 
@@ -78,8 +78,9 @@ func (n *Node) standForElection(dead string, delay time.Duration) {
 	n.campaign()
 }
 
-// leadAlone makes this node the leader at once if it is the only voter of its cluster.
-// Otherwise Raft would first wait for the heartbeat of another leader.
+// leadAlone makes this node the leader at once if it is the only server in Raft's
+// configuration, learners included. Without this call, Raft would first wait for the heartbeat
+// of another leader.
 func (n *Node) leadAlone() {
 	if v := n.voters(); len(v) == 1 && string(v[0].ID) == n.id {
 		n.campaign()

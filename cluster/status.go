@@ -171,7 +171,8 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// checkLocally makes the checks of Ready that need no other node.
+// checkLocally makes the checks of Ready, except those of the client port and of a linearizable
+// read. It asks no other node.
 func (n *Node) checkLocally() error {
 	switch {
 	case n.Err() != nil:

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// sampleTable returns a small table that has claims of every kind.
+// sampleTable returns a small table with holds and waiters of several kinds.
 func sampleTable(t *testing.T) *Machine {
 	t.Helper()
 	m := New()

@@ -93,7 +93,8 @@ func AppendProto(dst []byte, node string) []byte { return appendLine(dst, "proto
 // AppendPong answers PING.
 func AppendPong(dst []byte) []byte { return append(dst, "pong\n"...) }
 
-// AppendStreams answers VERSION after the setting "streams".
+// AppendStreams answers VERSION if the client has sent the line "streams" before it. The answer
+// tells the client that the connection carries streams from now on.
 func AppendStreams(dst []byte) []byte { return append(dst, "streams\n"...) }
 
 // AppendAnchored answers ANCHOR.

@@ -71,7 +71,8 @@ func hold(s *settings) (code int, err error) {
 	h.watch()
 	exit := h.job.Wait()
 	if h.batch != nil && exit.Signaled {
-		// The signal may have killed only the runner, and not the command.
+		// The job's process is a runner, which has started the command (see batchCommand). The
+		// signal may have killed only the runner, and not the command.
 		if h.guard != nil {
 			h.guard.killCommand()
 		} else if left := job.KillBelow(); left > 0 {
@@ -147,8 +148,9 @@ func awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{
 	go func() { answer <- l.Lock(ctx) }()
 	giveUp := func() {
 		if len(earlier) > 0 {
-			// The answer is probably on its way. Cancelling the request now could end the
-			// earlier hold.
+			// An earlier lockersh took the lock for this process with the same request id, so
+			// cancelling the request could end that hold. Wait for the answer first: it is
+			// probably on its way.
 			select {
 			case err := <-answer:
 				answer <- err

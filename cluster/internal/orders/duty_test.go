@@ -11,8 +11,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// fakeFreeze is a freeze that ends when Thaw succeeds. If the first call of Thaw succeeds, a
-// cause other than "asked" means that the freeze had already ended by itself.
+// fakeFreeze is a freeze that ends when Thaw succeeds. To imitate a freeze that had ended by
+// itself before the call of Thaw, set failures to 0 and give a cause other than "asked".
 type fakeFreeze struct {
 	cause    string
 	failures int // how many calls of Thaw fail before one succeeds

@@ -20,9 +20,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // checkedLog stores a checksum with every entry of a log, at the end of its Extensions. After
 // a flipped bit in an entry, this server's lock table would differ from the others. An entry
-// without a checksum is always damaged, and never an entry of an older format. Data
-// directories from before the checksums are refused, because their identity has an older
-// version.
+// without a checksum is always damaged, and never an entry of an older format. Package datadir
+// refuses a data directory from before the checksums, by the format version in its node.json.
 type checkedLog struct {
 	raft.LogStore
 	path string
@@ -152,8 +151,8 @@ func (c *checkedStable) GetUint64(key []byte) (uint64, error) {
 }
 
 // stableKeys are the keys of the values that Raft stores besides its log. Raft treats a
-// missing value as zero. So Spans refuses a file with any other key: it may be one of these
-// keys with a damaged name.
+// missing value as zero. A key with a damaged name would therefore reset a term or a vote. So
+// the function Spans (boltfile.go) refuses a file that has any other key among these values.
 var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
 
 // checkStable checks all values that Raft stores besides its log.
