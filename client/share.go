@@ -41,7 +41,7 @@ type sharing struct {
 	carrier *streams.Conn // the shared connection, or nil
 	carries net.Conn      // the connection below carrier
 	dialing *sharedDial   // nil if nobody dials a shared connection
-	refused time.Time     // when the server did not know streams; zero if it was not asked
+	refused time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
 }
 
 // sharedDial is one attempt to open a shared connection. All who need it wait for done.

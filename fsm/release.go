@@ -58,7 +58,9 @@ func (m *Machine) releaseFence(c Release) Result {
 func (m *Machine) withdraw(c Withdraw) Result {
 	if cl := m.asks[c.Ask]; cl != nil {
 		if cl.hold != nil && cl.hold.Attached {
-			return Result{} // only the attachment is withdrawn; the owner keeps the hold
+			// The withdrawn request is a Renew with Attach. The hold existed before that
+			// request, so the owner keeps it.
+			return Result{}
 		}
 		m.end(cl, CauseUndelivered, "")
 		m.grantWaiters()

@@ -61,8 +61,11 @@ type Config struct {
 //
 // pidstat knows only pids, so a process whose pid was reused seems to live. For the same
 // reason Polls never asks about processes in containers: the host's pidstatd sees other pids
-// for them. Polls also skips the processes of this host's present boot. A node in this host's
-// own pid namespace already watches them, except perhaps those in containers.
+// for them.
+//
+// Polls also skips the processes that were started on this host since its last boot. If a node
+// runs on this host outside any container, that node already watches them. It may be unable to
+// watch the processes that run in containers.
 type Polls struct {
 	Config
 	nodeHosts *nodeHosts

@@ -103,9 +103,11 @@ func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 type FollowingLog struct{ *raft.LogCache }
 
 // IsMonotonic implements raft.MonotonicLogStore. FollowingLog accepts an entry that does not
-// follow the last one, so Raft need not delete the whole log when it gets a snapshot. If Raft
-// deleted the log, it would still continue after the old last entry if that was beyond the
-// snapshot. The log could then have a gap.
+// follow the last one, so Raft need not delete the whole log when it gets a snapshot.
+//
+// With the result true, Raft would delete the log, but still remember the index of the last
+// entry. If that index is higher than the snapshot's, Raft would append after that index. The
+// log would then have a gap between the snapshot and the new entries.
 func (FollowingLog) IsMonotonic() bool { return false }
 
 // StoreLog implements raft.LogStore.

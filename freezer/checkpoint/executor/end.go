@@ -126,7 +126,8 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 		}
 	}
 	// Wait until each restarted job runs or has ended. Most do so at once. A job may still be
-	// stopped for a moment after its stage was told to let it run.
+	// stopped for a moment after its stage was told to let it run. (The stage is the helper
+	// process that restores the job and is its parent.)
 	for len(resumed) > 0 && ctx.Err() == nil {
 		resumed = slices.DeleteFunc(resumed, func(h Hold) bool { return x.reportIfRunning(ctx, locks, h) })
 		select {
@@ -182,7 +183,8 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 }
 
 // jobState reports whether a process exists, and whether it runs. A process runs if it is not
-// stopped. A stage runs if its job is not stopped either.
+// stopped. The process may be a stage, the helper that restores a job and is its parent. A
+// stage counts as running only if it has children, and they run too.
 func jobState(pid int, start uint64) (there, run bool) {
 	if now, err := startOf(pid); err != nil || start != 0 && now != start {
 		return false, false

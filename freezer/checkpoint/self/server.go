@@ -39,7 +39,7 @@ type Options struct {
 type Event struct {
 	PID    int    // the process that asked
 	UID    int    // its user
-	Root   int    // of the job; 0 if the caller was refused
+	Root   int    // the job's eldest process; 0 if the caller was refused before its request was read
 	Path   string // "" if the caller sent no valid request
 	Mode   Mode
 	Report *checkpoint.Report // nil with an error
@@ -120,7 +120,8 @@ func Serve(ctx context.Context, l *net.UnixListener, o Options) error {
 	}
 }
 
-// answer serves one caller, from its connection to the answer in its pipe.
+// answer serves one caller. It reads the request from the connection, and makes the checkpoint.
+// Then it writes the result into the pipe that the request names.
 func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 	_ = conn.SetDeadline(time.Now().Add(s.Patience))
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
