@@ -9,7 +9,7 @@ import (
 // room, because that token would be valid again.
 const maxRevoked = 65_536
 
-// RevokeToken adds the id of an administrator token to the list of revoked tokens, for ever. It
+// RevokeToken adds the id of a token of any role to the list of revoked tokens, for ever. It
 // is a command of the lock table only because the list must be replicated, and kept in
 // snapshots. The result is Done, also if the token is already revoked. It is Refused if the
 // list is full, or if the cluster's format is below [FormatTokens].
@@ -36,7 +36,7 @@ func (m *Machine) revokeToken(c RevokeToken) Result {
 	return Result{}
 }
 
-// Revoked reports whether the administrator token with this id is revoked.
+// Revoked reports whether the token with this id is revoked.
 func (m *Machine) Revoked(id uint64) bool {
 	_, found := slices.BinarySearch(m.revoked, id)
 	return found

@@ -118,8 +118,8 @@ const (
 
 // findAdminSocket makes lockctl use an admin socket on this host, if the user may use one that
 // leads to the node at --addr, or to its cluster. It tries the path that this node reports, and
-// the default path. If the node does not answer and no address was given, the default path is
-// enough.
+// the default path. If the user has given no address and the default address does not answer,
+// lockctl uses whichever node answers at the default path.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	if p.socket != "" || p.chosen() {
 		return

@@ -15,9 +15,9 @@ import (
 // trust the other. Another attempt with the same files fails too.
 var ErrUntrusted = errors.New("not trusted")
 
-// keyProtocol begins the names with which a client lists the ids of its keys, in the extension
-// for application protocols (ALPN). So both sides use a key that both have, at every moment of
-// a rotation. The server selects none of the names.
+// keyProtocol is the prefix of ALPN protocol names. A client offers one name for each of its keys:
+// this prefix and the key's id. So the server can choose a key that both sides have, at every
+// moment of a rotation. The server only reads the names, and negotiates no protocol.
 const keyProtocol = "lockerd-key-"
 
 // Conn is a TLS connection whose handshake is complete.

@@ -95,9 +95,9 @@ func (k Key) secretOf(role Role) []byte {
 	return secret
 }
 
-// authority returns the private key that signs the certificates of a role. One of 2^32 byte
-// strings is not a private key of P-256. The next one is then taken, as in FIPS 186-5, appendix
-// A.2.2.
+// authority returns the private key that signs the certificates of a role. With a probability
+// of about 2^-32, the derived bytes are not a valid private key of P-256. It then derives new
+// bytes with the next counter, as in FIPS 186-5, appendix A.2.2.
 func (k Key) authority(role Role) *ecdsa.PrivateKey {
 	for i := 0; ; i++ {
 		bits := derive(k.secretOf(role), role.String()+" authority "+strconv.Itoa(i))
@@ -110,7 +110,7 @@ func (k Key) authority(role Role) *ecdsa.PrivateKey {
 func derive(secret []byte, label string) []byte {
 	b, err := hkdf.Key(sha256.New, secret, nil, "lockerd 1 "+label, secretSize)
 	if err != nil {
-		panic(err) // hkdf.Key refuses only lengths that these are not
+		panic(err) // hkdf.Key fails only for a bad length, and these lengths are fixed and valid
 	}
 	return b
 }

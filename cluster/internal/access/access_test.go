@@ -86,7 +86,7 @@ func TestLockRules(t *testing.T) {
 func TestWhoMayBreak(t *testing.T) {
 	for _, c := range []struct {
 		config     Config
-		who, locks string // it breaks the first of the locks, which ann holds together
+		who, locks string // ann has all the locks in one hold; the caller breaks the first lock
 		want       bool
 	}{
 		{Config{}, "none bob 192.0.2.7", "x", true},

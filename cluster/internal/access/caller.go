@@ -44,7 +44,7 @@ func (c Caller) String() string {
 // IsAdmin reports whether the caller is an administrator.
 func (c Caller) IsAdmin() bool { return c.Role == keys.Admin || c.Role == keys.Server.String() }
 
-// isOperator reports whether the caller may break all locks.
+// isOperator reports whether the caller is an operator or an administrator.
 func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operator }
 
 // OnSocket reports whether the caller has connected to a UNIX socket.

@@ -33,8 +33,8 @@ type Config struct {
 	// or "off". Clients on a UNIX socket always may.
 	Plaintext string
 
-	// Break says who may break a lock: "any" (the default), "owner" or "admin". Operators
-	// and administrators always may.
+	// Break says who may break a lock: "any" (the default), "owner" or "admin". It does
+	// not limit operators and administrators.
 	Break string
 
 	Rules []Rule

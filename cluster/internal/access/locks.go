@@ -73,7 +73,8 @@ func (a *Control) MayAsk(c Caller, locks []string) error {
 }
 
 // MayUse is MayTake for the locks of the hold with a fence. If there is no such hold, exists is
-// false. The request must then end, because the fence may be given out a moment later.
+// false, and the port must not submit the request. Otherwise a new hold could get this fence a
+// moment later, and the request would act on that hold unchecked.
 func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return true, nil

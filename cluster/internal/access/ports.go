@@ -172,7 +172,9 @@ func (c *eitherConn) handshake(first []byte) error {
 	if err != nil {
 		return err
 	}
-	below.in = c.Conn // the handshake has read all of first, unless the other side has not waited for it
+	// Lift the limit of handshakeBytes. This drops any unread rest of first. A rest exists only
+	// if the other side has sent more without waiting for this side's part of the handshake.
+	below.in = c.Conn
 	c.tls.Store(s)
 	return nil
 }

@@ -16,7 +16,8 @@ import (
 
 // Rule says who may use the locks whose names begin with Prefix. For each action, the rule with
 // the longest prefix decides, among the rules whose list for this action is not nil. If there is
-// none, everybody may. Administrators always may.
+// none, everybody may; but a break then follows the rule for Take, unless the caller is an
+// operator. Administrators always may.
 //
 // A caller must match one entry of the list. An entry is "*", or conditions with blanks between
 // them that must all hold: "role:NAME", "user:NAME", and "host:ADDRESS", "host:NETWORK/BITS" or

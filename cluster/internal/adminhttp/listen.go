@@ -27,8 +27,8 @@ func Listen(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the admin socket: %w", err)
 	}
-	// A client that connects before this chmod gains nothing, because SO_PEERCRED reports its
-	// user too.
+	// A client that connects before this chmod gains nothing, because the node also checks the
+	// user of each connection (SO_PEERCRED).
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the admin socket: %w", err), ln.Close())
 	}
