@@ -77,7 +77,7 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 		return l.certificate(conn.peer.Key), nil
 	}
 	conn.Conn = tls.Client(raw, cfg)
-	err := conn.handshake(ctx)
+	err := conn.handshake(ctx, l)
 	if isAlert(err) || isHTTP(err) {
 		err = fmt.Errorf("%w: the other side refuses TLS; does it have a key? (%w)", ErrUntrusted, err)
 	}
@@ -104,7 +104,7 @@ func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Co
 		return l.certs[max(shared, 0)], nil
 	}
 	conn.Conn = tls.Server(raw, cfg)
-	err := conn.handshake(ctx)
+	err := conn.handshake(ctx, l)
 	if isAlert(err) {
 		err = fmt.Errorf("%w: it does not accept this node's certificate%s (%w)", ErrUntrusted, keysOffered(offered), err)
 	}
@@ -142,15 +142,16 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
-func (c *Conn) handshake(ctx context.Context) error {
+// handshake makes the handshake with the credentials in the parameter used.
+func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {
 		c.from.mu.Lock()
 		c.from.conns[c] = struct{}{}
 		c.from.mu.Unlock()
 		// A reload during the handshake has not seen this connection.
-		if c.peer.Key != "" && !c.from.now.Load().trusts(c) {
-			err = fmt.Errorf("%w: %w", ErrUntrusted, errOtherKey)
+		if now := c.from.now.Load(); now != used && !now.trusts(c) {
+			err = fmt.Errorf("%w: its key or its authority has just been removed", ErrUntrusted)
 		}
 	}
 	if err != nil {

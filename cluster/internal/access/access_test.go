@@ -177,18 +177,22 @@ func TestRuleWorksOnceItsHostHasAnAddress(t *testing.T) {
 		a, _ := newControl(t, Config{}, hclog.NewNullLogger())
 		up := time.Now().Add(time.Hour)
 		a.lookup = func(_ context.Context, _, name string) ([]netip.Addr, error) {
-			if time.Now().Before(up) {
+			if time.Now().Before(up) || time.Since(up) > time.Minute {
 				return nil, errors.New("the name server is down")
 			}
 			return lookupTwo(name), nil
 		}
 		go a.KeepLookingUp(t.Context())
 		may := func() bool { return a.MayTake(At("192.0.2.1:1"), []string{"x"}) == nil }
-		if err := a.SetRules(t.Context(), []Rule{{Take: []string{"host:two"}}}); err != nil || may() {
+		rules := []Rule{{Take: []string{"host:two", "host:retired"}}}
+		if err := a.SetRules(t.Context(), rules); err != nil || may() {
 			t.Errorf("without an address: got %v, allowed: %v; want a rule that matches nobody", err, may())
 		}
 		if time.Sleep(2 * time.Hour); !may() {
-			t.Error("the rule does not match although the host has an address now")
+			t.Error("the rule does not match although the host has got an address")
+		}
+		if err := a.SetRules(t.Context(), rules); err != nil || !may() {
+			t.Errorf("the same rules while the name server is down: got %v, want the known address to match", err)
 		}
 	})
 }

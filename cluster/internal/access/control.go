@@ -78,8 +78,9 @@ type Control struct {
 	refused refusals
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
-	setting    sync.Mutex // held while the rules are replaced
-	incomplete []Rule     // the rules in use, if one of their hosts has no address
+	setting    sync.Mutex              // held while the rules are replaced
+	incomplete []Rule                  // the rules in use, if one of their hosts has no address
+	addresses  map[string][]netip.Addr // of their hosts, by name
 }
 
 // ErrConfig is wrapped by the errors about a wrong setting or file.

@@ -68,16 +68,27 @@ var roles = []string{
 func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 	a.setting.Lock()
 	defer a.setting.Unlock()
-	return a.setRules(ctx, given, true)
+	return a.setRules(ctx, given, false)
 }
 
-func (a *Control) setRules(ctx context.Context, given []Rule, warn bool) error {
+// setRules looks each name up once. If the lookup fails, the name keeps its earlier addresses.
+// With retry, only the names without an address are looked up.
+func (a *Control) setRules(ctx context.Context, given []Rule, retry bool) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
 	var missing []string
+	found := make(map[string][]netip.Addr)
 	r, err := compile(given, func(name string) []netip.Addr {
-		ips, err := a.lookup(ctx, "ip", name)
-		if err != nil {
+		ips, done := found[name]
+		if done {
+			return ips
+		}
+		if ips = a.addresses[name]; ips == nil || !retry {
+			if now, err := a.lookup(ctx, "ip", name); err == nil {
+				ips = now
+			}
+		}
+		if found[name] = ips; ips == nil {
 			missing = append(missing, name)
 		}
 		return ips
@@ -86,17 +97,17 @@ func (a *Control) setRules(ctx context.Context, given []Rule, warn bool) error {
 		return err
 	}
 	a.rules.Store(r)
+	a.addresses = found
 	if a.incomplete = nil; len(missing) > 0 {
 		a.incomplete = given
 	}
-	if warn && len(missing) > 0 {
+	if !retry && len(missing) > 0 {
 		a.log.Error("lock rules name hosts that have no address, so these entries match nobody; will retry", "hosts", transport.ExcerptList(missing))
 	}
 	return nil
 }
 
-// KeepLookingUp looks the host names of the rules up again while one of them has no address. It
-// returns when ctx ends.
+// KeepLookingUp looks up the host names of the rules that have no address yet, until ctx ends.
 func (a *Control) KeepLookingUp(ctx context.Context) {
 	t := time.NewTicker(lookupEvery)
 	defer t.Stop()
@@ -108,7 +119,7 @@ func (a *Control) KeepLookingUp(ctx context.Context) {
 		}
 		a.setting.Lock()
 		if a.incomplete != nil {
-			_ = a.setRules(ctx, a.incomplete, false) // these rules were valid before
+			_ = a.setRules(ctx, a.incomplete, true) // these rules were valid before
 		}
 		a.setting.Unlock()
 	}

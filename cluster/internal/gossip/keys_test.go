@@ -24,6 +24,7 @@ type keyed struct {
 	*Gossip
 	ids   atomic.Value // string
 	heard atomic.Int32 // the pid in the latest report of a death
+	addr  string
 	stop  func()
 }
 
@@ -49,20 +50,19 @@ func startKeyed(t *testing.T, id, ids string, insecure bool, join *keyed) *keyed
 		}
 	}
 	if join != nil {
-		c.Join = []string{join.address()}
+		c.Join = []string{join.addr}
 	}
 	var err error
 	if k.Gossip, err = Open(c); err != nil {
 		t.Fatal(err)
 	}
+	k.addr = k.list.Load().LocalNode().Address()
 	var running sync.WaitGroup
 	running.Go(k.Run)
 	k.stop = sync.OnceFunc(func() { k.Close(); cancel(); running.Wait() })
 	t.Cleanup(k.stop)
 	return k
 }
-
-func (k *keyed) address() string { return fmt.Sprint("127.0.0.1:", k.list.Load().LocalNode().Port) }
 
 func await(t *testing.T, what string, check func() error) {
 	t.Helper()
@@ -86,7 +86,7 @@ func awaitTalk(t *testing.T, all ...*keyed) {
 				if to == from || to.heard.Load() == gone.Process.PID && slices.ContainsFunc(to.All(), func(m Member) bool { return m.ID == from.ID && m.Keys == from.ids.Load() }) {
 					continue
 				}
-				return errors.Join(fmt.Errorf("%s knows %+v", to.ID, to.All()), from.list.Load().SendToAddress(memberlist.Address{Addr: to.address(), Name: to.ID}, encoded(gone)))
+				return errors.Join(fmt.Errorf("%s knows %+v", to.ID, to.All()), from.list.Load().SendToAddress(memberlist.Address{Addr: to.addr, Name: to.ID}, encoded(gone)))
 			}
 			return nil
 		})
