@@ -37,7 +37,6 @@ func (n *Node) serverDied(id string) {
 	if n.raft == nil || n.leader().ID != id {
 		return
 	}
-	rank := -1
 	var voters []string
 	for _, s := range n.voters() {
 		if s.Suffrage == raft.Voter && string(s.ID) != id {
@@ -45,7 +44,7 @@ func (n *Node) serverDied(id string) {
 		}
 	}
 	slices.Sort(voters)
-	rank = slices.Index(voters, n.id)
+	rank := slices.Index(voters, n.id)
 	if rank < 0 {
 		return
 	}

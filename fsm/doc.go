@@ -138,7 +138,7 @@
 //
 // # Revoked tokens
 //
-// The table keeps the ids of revoked administrator tokens ([RevokeToken], [Machine.Revoked]),
+// The table keeps the ids of revoked tokens ([RevokeToken], [Machine.Revoked]),
 // from format 3 on. It never forgets an id. When the list has 65,536 ids, new ones are refused.
 // Revoking a token has no event.
 //

@@ -36,9 +36,9 @@ Options:
 `
 
 const usageEnd = `
-If options exclude each other, the last one counts. But it is an error to give two of FILE, --file and --fd. OLDPATH is the canonical path of a
-file or directory. If several relocations match a path, the first one counts. In both
-paths, write \= for = and \\ for \.
+If options exclude each other, the last one counts. But it is an error to give two of
+FILE, --file and --fd. OLDPATH is the canonical path of a file or directory. If several
+relocations match a path, the first one counts. In both paths, write \= for = and \\ for \.
 
 The options --run-on-... set hooks. A hook is a command for /bin/sh. If a hook fails,
 cr_restart ends with the hook's exit status. It then prints no error message, and does

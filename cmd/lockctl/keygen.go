@@ -49,7 +49,7 @@ server key cannot be computed. If FILE has several keys, keygen derives one from
 		},
 	}
 	c.Flags().StringVar(&agent, "agent", "", "print the key for agents, from the key in this `file`")
-	c.Flags().StringVar(&client, "client", "", "print the key for hosts without a node, from the key in this `file`")
+	c.Flags().StringVar(&client, "client", "", "print the key for clients, from the key in this `file`")
 	c.Flags().StringVar(&ca, "ca", "", "print the certificates with which curl checks a node, from the server key in this `file`")
 	c.MarkFlagsMutuallyExclusive("agent", "client", "ca")
 	return c

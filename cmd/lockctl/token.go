@@ -55,7 +55,7 @@ standard error: keep it, to revoke the token later.
 The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and needs no key.
 
   admin     may do everything
-  operator  may also break the locks of others, whatever lockerd's --break says
+  operator  may read, and may break locks even if lockerd has --break owner or admin
   reader    may only read; lock rules can show it locks that they hide from others`,
 		Example: `  lockctl token --key-file server.key --role admin --name ann --for 90d >ann.token
   lockctl --token-file ann.token --addr lock1:1755 transfer
@@ -99,7 +99,7 @@ func (p *program) revokeCommand() *cobra.Command {
 		Use:   "revoke ID|FILE",
 		Short: "Make all nodes refuse a token from now on",
 		Long: `revoke makes all nodes refuse the token with this id, or the token in this file. The log of a
-node has the id of each token that was used there. Only an administrator can revoke a token.`,
+node names the token of each command that has changed something. Only an administrator can revoke a token.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := keys.ParseTokenID(strings.TrimSpace(args[0]))

@@ -260,7 +260,7 @@ func (h *lockedCommand) watch() {
 			if h.guard.expired() {
 				fmt.Fprintf(os.Stderr, "lockersh: lockersh was stopped or hung until the lease of %s was almost over, so its guard has killed the command\n", h.shownNames())
 			} else {
-				fmt.Fprintln(os.Stderr, "lockersh: its guard was killed; ending the command, because without the guard the command could run on after the end of the lease if lockersh hung")
+				fmt.Fprintln(os.Stderr, "lockersh: its guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
 			}
 			h.job.Lost()
 		}
@@ -424,7 +424,7 @@ func release(l *client.Locker) (suspended bool) {
 	names := transport.Printable(strings.Join(l.LockNames(), ":"))
 	err := l.Unlock(ctx)
 	if err != nil && !errors.Is(err, client.ErrLost) && !errors.Is(err, client.ErrUncertain) {
-		fmt.Fprintf(os.Stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command\n", names, err)
+		fmt.Fprintf(os.Stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command or of the lease\n", names, err)
 	}
 	return errors.Is(err, client.ErrSuspended)
 }

@@ -47,8 +47,8 @@ Environment:
 
 Exit status (thawfs tries to thaw all that are named, and returns the highest status):
     0  thawed
-    1  the file system was not frozen; or another program had already thawed it, or
-       another file system of the same freeze
+    1  the file system was not frozen; or another program had already thawed a file
+       system of the same freeze
    64  wrong usage
    65  cannot find out whether the file system is frozen (with --dry-run)
    66  no file system is mounted at MOUNT
