@@ -13,7 +13,7 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	for _, p := range peers {
-		p.programs = p.programs[:1] // the others are paths on this host
+		p.programs = p.programs[:1] // keep the name for PATH; an absolute path could find an installed server
 	}
 	if _, err := parse(nil); err == nil || !strings.Contains(err.Error(), "install Debian's etcd-server") {
 		t.Errorf("without any peer: got error %v, want it to say what to install", err)

@@ -10,8 +10,9 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 )
 
-// TestStoppingNodeDoesNotAnswer asks a node that stops during the question. An error would
-// reach the client, although another node can answer. Without an answer, the node that asks
+// TestStoppingNodeDoesNotAnswer checks that a node sends no answer if it stops while it handles
+// another node's question. If it answered with an error, the asking node would pass the error
+// on to its client, although another node could answer. Without an answer, the asking node
 // tries the next leader when the connection ends.
 func TestStoppingNodeDoesNotAnswer(t *testing.T) {
 	for _, stops := range []bool{false, true} {

@@ -317,8 +317,8 @@ func (r *hookRun) members() (pids []int, err error) {
 
 // recover finds the hooks that killed or closed executors had run with "freeze". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
-// thaw anything itself: the guards do that. recover stops waiting for the guards when closing
-// is done.
+// thaw anything itself: the guards do that. recover stops waiting for the guards when the
+// context closing ends, which happens in Executor.Close.
 func (h *hooks) recover(closing context.Context) {
 	for !h.recoverThawed() {
 		select {

@@ -17,10 +17,12 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddr
 	return &pipeline{AppendPipeline: p, stop: stop}, nil
 }
 
-// pipeline wraps one of Raft's pipelines so that it cannot hang for ever. A follower's answer
-// can make Raft stop reading answers while Raft is about to send one more request. Raft then
-// never reads the answer to that request, and the sender waits for ever. The leader would send
-// nothing more to that follower, and could not shut down.
+// pipeline wraps one of Raft's pipelines so that it cannot hang for ever. Raft sends requests
+// in one goroutine, the sender, and reads the answers in another. The reader ends when a
+// follower rejects a request or has a newer term. The sender may not notice this at once, and
+// send more requests. It then blocks in AppendEntries until an earlier answer is read, which
+// never happens. The leader would send no more entries to that follower, and could not shut
+// down.
 type pipeline struct {
 	raft.AppendPipeline
 	stop func() bool // cancels the automatic Close that runs when the node stops
