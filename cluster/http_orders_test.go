@@ -67,7 +67,11 @@ func newOrderFarm(t *testing.T) *orderFarm {
 		paths: make(map[string]string), urls: make(map[string]string),
 	}
 	dir := t.TempDir()
-	f := newFarm(t, 1, func(cfg *Config) { cfg.Executor = s.exec(cfg.Name) })
+	f := newFarm(t, 1, func(cfg *Config) {
+		cfg.Executor = s.exec(cfg.Name)
+		// The node logs refusals itself.
+		cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &s.log, Exclude: func(_ hclog.Level, msg string, _ ...any) bool { return msg != "refused" }})
+	})
 	server := f.nodes[0]
 	f.leader()
 	agent, err := Open(t.Context(), Config{
@@ -305,7 +309,7 @@ func TestHTTPRefusesBadOrders(t *testing.T) {
 		if code, body := nodetest.Post(t, s.urls["n1"]+path, good); code != 403 || !strings.Contains(body, "run lockctl as root on host ") || !strings.Contains(body, "(admin socket "+s.paths["n1"]+")") {
 			t.Errorf("%s over TCP: got %d %s, want 403 and the admin socket", path, code, body)
 		}
-		wantLine(t, s.log.take(), `\[WARN\] +(order|thaw) refused: by=127\.0\.0\.1:\d+ reason="only administrators can give orders: `)
+		wantLine(t, s.log.take(), `\[WARN\] +refused: what="POST `+path+`" .* from=127\.0\.0\.1:\d+ reason=permission why="only administrators can do this: `)
 	}
 	for _, c := range []struct {
 		path, body string
@@ -346,6 +350,7 @@ func TestHTTPRefusesBadOrders(t *testing.T) {
 	if code, body := nodetest.Post(t, bare.URL+"/v1/orders", good); code != 403 || !strings.Contains(body, "this node has no admin socket") {
 		t.Errorf("without an admin socket: got %d %s, want 403", code, body)
 	}
+	wantLine(t, s.log.take(), `refused: .*this node has no admin socket`)
 	if code, body := nodetest.Get(t, s.urls["n1"]+"/v1/orders?all=1"); code != 200 || body != `{"orders":[]}`+"\n" {
 		t.Errorf("got %d %s, want no orders", code, body)
 	}
@@ -373,7 +378,7 @@ func TestHTTPRefusesBadOrders(t *testing.T) {
 	if err != nil || err2 != nil || !strings.Contains(string(b), " 403 ") {
 		t.Errorf("another user: got %s, %v, %v; want 403", b, err, err2)
 	}
-	wantLine(t, s.log.take(), `\[WARN\] +order refused: by=uid65534 reason="only administrators can give orders: `)
+	wantLine(t, s.log.take(), `\[WARN\] +refused: what="POST /v1/orders" who="\S+ \(role none, uid 65534\)" .* why="only administrators can do this: `)
 }
 
 // wantLine checks that exactly one line was logged, and that it matches the pattern.
