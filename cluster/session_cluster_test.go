@@ -53,6 +53,7 @@ func (o tableOf) QueueLen(lock string) (n int) {
 // time or contain fences are left out.
 func TestTranscriptsWorkAcrossNodes(t *testing.T) {
 	f := newFarm(t, 3)
+	f.leader()
 	var addrs []net.Addr
 	for _, n := range f.nodes {
 		ln, err := clientport.Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -122,16 +122,17 @@ func TestForksInACgroupAreFrozenToo(t *testing.T) {
 	startInCgroup(t, dir, "forkbomb 12")
 	startInCgroup(t, dir, "leaderless")
 	h := startInCgroup(t, dir, "forkchain")
-	usage := func() string {
-		text := must(os.ReadFile(dir + "/cpu.stat"))
-		line, _, _ := strings.Cut(string(text), "\n")
-		return line
+	usage := func() time.Duration { // the file begins with "usage_usec N"
+		return must(time.ParseDuration(strings.Fields(string(must(os.ReadFile(dir + "/cpu.stat"))))[1] + "us"))
 	}
+	// A process counts as frozen just before it leaves the processor (do_freezer_trap in the
+	// kernel's signal.c). If it is preempted in between, it uses some microseconds later.
+	const lastSteps = time.Millisecond
 	for range 5 {
 		g, _ := mustFreeze(t, Order{Targets: []Target{Cgroup(dir)}, Timeout: time.Minute})
 		there, used := members(dir), usage()
 		time.Sleep(20 * time.Millisecond) // a process that still runs would use processor time
-		if now := usage(); !cgroupFrozen(t, dir) || now != used || !slices.Equal(members(dir), there) {
+		if now := usage(); !cgroupFrozen(t, dir) || now-used > lastSteps || !slices.Equal(members(dir), there) {
 			t.Errorf("the cgroup is not frozen, or has changed: from %s to %s, and from %d processes to %d", used, now, len(there), len(members(dir)))
 		}
 		mustThaw(t, g)
