@@ -214,6 +214,9 @@ func (n *Node) open() error {
 			}
 		})
 		n.run(n.leadAlone)
+		if n.access.Strict() {
+			n.run(func() { n.trans.KeepSpares(n.voters) })
+		}
 	}
 	if n.gossip != nil {
 		n.run(n.gossip.Run) // only now, because it reads Raft's configuration

@@ -17,7 +17,7 @@ import (
 )
 
 // sockets returns the two ends of a connection.
-func sockets(t *testing.T) (near, far net.Conn) {
+func sockets(t testing.TB) (near, far net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -38,7 +38,7 @@ func must(t testing.TB, err error) {
 }
 
 // meet connects a client to a server. Each side demands a role of the other one.
-func meet(t *testing.T, client, server *keys.Credentials, ofClient, ofServer keys.Role) (near, far *keys.Conn, err error) {
+func meet(t testing.TB, client, server *keys.Credentials, ofClient, ofServer keys.Role) (near, far *keys.Conn, err error) {
 	a, b := sockets(t)
 	accepted := make(chan error)
 	go func() {
@@ -261,4 +261,15 @@ func FuzzToken(f *testing.F) {
 			t.Fatalf("accepted %+v, which was never signed", got)
 		}
 	})
+}
+
+// BenchmarkHandshake measures both sides together, with the TCP connection.
+func BenchmarkHandshake(b *testing.B) {
+	k := keys.New()
+	client, server := keystest.Load(b, keys.Client, k), keystest.Load(b, keys.Server, k)
+	for b.Loop() {
+		near, far, err := meet(b, client, server, keys.Client, keys.Server)
+		must(b, err)
+		must(b, errors.Join(near.Close(), far.Close()))
+	}
 }

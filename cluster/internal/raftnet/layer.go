@@ -27,6 +27,7 @@ type layer struct {
 	advertise net.Addr
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
+	spares    spares
 }
 
 var _ raft.StreamLayer = (*layer)(nil)
@@ -63,6 +64,14 @@ func joinTarget(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
 
 // Dial connects to the Raft port of another node, at an address from [joinTarget].
 func (l *layer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	if c := l.spares.take(target); c != nil {
+		return c, nil
+	}
+	return l.open(target, timeout)
+}
+
+// open makes a new connection for Dial.
+func (l *layer) open(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, address, ok := strings.Cut(string(target), "@")
 	if !ok || len(id) > maxTarget {
 		return nil, fmt.Errorf("dial %s: the address has no server id, or one that is too long", target)

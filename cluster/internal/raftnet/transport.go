@@ -33,6 +33,7 @@ import (
 // gives the same answer.
 type Transport struct {
 	*raft.NetworkTransport
+	layer       *layer
 	ctx         context.Context // of the node
 	currentAddr func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
 
@@ -65,14 +66,15 @@ type Config struct {
 
 // New makes a Transport for Raft, which is to be closed when Raft has ended.
 func New(c Config) *Transport {
+	l := newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise))
 	return &Transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream:  newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise)),
+			Stream:  l,
 			MaxPool: pool,
 			Timeout: Timeout,
 			Logger:  c.Log,
 		}),
-		ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
+		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
 	}
 }
 
@@ -119,10 +121,10 @@ func (t *Transport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *r
 }
 
 // retryBroken repeats a call that fails because of a broken connection. Each failure removes
-// one connection from the pool, so the last attempt uses a new connection.
+// one idle or spare connection, so the last attempt uses a new connection.
 func retryBroken(call func() error) error {
 	err := call()
-	for range pool {
+	for range pool + sparesEach {
 		if err == nil || !brokenConn(err) {
 			return err
 		}

@@ -1,0 +1,121 @@
+package raftnet
+
+import (
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// sparesEach is how many connections a new leader opens to each server before its first
+	// grants: for the vote, for heartbeats, and for the pipeline of entries.
+	sparesEach = 3
+
+	// refillEvery is the time between two checks of the spare connections. It also bounds the
+	// time for opening one.
+	refillEvery = time.Second
+)
+
+// spares are open connections that Raft has not used yet, by the targets of [layer.Dial].
+type spares struct {
+	mu sync.Mutex
+	to map[raft.ServerAddress][]net.Conn
+}
+
+// take returns the oldest spare connection to a target, or nil.
+func (s *spares) take(target raft.ServerAddress) net.Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	list := s.to[target]
+	if len(list) == 0 {
+		return nil
+	}
+	s.to[target] = list[1:]
+	return list[0]
+}
+
+func (s *spares) put(target raft.ServerAddress, c net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.to == nil {
+		s.to = make(map[raft.ServerAddress][]net.Conn)
+	}
+	s.to[target] = append(s.to[target], c)
+}
+
+// keepOnly closes the connections to all targets that are not in wanted.
+func (s *spares) keepOnly(wanted map[raft.ServerAddress]int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for target, list := range s.to {
+		if wanted[target] == 0 {
+			for _, c := range list {
+				_ = c.Close() // if it fails, the connection has ended
+			}
+			delete(s.to, target)
+		}
+	}
+}
+
+// KeepSpares keeps some connections to each server open, until the node stops. It is for TLS:
+// a follower has no connections of Raft, so a failover would wait for one handshake after the
+// other. A server needs one connection to itself, to start an election.
+func (t *Transport) KeepSpares(servers func() []raft.Server) {
+	tick := time.NewTicker(refillEvery)
+	defer tick.Stop()
+	defer t.layer.spares.keepOnly(nil)
+	for {
+		wanted := make(map[raft.ServerAddress]int)
+		for _, s := range servers() {
+			if wanted[t.target(s.ID, s.Address)] = sparesEach; s.ID == t.layer.own {
+				wanted[t.target(s.ID, s.Address)] = 1
+			}
+		}
+		t.layer.spares.keepOnly(wanted)
+		for target, n := range wanted {
+			t.layer.refill(target, n)
+		}
+		select {
+		case <-t.ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// refill replaces the spare connections to a target that have ended or were taken.
+func (l *layer) refill(target raft.ServerAddress, n int) {
+	var open []net.Conn
+	for range n {
+		c := l.spares.take(target)
+		if c != nil && isOpen(c) {
+			open = append(open, c)
+		} else if c != nil {
+			_ = c.Close() // it has ended
+		}
+	}
+	for _, c := range open {
+		l.spares.put(target, c)
+	}
+	for range n - len(open) {
+		c, err := l.open(target, refillEvery)
+		if err != nil {
+			return // Raft reports a server that it cannot reach
+		}
+		l.spares.put(target, c)
+	}
+}
+
+// isOpen reports whether an unused connection is still open. The other side sends nothing on it,
+// so a Read ends only by its deadline. With a deadline in the past, Read would not ask the kernel.
+func isOpen(c net.Conn) bool {
+	if c.SetReadDeadline(time.Now().Add(time.Millisecond)) != nil {
+		return false
+	}
+	_, err := c.Read(make([]byte, 1))
+	return errors.Is(err, os.ErrDeadlineExceeded) && c.SetReadDeadline(time.Time{}) == nil
+}
