@@ -65,14 +65,16 @@ func abstractAdmin() (*adminPort, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the admin socket: %w (give a path with --admin, or --admin off)", err)
 	}
-	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}, nil
+	return &adminPort{Listener: onlyAdmins{ln}, peers: map[net.Conn]int{}}, nil
 }
 
-// Accept closes the connections of other users than root and this program's own. No permissions
-// protect a socket without a file, and a connected process is never frozen.
-func (a *adminPort) Accept() (net.Conn, error) {
+// onlyAdmins closes the connections of all users but root and this program's own. It replaces the
+// permissions of a socket's file. Otherwise any process could escape a freeze by connecting.
+type onlyAdmins struct{ net.Listener }
+
+func (l onlyAdmins) Accept() (net.Conn, error) {
 	for {
-		c, err := a.Listener.Accept()
+		c, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
