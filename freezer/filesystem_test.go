@@ -503,7 +503,7 @@ type fsKiller struct {
 	requester      *roleProcess
 	guards         []int
 	freezeTime     time.Duration // how long a freeze takes now
-	killsByFrozen  [3]int        // kills by the number of file systems in the journals
+	killsByFrozen  [3]int        // how many kills happened with 0, 1 and 2 file systems in the journals
 	recovered      int
 }
 

@@ -59,7 +59,8 @@ func thawUnmounted(e *entry) (bool, error) {
 		return false, nil
 	}
 	var failed error
-	for _, flag := range []string{"", "ro"} { // must be read-write or read-only, as in the earlier mount
+	// The new mount must have the same mode as the earlier one. Try read-write, then read-only.
+	for _, flag := range []string{"", "ro"} {
 		fd, err := mountDetached(fstype, source, flag)
 		if err != nil {
 			failed = errors.Join(failed, err)

@@ -89,8 +89,8 @@ func launch(sock int, argv []string) int {
 const ackTime = 10 * time.Second
 
 // Send writes text to the socket that [Detach] returned. Then it waits until the other process
-// calls [Acknowledge], and closes the socket. If file is not nil, Send passes it to the other
-// process too.
+// calls [Acknowledge], and closes the socket. If file is not nil and text is not empty, Send
+// passes the file to the other process too.
 func Send(socket *os.File, text []byte, file *os.File) error {
 	defer socket.Close()
 	if err := send(socket, text, file); err != nil {

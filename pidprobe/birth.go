@@ -21,8 +21,7 @@ import (
 // maxBirth is the length of the longest birth, in bytes.
 const maxBirth = 20 + 1 + 8
 
-// birth returns the birth of a process, or "" if the start time, the boot or the pid namespace
-// is not known.
+// birth returns the birth of a process, or "" if the start time or the boot id is not known.
 func (p Process) birth() string {
 	if p.Start == 0 || birthSuffix() == "" {
 		return ""

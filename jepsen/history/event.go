@@ -10,7 +10,7 @@ type Event struct {
 	// Gap marks the beginning of a stream. Earlier events of this node may be missing.
 	Gap bool `json:"gap,omitempty"`
 
-	Kind   string   `json:"kind,omitempty"` // granted, queued, released, withdrawn, superseded, away or back
+	Kind   string   `json:"kind,omitempty"` // such as granted, queued, released, withdrawn, superseded, away or back
 	Locks  []string `json:"locks,omitempty"`
 	Owner  string   `json:"owner,omitempty"`
 	Fence  uint64   `json:"fence,omitempty"`
@@ -19,5 +19,5 @@ type Event struct {
 	PID    int32    `json:"pid,omitempty"`
 	Cause  string   `json:"cause,omitempty"`
 	By     string   `json:"by,omitempty"`
-	At     uint64   `json:"at_ms,omitempty"` // of any size: a server's clock may be wrong
+	At     uint64   `json:"at_ms,omitempty"` // the server's time in ms; it can be any value, since its clock may be wrong
 }

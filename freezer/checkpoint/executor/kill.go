@@ -176,7 +176,8 @@ func (v *victims) stopBelow() (more bool, err error) {
 // allStopped reports whether all processes are stopped or have ended.
 func (v *victims) allStopped() bool {
 	for _, p := range v.found {
-		// The first thread may have ended before the others. Then it hides their state.
+		// stateOf reads only the first thread. If that thread has ended before the others (state Z),
+		// their state is unknown, and the process counts as stopped.
 		if state := stateOf(p.pid); lives(p.pid) && state != 'T' && state != 't' && state != 'Z' {
 			return false
 		}

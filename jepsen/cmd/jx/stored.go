@@ -98,7 +98,7 @@ func cmdReplay(ctx context.Context, args []string, out io.Writer) (int, error) {
 }
 
 // cmdSweep cleans up after runs that were killed together with their parents. It thaws file
-// systems that are still frozen, and removes their directories.
+// systems that are still frozen, and removes the temporary directories of these runs.
 func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 	if err := parse(newFlags("sweep", "", out), args, 0, 0); err != nil {
 		return exitPass, err
@@ -118,7 +118,7 @@ func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 		switch err := thaw(dev); {
 		case err == nil:
 			fmt.Fprintf(out, "%s of %s: thawed\n", dev, image)
-		case !errors.Is(err, unix.EINVAL): // EINVAL: it is not frozen, and the kernel removes it
+		case !errors.Is(err, unix.EINVAL): // EINVAL: not frozen, so the kernel removes the loop device itself
 			fmt.Fprintf(out, "%s of %s: %v\n", dev, image, err)
 		}
 	}
@@ -131,7 +131,9 @@ func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 		if err != nil || run.Alive(dir) || time.Since(info.ModTime()) < time.Minute {
 			continue // a run uses it, or is about to start
 		}
-		remove := os.Remove // our directories are empty; for others this fails
+		// A run leaves an empty directory. os.Remove fails on a directory with files, so another
+		// program's files are safe.
+		remove := os.Remove
 		name := filepath.Base(dir)
 		if (strings.HasPrefix(name, buildPrefix) || strings.HasPrefix(name, versusPrefix)) && time.Since(info.ModTime()) > longestBuild {
 			remove = os.RemoveAll
