@@ -7,8 +7,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// TestOrderEndsWhenANodeThawsByItself has the executor of one node end its freeze, once for
-// each possible cause.
+// TestOrderEndsWhenANodeThawsByItself has the executor of one node end its freeze, with
+// several causes. The order must end with the reason that belongs to the cause.
 func TestOrderEndsWhenANodeThawsByItself(t *testing.T) {
 	for _, tc := range []struct {
 		cause  string

@@ -10,11 +10,11 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// TestSimulatedReleaseOfUnknownEffect has the cluster give up a node between a release and its
-// answer. When the node is back, it sends the release again, and may hear that nothing is
-// held. The hold may have ended by the first release, or because somebody else broke it. The
-// node may confirm the release to a client only if the client certainly held the lock until
-// then.
+// TestSimulatedReleaseOfUnknownEffect isolates a node that waits for the answer to a release,
+// until the table has dropped the node's incarnation. When the node has joined again, it
+// repeats the release, and may hear that nothing is held. The hold may have ended by the first
+// release, or because somebody else broke it. The node may confirm the release to a client only
+// if the client certainly held the lock until then.
 func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 	tests := []struct {
 		name    string

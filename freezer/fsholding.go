@@ -133,7 +133,9 @@ func (h *fsHolding) open(at *host) error {
 		held := slices.IndexFunc(at.others, func(r record) bool { return slices.ContainsFunc(r.entries, f.matches) })
 		twice := slices.ContainsFunc(h.systems, func(s *fileSystem) bool { return s.dev == f.dev })
 		thawed := false
-		if held >= 0 { // safe to probe: no other guard is freezing now
+		if held >= 0 {
+			// A freeze in progress would block the probe. But the other guard has finished its
+			// freeze, because we have locked the directory of the journals.
 			frozen, err := f.probe()
 			thawed = err == nil && !frozen
 		}

@@ -361,9 +361,9 @@ func (g *Guard) ask(ctx context.Context, m message) (message, error) {
 
 // Prepare lets the guard check an order and open its targets, so that a Freeze of the same
 // order is quick. The guard refuses an order that certainly cannot be carried out. Prepare
-// freezes nothing, and may be called again. After an error the guard can no longer be used:
-// its connection is closed, and it ends as soon as it can. Only an order that is invalid
-// leaves the guard as it was. The errors are those of Freeze.
+// freezes nothing, and may be called again. If [Order.Validate] refuses the order, the guard
+// can still be used. After any other error, the connection to the guard is closed, and the
+// guard ends as soon as it can. The errors are those of Freeze.
 func (g *Guard) Prepare(ctx context.Context, o Order) error {
 	if err := o.Validate(); err != nil {
 		return err
@@ -409,7 +409,7 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 		end = g.err
 	}
 	if !isThawed(end) {
-		if isThawed(err) { // err does not have the reason yet
+		if isThawed(err) { // err says only why the freeze failed: add why the thaw failed, too
 			err = fmt.Errorf("%w; %w", err, end)
 		}
 		if !errors.Is(err, ErrNotThawed) {

@@ -155,8 +155,9 @@ func (s *scope) readProcess(pid int32) (e tableEntry, skip bool, err error) {
 	return e, false, err
 }
 
-// markTarget marks the processes in a table that belong to the target. The parameter held has
-// the processes that were left out of the table: pid to parent pid.
+// markTarget marks the processes in a table that belong to the target. The table leaves out
+// the processes that this freeze already holds. The parameter held maps their pids to their
+// parents' pids, so that their descendants are still found.
 func (s *scope) markTarget(table []tableEntry, held map[int32]int32) []bool {
 	marks := make([]bool, len(table))
 	tree := s.treeMembers(table, held)

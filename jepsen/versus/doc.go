@@ -14,7 +14,7 @@
 //
 //   - Everything runs in one pid namespace and one network namespace, which end with this
 //     process.
-//   - All times are of CLOCK_MONOTONIC. One is taken just before the signal is sent, the other
-//     at the very start of the next command.
+//   - All times come from CLOCK_MONOTONIC. [Death] measures from just before it kills the holder
+//     to the very start of the next command.
 //   - A test passes only if it has measured something, and could have found a fault. For example, the processes of [Counter] must lose additions when they use no lock.
 package versus
