@@ -228,9 +228,9 @@ func unmountedHint(path string) string {
 }
 
 // ThawID ends the freeze whose [State] has this ID. If its guard was killed, ThawID thaws in
-// its place. It can therefore thaw a file system that is no longer mounted anywhere
-// (umount2(2) with MNT_DETACH). ThawFS cannot. The error is [ErrNotFrozen] if there is no such
-// freeze.
+// its place. Unlike ThawFS, ThawID takes no mount point. So it can thaw a file system that is no
+// longer mounted anywhere (umount2(2) with MNT_DETACH). The error is [ErrNotFrozen] if there is
+// no such freeze.
 func ThawID(ctx context.Context, id string) error {
 	if os.Geteuid() != 0 {
 		return ErrPermission

@@ -15,8 +15,10 @@ import (
 // HOST comes back as it was sent. If it is missing or 0, the answer has the server's own host
 // name. Other requests get no answer.
 //
-// We add an extension that other implementations ignore. The bit 8 in FLAGS asks for a notice
-// when the process ends. Words after FLAGS have no meaning for other implementations:
+// We add an extension that other implementations ignore. The flag with the value 8 asks for a
+// notice when the process ends; FLAGS 10 below is that flag plus IfDead. BIRTH distinguishes
+// processes with the same pid (see birth.go). Words after FLAGS have no meaning for other
+// implementations:
 //
 //	PIDR PID HOST 10             question
 //	EXIS PID 1 HOST BIRTH        it exists, and the server will send a notice when it ends

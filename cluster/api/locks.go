@@ -29,7 +29,7 @@ type Hold struct {
 type Suspension struct {
 	By      string `json:"by"`
 	Ago     int64  `json:"ms_ago"`
-	Context string `json:"context,omitempty"` // where the job is
+	Context string `json:"context,omitempty"` // path of the job's checkpoint file
 	Ending  bool   `json:"ending,omitempty"`  // the job may still run; false once it has ended
 }
 
@@ -63,7 +63,7 @@ type Event struct {
 	PID     int32    `json:"pid,omitempty"`
 	Cause   string   `json:"cause,omitempty"`   // why a hold or a wait ended
 	By      string   `json:"by,omitempty"`      // the user who broke, suspended or resumed the hold, or who asked for the order
-	Context string   `json:"context,omitempty"` // where the job of a suspended hold is
+	Context string   `json:"context,omitempty"` // path of the checkpoint file of a suspended hold's job
 
 	Order      uint64   `json:"order,omitempty"`
 	Action     string   `json:"action,omitempty"`
