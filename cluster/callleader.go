@@ -12,11 +12,12 @@ import (
 
 // callLeader calls the given function until it succeeds. If this node leads, the function gets
 // this node's present term as its parameter own. Otherwise it gets the link to the leader's
-// node as its parameter other. The parameter that is not used is nil. callLeader returns a
-// final error at once, and also an answer that it cannot decode. After any other error, it
-// tries again when the leader or the connection to it changes, and at the latest after
-// resendPause. If there has been no leader for longer than Config.NoLeaderGrace, it gives up
-// with [ErrNoLeader].
+// node as its parameter other. The parameter that is not used is nil.
+//
+// callLeader returns two kinds of error at once: a finalError, and errPeerGarbage (the answer
+// could not be decoded). After any other error, it tries again when the leader or the
+// connection to it changes, and at the latest after resendPause. If there has been no leader
+// for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
 func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
 		changed := n.leaderChanged()

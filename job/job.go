@@ -36,9 +36,9 @@ type Exit struct {
 	Code int
 	// Signaled says that a signal ended it.
 	Signaled bool
-	// Interrupted says that SIGINT ended the command, and that we have a controlling terminal,
-	// or that the SIGINT was sent to our whole process group. A shell that runs us ends its
-	// loop or script only if SIGINT ends us too: see [Interrupt].
+	// Interrupted says that SIGINT ended the command. It is set only if we have a controlling
+	// terminal, or if the SIGINT was sent to our whole process group. A shell that runs us ends
+	// its loop or script only if SIGINT ends us too: see [Interrupt].
 	Interrupted bool
 	// Lost says that the command was still running when [Job.Lost] was called. With
 	// Options.WaitAll, it is also set if only descendants of the command were still running.
@@ -71,8 +71,8 @@ const killPatience = 5 * time.Second
 // groupSignalTime is longer than it takes to send a signal to many processes one by one.
 const groupSignalTime = 100 * time.Millisecond
 
-// noticeTime is longer than it takes until we receive a signal that the witness has already
-// received.
+// A signal to the whole process group may reach the [witness] before it reaches us. noticeTime
+// is longer than this delay.
 const noticeTime = 20 * time.Millisecond
 
 // killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
@@ -185,9 +185,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	return nil
 }
 
-// takeOver is called when signals have their normal effect on the process at the gate, and
-// before that process executes the command. Earlier signals had no effect on that process, so
-// takeOver sends them again.
+// takeOver sends the signals that we have received so far to the process at the gate, and starts
+// the witness. That process ignored these signals while it waited. takeOver is called after the
+// process has stopped ignoring them, and before it executes the command.
 func (j *Job) takeOver() *witness {
 	for {
 		select {
@@ -351,8 +351,9 @@ func (j *Job) run() {
 			if !ended { // the command survived SIGKILL, and we no longer wait for it
 				j.exit.Code, j.exit.Signaled = 128+int(syscall.SIGKILL), true
 			}
-			// Only this goroutine and the one that calls wait4 outlive Done. wait4 returns
-			// when the remaining processes end, and this goroutine must receive its results.
+			// The method wait goes on calling wait4 until the remaining processes have ended.
+			// Start a goroutine that receives its results. Only these two goroutines outlive
+			// Done.
 			go func() {
 				for c := range j.changes {
 					if c.err != nil {

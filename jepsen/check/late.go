@@ -171,7 +171,9 @@ func lateEnds(s *runData) Result {
 			began := max(g.Time, p.Return.Time)
 			e, ok := s.audit.ends[f]
 			if ok && e.Cause == "broken" {
-				continue // another client broke this hold, or the harness did, because the owner could not know that it had the lock
+				// Another client or the janitor broke this hold. The janitor breaks the holds
+				// of owners whose last operation has an unknown outcome.
+				continue
 			}
 			ended := e.Time
 			if !ok {

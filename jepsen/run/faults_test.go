@@ -353,8 +353,8 @@ func checkDelay(t *testing.T, a, b *netns.Host) {
 			t.Errorf("%d packets were delayed, want at least %d", n, packets)
 		}
 		// A stream of any size gets through. The kernel leaves the checksums and the division
-		// of large packets to the network device. Delay must pass on with each frame which of
-		// this work is still to do. Otherwise the receiving kernel cannot handle the frame.
+		// of large packets to the network device. A header before each frame says what is still
+		// to do. Delay must pass this header on, or the receiving kernel cannot handle the frame.
 		if err := stream(a, b, 1<<20); err != nil {
 			t.Errorf("overtake %v: %v", overtake, err)
 		}
