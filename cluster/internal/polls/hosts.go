@@ -90,6 +90,7 @@ func (p *Polls) address(q fsm.Process) (at netip.Addr, ok bool) {
 	}
 	at = h.addrs[t.asks%len(h.addrs)]
 	t.asks++
+	p.asked = true
 	t.asked = time.Now()
 	return at, true
 }

@@ -25,7 +25,7 @@ const (
 	// pollFresh is how long after the latest question about a process an answer still counts.
 	// pidstat has no request ids, so an answer cannot be matched to its question. An answer
 	// ends only holds that were known for longer than pollFresh, since the pid may have been
-	// reused.
+	// reused. [Polls.fill] has an exception.
 	pollFresh = 5 * time.Second
 
 	// pollSkip is how many processes one search may pass over until it finds one to ask about.
@@ -74,6 +74,7 @@ type Polls struct {
 
 	mu          sync.Mutex
 	filled      bool
+	asked       bool        // a question has been sent
 	backlog     []fsm.Event // events that came before filled was set
 	scanned     time.Time
 	lost        int // the result of Lost at the last scan
@@ -347,6 +348,25 @@ func (p *Polls) fill(list []liveness.Hold) {
 	p.filled = true
 	p.follow(p.backlog)
 	p.backlog = nil
+	if p.asked {
+		return
+	}
+	// Every question will be later than these holds and waiters, so no answer can be about an
+	// earlier process with the same pid. If they had to wait for pollFresh, they would never end
+	// while leaders change more often than that.
+	for _, t := range p.ring {
+		if t.process.Boot != "" {
+			// A client that sends a boot id may have an anchor at a node that has not
+			// reconnected yet. The wait gives that node more time.
+			continue
+		}
+		for f := range t.fences {
+			t.fences[f] = time.Time{}
+		}
+		for k := range t.tickets {
+			t.tickets[k] = time.Time{}
+		}
+	}
 }
 
 // Note follows the table's events.

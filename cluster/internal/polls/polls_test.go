@@ -104,18 +104,21 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	expect(c, 5, two)
 
 	// A new hold may belong to a new process with the same pid. So an answer ends only the
-	// holds that the node had known for more than pollFresh when the answer came.
+	// holds that the node had known for more than pollFresh when the answer came, or before its
+	// first question if the process has no boot id.
 	ends := func(q fsm.Process, want ...fsm.Fence) {
 		t.Helper()
 		if gone, _ := p.deathOf(q); !slices.Equal(gone.Fences, want) {
 			t.Errorf("the death of %v ends fences %v, want %v", q, gone.Fences, want)
 		}
 	}
-	ends(one)
-	p.all[one].fences[1] = time.Now().Add(-2 * pollFresh)
-	p.all[two].fences[2] = time.Now().Add(-2 * pollFresh)
 	hold(one, 4)
+	expect(a, 5, one)
 	ends(one, 1)
+	ends(two)
+	p.all[one].fences[4] = time.Now().Add(-2 * pollFresh)
+	p.all[two].fences[2] = time.Now().Add(-2 * pollFresh)
+	ends(one, 1, 4)
 	ends(two, 2)
 	p.all[two].dead[b] = time.Now().Add(-3 * pollFresh) // this answer came before the hold was known, so it cannot end the hold
 	expect(c, 5, two)
