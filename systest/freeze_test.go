@@ -338,7 +338,7 @@ func (s *site) sleeper() (parent, child string) {
 	await(s.t, 10*time.Second, "a child", func() error {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 		if child = strings.TrimSpace(string(b)); err != nil || child == "" {
-			return fmt.Errorf("the process has no child yet: %w", err)
+			return fmt.Errorf("the process has no child yet (error: %v)", err)
 		}
 		return nil
 	})

@@ -30,7 +30,7 @@ const (
 	// send their file systems on it. The rescuer acts when all tests have closed their end.
 	rescueFD = 3
 
-	fithaw = 0xc0045878 // FITHAW of ioctl_fsfreeze(2)
+	fithaw = 0xc0045878 // FITHAW of linux/fs.h
 )
 
 // startRescuer starts a process that outlives the tests for a moment, and thaws their file

@@ -54,7 +54,8 @@ Environment:
                 the memory is copied to the directory of FILE
 
 Exit status: 0 after a checkpoint; 10 with --self in a restarted job; otherwise the number
-of the error (errno(3)). With --self, error 10 gives status 5. The usual errors are:
+of the error (errno(3)). With --self, errno 10 is reported as 5, because 10 means
+restarted. The usual errors are:
    1 EPERM    only root can make checkpoints
    3 ESRCH    there is no such process
   16 EBUSY    another program traces the process

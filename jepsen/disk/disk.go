@@ -149,7 +149,7 @@ func unmount(dir string) error {
 }
 
 // These are the requests of ioctl_xfs_goingdown(2), which ext4 supports too, and of
-// ioctl_fsfreeze(2).
+// linux/fs.h.
 const (
 	ioctlGoingDown = 0x8004587d
 	noLogFlush     = 2

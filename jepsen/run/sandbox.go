@@ -138,7 +138,7 @@ func guard(told io.Reader, pid int, ended <-chan struct{}) {
 	}
 }
 
-// IoctlThaw is FITHAW of ioctl_fsfreeze(2).
+// IoctlThaw is FITHAW of linux/fs.h.
 const IoctlThaw = 0xc0045878
 
 // tellFD is the descriptor on which the program inside the sandbox reports the file systems
