@@ -169,7 +169,8 @@ func TestAllThreadsAreRestored(t *testing.T) {
 }
 
 func TestInvalidTargetsAreRefused(t *testing.T) {
-	t.Parallel()
+	// Not parallel: one target is this process's own tree. If another test were restoring a job
+	// in it, the refusal would have another reason.
 	needCRIU(t)
 	j := startScript(t, `setsid sleep 1000 & echo ready; sleep 1000; :`)
 	j.await(t, "a child in another session", func() bool {
