@@ -501,7 +501,7 @@ func (s *site) otherUsers() {
 	}
 	must(s.t, os.Chmod(n.Admin(), 0o666))
 	defer func() { must(s.t, os.Chmod(n.Admin(), 0o600)) }()
-	if code, errs := ask(); code != 1 || !strings.Contains(errs, "only administrators can give orders") {
+	if code, errs := ask(); code != 1 || !strings.Contains(errs, "only administrators can do this") {
 		s.t.Errorf("with changed permissions: exit status %d, want 1 and the reason: %s", code, errs)
 	}
 	if code, out, errs := s.run("n1", "--admin", n.Admin(), "orders"); code != 0 {
