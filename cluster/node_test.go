@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -82,12 +83,14 @@ func (f *farm) start(i int) *Node {
 }
 
 // freeUDP returns an address whose port is free for both UDP and TCP. memberlist needs both.
+// The port is below 32768, so that no outgoing connection takes it before it is used
+// (ip_local_port_range in ip(7)).
 func freeUDP(t testing.TB) string {
 	t.Helper()
 	for range 100 {
-		u, err := net.ListenPacket("udp", "127.0.0.1:0")
+		u, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", 10000+rand.N(22000)))
 		if err != nil {
-			t.Fatal(err)
+			continue
 		}
 		addr := u.LocalAddr().String()
 		l, err := net.Listen("tcp", addr)
