@@ -185,7 +185,7 @@ func New(o Options) (*Cluster, error) {
 		n := &Node{
 			clock: clock, admin: admin,
 			Proc: &proc.Proc{Name: name, Path: o.Binary, Args: args, Env: []string{"JX_CLOCK=" + clock}, Log: filepath.Join(o.Logs, "lockerd-"+name+".log")},
-			Host: h, Disk: d, web: endpoint{observer, "http://" + net.JoinHostPort(h.IP, httpPort)}, socket: adminSocket(admin, o.DialAdmin),
+			Host: h, Disk: d, web: endpoint{url: "http://" + net.JoinHostPort(h.IP, httpPort)}, socket: adminSocket(admin, o.DialAdmin),
 		}
 		c.Nodes = append(c.Nodes, n)
 		if o.Volumes {

@@ -3,6 +3,7 @@ package db
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -81,8 +82,8 @@ var observer = &http.Client{Transport: &http.Transport{
 
 // endpoint is a way to a node's HTTP API.
 type endpoint struct {
-	client *http.Client
-	url    string // without a path
+	client *http.Client // nil means observer
+	url    string       // without a path
 }
 
 // ErrRefused says that the node refused a request and certainly did nothing.
@@ -108,7 +109,7 @@ func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, 
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := at.client.Do(req)
+	resp, err := cmp.Or(at.client, observer).Do(req)
 	if err != nil {
 		return err
 	}
@@ -201,7 +202,7 @@ func (t *Tail) follow(ctx context.Context, n *Node, now func() time.Duration) {
 	if err != nil {
 		return
 	}
-	resp, err := n.web.client.Do(req)
+	resp, err := observer.Do(req)
 	if err != nil {
 		return
 	}

@@ -25,7 +25,7 @@ func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	if err != nil {
 		return u, err
 	}
-	resp, err := n.web.client.Do(req)
+	resp, err := observer.Do(req)
 	if err != nil {
 		return u, err
 	}
