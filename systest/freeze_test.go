@@ -567,14 +567,20 @@ func (s *site) reports() {
 	})
 	must(s.t, os.RemoveAll(s.hooked()))
 	s.expect(0, "", "n1", "fsfreeze", "--node", all, s.data, "--", "true")
-	hooks, err := os.ReadFile(s.hooked())
-	must(s.t, err)
-	lines := strings.Split(strings.TrimSpace(string(hooks)), "\n")
-	slices.Sort(lines)
 	want := slices.Concat(slices.Repeat([]string{"freeze fsfreeze " + s.data}, 3), slices.Repeat([]string{"thaw fsfreeze " + s.data}, 3))
-	if !slices.Equal(lines, want) {
-		s.t.Errorf("the hooks were called with %q, want %q", lines, want)
-	}
+	// lockctl ends when everything is thawed. The hooks run after that.
+	await(s.t, 20*time.Second, "the hooks", func() error {
+		hooks, err := os.ReadFile(s.hooked())
+		if err != nil {
+			return err
+		}
+		lines := strings.Split(strings.TrimSpace(string(hooks)), "\n")
+		slices.Sort(lines)
+		if !slices.Equal(lines, want) {
+			return fmt.Errorf("they were called with %q, want %q", lines, want)
+		}
+		return nil
+	})
 	await(s.t, 20*time.Second, "events", func() error {
 		for _, p := range []string{`order-opened .* fsfreeze on n1 n2 n3  by root@n1\.test\n`, `order-frozen .* fsfreeze on`, `order-ended .* fsfreeze on .*\(.*root@n1\.test.*\)`, `order-closed .* fsfreeze on`} {
 			if !regexp.MustCompile(p).MatchString(out.String()) {
