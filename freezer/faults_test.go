@@ -110,11 +110,9 @@ func (k *orderKiller) round(cause string, kill func(), afterFreeze bool) {
 	}
 	killed, stalled := time.Now(), measureStalls()
 	kill()
-	await(k, "the thaw", func() bool { return !k.frozen() })
-	// A guard may still be about to freeze, so wait for its end.
-	k.delays.measureFrom(k, cause, "the end of the guard", killed, stalled, func() bool { return len(guardPIDs(k)) == 0 })
+	k.delays.measureFrom(k, cause, "the end of the guard and of its journal", killed, stalled, k.over)
 	if k.frozen() {
-		k.Fatal("the target is frozen again after the thaw")
+		k.Fatal("the target is still frozen")
 	}
 	awaitNoLeftovers(k) // the executor may still be removing files
 	k.executor.kill()
@@ -123,6 +121,12 @@ func (k *orderKiller) round(cause string, kill func(), afterFreeze bool) {
 		return !slices.ContainsFunc(allPIDs(k), func(pid int) bool { return !k.bystanders[pid] && stateOf(pid) != "Z" })
 	})
 	awaitNoLeftovers(k)
+}
+
+// over reports whether the guard and its journal are gone. Until then, a target that is not
+// frozen proves nothing: a freeze that the guard has begun can take effect after its death.
+func (k *orderKiller) over() bool {
+	return len(guardPIDs(k)) == 0 && len(must(journals("/run/freezer"))) == 0
 }
 
 func (k *orderKiller) killExecutor() { k.executor.kill() }
@@ -151,7 +155,7 @@ func (k *orderKiller) killBoth() {
 	}
 	x, err := NewExecutor(ExecutorConfig{Procs: true, FS: true})
 	if err == nil {
-		await(k, "the thaw", func() bool { return !k.frozen() })
+		await(k, "the thaw", k.over)
 		err = x.Close()
 	}
 	if err != nil {

@@ -36,7 +36,13 @@ func guardPIDs(tb testing.TB) (pids []int) {
 	tb.Helper()
 	for _, pid := range allPIDs(tb) {
 		comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-		if string(comm) == guardName+"\n" && stateOf(pid) != "Z" {
+		if string(comm) != guardName+"\n" {
+			continue
+		}
+		// A killed process shows as a zombie as soon as its first thread has ended. The
+		// other threads may still be in system calls, and they keep its files locked.
+		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+		if stateOf(pid) != "Z" || len(threads) > 1 {
 			pids = append(pids, pid)
 		}
 	}
