@@ -31,9 +31,9 @@
 // All mounts of a file system are frozen together, including bind mounts and btrfs subvolumes.
 // If an order names several file systems, they are frozen one after the other, the youngest
 // mount first. If one cannot be frozen, none stays frozen. A file system cannot be unmounted
-// while a guard holds it. File systems are refused ([ErrProtected]) if the system needs them,
-// or if a process that has to thaw needs them. They are recognised by their device number, so
-// another mount point makes no difference.
+// while a guard holds it. The guard refuses to freeze a file system that the operating system
+// needs, or that the program responsible for the thaw needs ([ErrProtected]). It recognises
+// these file systems by their device number, so another mount point makes no difference.
 //
 // [FreezeFS], [ThawFS] and [QueryFS] are for freezes that outlive the requester. The kernel
 // does not report which file systems are frozen. So QueryFS reads the journals, and tries a
@@ -70,8 +70,8 @@
 //
 // # Invariants
 //
-// The thaw continues exactly the processes that were stopped. A process is signalled by a
-// pidfd that was opened before its start time was read, so that a reused pid is never
+// The thaw sends SIGCONT to exactly the processes that the freeze stopped. A process is signalled
+// by a pidfd that was opened before its start time was read, so that a reused pid is never
 // signalled; recovery does the same. The guard opens a directory on each file system before
 // the freeze, keeps it open, and uses it for the thaw. Recovery opens such a directory anew,
 // and thaws only if the file system's device number, type and source are those in the journal.

@@ -2,8 +2,8 @@
 // programs of IPC::Locker follow and existing scripts rely on.
 //
 // Options can be abbreviated. An abbreviation that works with IPC::Locker's program has the
-// same meaning here, even if one of our additional options begins in the same way. [Original]
-// marks the additional options.
+// same meaning here, even if one of our additional options begins in the same way. A program
+// calls [Original] to say which of its options come from IPC::Locker.
 //
 // The package also prints the answers and errors that all programs have in common: see
 // [Program].
@@ -167,8 +167,8 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 // IPC::Locker's options and also a new option, it means IPC::Locker's option.
 const New = "new"
 
-// Original marks options as [New]. The parameter names lists the exceptions: the options that
-// IPC::Locker's program of the same name also has.
+// Original declares that the named options come from IPC::Locker's program of the same name.
+// It marks all other options of fs as [New].
 func Original(fs *pflag.FlagSet, names ...string) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		if !slices.Contains(names, f.Name) {

@@ -69,10 +69,10 @@ func lookPath(name string) (string, error) {
 	return "", &StartError{Name: name, Err: reason}
 }
 
-// wait forks the child that waits at the gate. Then it sends every result of wait4(2) to
-// j.changes, until j.resume says that the job has ended. It stays on one thread, and that
-// thread lives as long as the command. The kernel kills the child when the thread that forked
-// it ends (PR_SET_PDEATHSIG, prctl(2)).
+// wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
+// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
+// ended. It stays on one thread, and that thread lives as long as the command. The kernel kills
+// the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)).
 func (j *Job) wait(path string, sock int, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

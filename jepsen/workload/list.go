@@ -88,9 +88,9 @@ var All = []Workload{
 	},
 	{
 		Name: "faraway", About: "like autounlock, but with the original protocol, on a host without a node", Loses: true, Far: true,
-		// In the first five seconds of a hold, the leader ignores answers about its process.
-		// So the lock of a dead process stays held for a while. This workload therefore uses
-		// twice as many locks.
+		// The leader asks the host's pidstatd whether the holder lives, but ignores the answers
+		// in the first five seconds of a hold. So the lock of a dead process stays held for a
+		// while. This workload therefore uses twice as many locks.
 		Mix: func(m *gen.Mix) { m.Locks, m.Read, m.Hold = 2*m.Locks, 0, 2*time.Second },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
 			return c.holdForChild(ctx, a)

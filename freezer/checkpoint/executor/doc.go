@@ -19,9 +19,10 @@
 // another one, and that one runs the job, the hold of the outer lockersh counts as a second
 // hold.
 //
-// Without a suspension, the file still names all locks that the job held, also if the order
-// names a process. A restart refuses such a file unless the table keeps the job's lock for it.
-// So a restart never runs a second copy of the job without its locks.
+// Every checkpoint file lists all locks that the job held, even if the order names a process
+// or suspends no lock. If a file lists locks, the executor restarts it only while the table has
+// the job's hold suspended for this very file. So a restart order never runs a second copy of
+// the job without its locks.
 //
 // # A restart
 //

@@ -62,7 +62,7 @@ func TestServeFinishesDownloadsBeforeItEnds(t *testing.T) {
 	if err := c.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	// A server that shuts down first closes its idle connections.
+	// Wait until the shutdown has begun: at that point the server closes its idle connections.
 	if _, err := io.Copy(io.Discard, idle); err != nil {
 		t.Fatal(err)
 	}
