@@ -54,8 +54,9 @@ func (p *Prepared) Renew() { p.guard.Renew() }
 
 // Thaw thaws, and waits for it. An error means that the guard could not thaw everything
 // ([ErrNotThawed]), or that it was killed and no other process could thaw everything so far
-// ([ErrGuardLost]). The Executor keeps trying until Done is closed. After that, Thaw still
-// returns an [ErrNotThawed], but no [ErrGuardLost].
+// ([ErrGuardLost]). The Executor keeps trying until Done is closed. Once Done is closed, Thaw
+// returns the result of Err if that is an [ErrNotThawed], and nil otherwise. So the loss of the
+// guard alone is then no error.
 func (p *Prepared) Thaw() error { return p.thaw(thawPatience) }
 
 func (p *Prepared) thaw(patience time.Duration) error {

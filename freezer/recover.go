@@ -80,10 +80,10 @@ func Recover(dir string) (done []Recovered, err error) {
 	return done, err
 }
 
-// recoverOne undoes one journal if its guard has ended. The result is nil if the journal is
-// gone, if its guard is alive, or if this call has thawed nothing and only processes of
-// another pid namespace are left. If the journal was removed, the result is not nil, even if
-// nothing was left to thaw.
+// recoverOne undoes one journal if its guard has ended. The result is nil if another process
+// has removed the journal, if its guard is alive, or if this call has thawed nothing and only
+// processes of another pid namespace are left. If this call removes the journal, the result is
+// not nil, even if nothing was left to thaw.
 func recoverOne(path string) (*Recovered, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, os.ErrNotExist) {
