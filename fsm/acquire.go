@@ -55,7 +55,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		h := m.grant(ask, a, locks, nil, nil)
 		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
 	}
-	r := Result{Code: Busy, Owner: m.blocker(a.Locks), Checks: m.checks(a, "")}
+	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
 	if a.Block {
 		m.enqueue(ask, a, &r)
 	}
@@ -104,11 +104,15 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 	updated.Ask, updated.Request = ask, a
 	m.replaceWait(c, &updated)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
-	if c.away {
+	switch drained := m.drained(a.Process); {
+	case drained && !c.away: // the new request names another host
+		m.passOver(c)
+		m.grantWaiters()
+	case !drained && c.away:
 		// The new request came through a connected node, so the waiter returns to its queues.
 		// If a lock is free by now, it is granted at once.
 		m.requeue(c)
-		if locks := c.ready(); locks != nil {
+		if locks := m.ready(c); locks != nil {
 			checks := m.checks(a, locks[0])
 			m.grantWaiters()
 			h := m.locks[locks[0]].find(c.claimant()).claim.hold
@@ -116,7 +120,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		}
 		m.grantWaiters()
 	}
-	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.blocker(a.Locks), Checks: m.checks(a, "")}
+	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, "")}
 }
 
 func (m *Machine) enqueue(ask Ask, a Acquire, r *Result) {
@@ -124,6 +128,10 @@ func (m *Machine) enqueue(ask Ask, a Acquire, r *Result) {
 	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a}
 	c := m.addWait(w)
 	m.events = append(m.events, m.waitEvent(EventQueued, w))
+	if m.drained(a.Process) {
+		m.passOver(c)
+		m.grantWaiters()
+	}
 	r.Code, r.Ticket, r.Place = Queued, w.Ticket, c.seats[0].lock.waiting()
 	for i := range c.seats {
 		n := c.seats[i].lock.waiting()
@@ -143,11 +151,14 @@ func sameRequest(a, b Acquire) bool {
 
 // free returns the locks that can be granted at once, or nil. A lock with a queue is not free,
 // even if its holders would admit the request: a new request must not overtake a waiter. Only
-// waiters with disconnected nodes can be overtaken.
+// waiters that are set aside can be overtaken.
 func (m *Machine) free(a Acquire) []string {
+	if m.drained(a.Process) {
+		return nil
+	}
 	for i, name := range a.Locks {
 		l := m.locks[name]
-		fits := l == nil || l.queue.head == nil && l.admits(a.Mode, a.Slots)
+		fits := (l == nil || l.queue.head == nil && l.admits(a.Mode, a.Slots)) && !m.closed(name)
 		switch {
 		case fits && a.Choice == Any:
 			return one(a.Locks, i)
@@ -197,6 +208,16 @@ func (m *Machine) blocker(names []string) string {
 		}
 	}
 	return ""
+}
+
+// obstacle returns the owner that a request has to wait for. If a pause applies to the request
+// and none of its locks is held, that is the owner that stands for the pause.
+func (m *Machine) obstacle(a Acquire) string {
+	held := func(name string) bool { l := m.locks[name]; return l != nil && l.holders.head != nil }
+	if owner := m.pauseOwner(a.Locks, a.Process); owner != "" && !slices.ContainsFunc(a.Locks, held) {
+		return owner
+	}
+	return m.blocker(a.Locks)
 }
 
 // checks lists processes that may be dead, although they hold locks that the request wants. For

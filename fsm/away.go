@@ -15,14 +15,7 @@ func (m *Machine) nodesAway(c NodesAway) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
-	for _, cl := range claims {
-		cl.setAside()
-		m.events = append(m.events, m.waitEvent(EventAway, cl.wait))
-	}
-	// Waiters behind them may be granted now.
-	for _, cl := range claims {
-		m.markAllDirty(cl)
-	}
+	m.passOver(slices.DeleteFunc(claims, func(c *claim) bool { return c.away })...)
 	for _, n := range lost {
 		m.nodeLost(n, OrderNodeAway)
 	}
@@ -40,13 +33,31 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
-	m.requeue(claims...)
+	m.requeue(slices.DeleteFunc(claims, func(c *claim) bool { return m.belongsAside(c.wait) })...)
 	m.grantWaiters()
 	return Result{}
 }
 
-// setAside takes a waiter out of its queues, because its node is disconnected. The waiter keeps
-// its ticket, and stays in the table.
+// belongsAside reports whether a waiter's node is disconnected, or its host is drained.
+func (m *Machine) belongsAside(w *Wait) bool {
+	s := m.session(w.Ask.Node)
+	return s != nil && s.node.Away || m.drained(w.Request.Process)
+}
+
+// passOver sets waiters aside, with an event for each. The caller must call grantWaiters, since
+// the waiters behind them may be granted now.
+func (m *Machine) passOver(claims ...*claim) {
+	for _, c := range claims {
+		c.setAside()
+		m.events = append(m.events, m.waitEvent(EventAway, c.wait))
+	}
+	for _, c := range claims {
+		m.markAllDirty(c)
+	}
+}
+
+// setAside takes a waiter out of its queues. The waiter keeps its ticket, and stays in the
+// table.
 func (c *claim) setAside() {
 	for i := range c.seats {
 		s := &c.seats[i]

@@ -40,6 +40,9 @@ func (m *Machine) check(indexes bool) error {
 	if err := m.checkRevoked(); err != nil {
 		return err
 	}
+	if err := m.checkPauses(); err != nil {
+		return err
+	}
 	if err := m.checkOrders(); err != nil || !indexes {
 		return err
 	}
@@ -94,7 +97,7 @@ func (m *Machine) checkWait(c *claim, indexes bool) error {
 		return fmt.Errorf("I7: ticket %d begins in the future", w.Ticket)
 	case !w.Request.Block:
 		return fmt.Errorf("I6: ticket %d waits, but its request has no Block", w.Ticket)
-	case c.ready() != nil:
+	case m.ready(c) != nil:
 		return fmt.Errorf("I4: ticket %d could be granted", w.Ticket)
 	case c.timer != noTimer:
 		return fmt.Errorf("I7: ticket %d has a deadline", w.Ticket)
@@ -110,8 +113,9 @@ func (m *Machine) checkWait(c *claim, indexes bool) error {
 		if s.waits[w.Ticket] != c {
 			return fmt.Errorf("I8: ticket %d is missing from its node", w.Ticket)
 		}
-	} else if c.away {
-		return fmt.Errorf("I12: ticket %d is set aside, but has no node", w.Ticket)
+	}
+	if want := m.belongsAside(w); c.away != want {
+		return fmt.Errorf("I12: ticket %d: set aside is %v, but should be %v", w.Ticket, c.away, want)
 	}
 	return m.checkClaim(c, indexes)
 }
@@ -296,11 +300,6 @@ func (m *Machine) checkSessions() error {
 	last := Incarnation(0)
 	for _, s := range m.sessions {
 		n := s.node
-		for _, c := range s.claims() {
-			if c.away != n.Away {
-				return fmt.Errorf("I12: ticket %d: set aside is %v, but node disconnected is %v", c.wait.Ticket, c.away, n.Away)
-			}
-		}
 		switch {
 		case n.Incarnation <= last || n.Incarnation > m.incarnation:
 			return fmt.Errorf("I2: incarnation %d is out of order", n.Incarnation)

@@ -143,6 +143,17 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 11 }},
 		{"I12: ticket 1: set aside is", func(m *Machine) { m.sessions[1].node.Away = true }},
+		{"I12: ticket 1: set aside is", func(m *Machine) {
+			m.waits.claims[0].wait.Request.Process.Host = "h"
+			m.pauses = Pauses{{Pause: Pause{Scope: ScopeHost, Name: "h"}}}
+		}},
+		{"I20: a table of format 1 has pauses", func(m *Machine) { m.pauses = Pauses{{Pause: Pause{Name: "z"}}} }},
+		{"I20: the pause of \"z\" is repeated", func(m *Machine) {
+			m.format, m.pauses = FormatPauses, Pauses{{Pause: Pause{Name: "z"}}, {Pause: Pause{Name: "z"}}}
+		}},
+		{"I20: there are too many pauses", func(m *Machine) { m.pauses = make(Pauses, maxPrefixes+1) }},
+		{"I20: the table should have settled", func(m *Machine) { m.format, m.settled = FormatPauses, m.now }},
+		{"I20: a counter is below the floor", func(m *Machine) { m.format, m.floor = FormatPauses, 1<<30 }},
 		{"I12: ticket 1: set aside is", func(m *Machine) { wait(m, 1).setAside() }},
 		{"I7: fence 1 should have ended", func(m *Machine) { m.now = 111 }},
 		{"I7: the deadlines are out of order", func(m *Machine) { m.deadlines.swap(0, 1) }},

@@ -6,7 +6,7 @@ import (
 )
 
 // Kinds of commands on the wire and in the log. They are never reused. Kinds up to 31 are for
-// locks, nodes, servers and tokens. Kinds from 32 on are for orders.
+// locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders.
 const (
 	kindAcquire byte = iota + 1
 	kindRelease
@@ -24,6 +24,8 @@ const (
 	kindResume
 	kindUseFormat
 	kindRevokeToken
+	kindPause
+	kindUnpause
 )
 
 const (
@@ -107,7 +109,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if r.err == nil && kind > kindRevokeToken && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if r.err == nil && kind > kindUnpause && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.err, r.b = fmt.Errorf("%w (command kind %d is not known here)", ErrNewer, kind), nil
 	}
 	body := r.sub(MaxCommand, "command")
@@ -154,6 +156,10 @@ func kindOf(c Command) byte {
 		return kindUseFormat
 	case RevokeToken:
 		return kindRevokeToken
+	case Pause:
+		return kindPause
+	case Unpause:
+		return kindUnpause
 	case OrderOpen:
 		return kindOrderOpen
 	case OrderReport:
@@ -206,6 +212,10 @@ func appendCommand(b []byte, c Command) []byte {
 		b = binary.AppendUvarint(b, c.Format)
 	case RevokeToken:
 		b = binary.AppendUvarint(b, c.ID)
+	case Pause:
+		b = appendPause(b, c)
+	case Unpause:
+		b = appendString(append(b, byte(c.Scope)), c.Name)
 	case OrderOpen:
 		b = appendOrderOpen(b, c)
 	case OrderReport:
@@ -256,6 +266,10 @@ func (r *reader) command(kind byte) Command {
 		return UseFormat{Format: r.format()}
 	case kindRevokeToken:
 		return RevokeToken{ID: r.uvarint()}
+	case kindPause:
+		return r.pause()
+	case kindUnpause:
+		return r.unpause()
 	case kindOrderOpen:
 		return r.orderOpen()
 	case kindOrderReport:

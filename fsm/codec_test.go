@@ -49,6 +49,9 @@ func fullCommands() []Command {
 		UseFormat{Format: 2},
 		UseFormat{Format: 3},
 		RevokeToken{ID: 1<<63 + 300},
+		Pause{Scope: ScopeHost, Name: "h1", By: "root@h2", Reason: "new disk"},
+		Pause{Scope: ScopePrefix},
+		Unpause{Scope: ScopeLock, Name: "build"},
 		Suspend{Fence: 300, By: "root@h1", Context: "/var/jobs/a b.ckpt", ContextID: "5f0c"},
 		Suspend{Fence: 300, By: "root@h1", Ended: true},
 		Resume{
@@ -106,6 +109,7 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("snapshot with a suspended hold", encode(t, tableWithSuspensions(t)))
 	line("snapshot of format 2", encode(t, tableOfFormat2(t)))
 	line("snapshot of format 3", encode(t, tableWithRevokedTokens(t)))
+	line("snapshot of format 4", encode(t, recoveredTableWithPauses(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -145,7 +149,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"version 0", patched(0, 0), ErrCorrupt, "version 0"},
 		{"later version", patched(0, 2), ErrNewer, "upgrade this node"},
 		{"later version of a proposal", patched(3, 2), ErrNewer, "upgrade this node"},
-		{"later kind", patched(4, 17), ErrNewer, "command kind 17 is not known here"},
+		{"later kind", patched(4, 19), ErrNewer, "command kind 19 is not known here"},
 		{"unknown kind above the order commands", patched(4, 40), ErrNewer, "upgrade this node"},
 		{"later format", encoded(UseFormat{Format: LatestFormat + 1}), ErrNewer, "upgrade this node"},
 		{"format 1", encoded(UseFormat{Format: 1}), ErrCorrupt, "format 1"},

@@ -142,6 +142,15 @@
 // from format 3 on. It never forgets an id. When the list has 65,536 ids, new ones are refused.
 // Revoking a token has no event.
 //
+// # Pauses
+//
+// A [Pause] stops new grants, from format 4 on. Holds go on, and a claimant that asks for its
+// hold again still gets it. A paused lock counts as busy: its waiters keep their places, and a
+// request for Any may get another of its locks. A paused host is called drained. Its waiters
+// are set aside like those of a disconnected node, so the waiters of other hosts pass them.
+// [Resume] is refused for paused locks and on drained hosts. After [Machine.Recover], all locks
+// are paused until the table has settled. A pause itself has no event.
+//
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are two
@@ -172,7 +181,8 @@
 //	     the floor, and in order. Each gives the present hold or waiter of its request.
 //	I11  The remembered turns are in the order of their times. None is too old or in
 //	     the future. No claimant has two.
-//	I12  A waiter is set aside if and only if its node is disconnected.
+//	I12  A waiter is set aside if and only if its node is disconnected, or its host
+//	     is drained.
 //	I13  The table does not remember too many removed servers, and remembers each only once.
 //	I14  There are not too many open orders, and not too many remembered ones. Their
 //	     ids and nonces are unique, and no id is above the last one given out. The
@@ -189,6 +199,9 @@
 //	     had ended before.
 //	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
 //	     A table with a format below 3 has none.
+//	I20  Pauses are sorted and unique, and there are not too many. The time to settle
+//	     has not come yet. No counter is below the floor of the last Recover. A table
+//	     with a format below 4 has none of this.
 //
 // # Cost
 //
@@ -199,5 +212,5 @@
 // they are in the table. Snapshots share the pages of their lists with the table, so it costs
 // almost nothing to take a [Snapshot]. After that, the first change to each page copies one
 // page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
-// most 512 KiB.
+// most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter.
 package fsm

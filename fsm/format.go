@@ -9,10 +9,14 @@ import "fmt"
 //
 // Format 2 has UseFormat, and snapshots with the number of the format.
 // Format 3 has [RevokeToken], and snapshots with the list of revoked tokens.
-const LatestFormat = 3
+// Format 4 has [Pause], [Unpause], and snapshots with pauses and the effects of [Machine.Recover].
+const LatestFormat = 4
 
 // FormatTokens is the first format in which tokens can be revoked.
 const FormatTokens = 3
+
+// FormatPauses is the first format in which grants can be paused.
+const FormatPauses = 4
 
 // UseFormat says that the cluster uses this format from now on. A server whose release does not
 // know the format stops when it reads this command.
@@ -34,6 +38,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 
 // Format returns the number of the format that the cluster uses.
 func (m *Machine) Format() uint64 { return m.format }
+
+// Format returns the number of the format that the cluster used.
+func (s *Snapshot) Format() uint64 { return s.format }
 
 // format reads the number of a format, which must be at least 2. If this release does not know
 // the format, the error is [ErrNewer].

@@ -20,8 +20,11 @@ func TestTableRemembersItsFormat(t *testing.T) {
 	}
 	b := encode(t, tableOfFormat2(t))
 	m, err := Restore(b)
-	if err != nil || m.Format() != 2 {
-		t.Errorf("restored: got format %d, %v; want 2", m.Format(), err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m.Format() != 2 {
+		t.Errorf("restored: got format %d, want 2", m.Format())
 	}
 	b[len(magic)+1] = LatestFormat + 1
 	if _, err := Restore(seal(b[:len(b)-4])); !errors.Is(err, ErrNewer) {

@@ -83,6 +83,9 @@ func (s *script) command() Command {
 		}
 		fallthrough
 	case 13:
+		if s.table != nil && s.table.format >= FormatPauses && s.next(2) == 0 {
+			return s.pause()
+		}
 		return Renew{Owner: s.owner(), Fence: Fence(s.next(60)), Attach: s.next(2) == 0}
 	case 14:
 		if s.next(4) == 0 {
@@ -107,7 +110,29 @@ func (s *script) command() Command {
 	case 16, 17, 18, 19:
 		return s.order()
 	}
-	return Tick{}
+	return s.pause()
+}
+
+// pause begins a pause, or more often ends one, so that most requests can still be granted.
+func (s *script) pause() Command {
+	c := Unpause{Scope: min(Scope(s.next(6)), ScopeHost)}
+	switch c.Scope {
+	case ScopeLock:
+		c.Name = append(s.locks(), "")[0]
+	case ScopeHost:
+		c.Name = s.process().Host + [...]string{"", ".example"}[s.next(2)]
+	}
+	switch s.next(5) {
+	case 0:
+		return Tick{}
+	case 1, 2:
+		return Pause{Scope: c.Scope, Name: c.Name, By: "root"}
+	}
+	if s.table != nil && len(s.table.pauses) > 0 {
+		p := s.table.pauses[s.next(len(s.table.pauses))]
+		c = Unpause{p.Scope, p.Name}
+	}
+	return c
 }
 
 // suspension suspends or resumes a hold. Mostly the command fits a hold of the table. Sometimes

@@ -73,7 +73,7 @@ func (m *Machine) grantWaiters() {
 
 // tryGrant turns a waiter into a hold, if the waiter can be granted its locks now.
 func (m *Machine) tryGrant(c *claim) {
-	locks := c.ready()
+	locks := m.ready(c)
 	if locks == nil {
 		return
 	}
@@ -86,11 +86,11 @@ func (m *Machine) tryGrant(c *claim) {
 // ready returns the locks that a waiter can be granted now, or nil. The queues are strictly
 // first come, first served: only the head of a lock's queue can be granted the lock. All
 // queues are sorted by ticket, so waiters for All cannot deadlock.
-func (c *claim) ready() []string {
+func (m *Machine) ready(c *claim) []string {
 	r := &c.wait.Request
 	for i := range c.seats {
 		s := &c.seats[i]
-		fits := s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots)
+		fits := s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.closed(s.lock.name)
 		switch {
 		case fits && r.Choice == Any:
 			return one(r.Locks, i)

@@ -5,8 +5,8 @@ package fsm
 type lock struct {
 	name    string
 	holders row        // by fence, lowest first
-	queue   row        // waiters whose nodes are connected, by ticket, lowest first
-	aside   row        // waiters whose nodes are disconnected, in no order
+	queue   row        // waiters that are not passed over, by ticket, lowest first
+	aside   row        // waiters that are passed over, in no order
 	index   *seatIndex // nil until the lock has more than fewSeats seats
 
 	// slots is the number of holders that the lock admits. All seats with Mode Slots, holding
@@ -85,8 +85,8 @@ func (r *row) remove(s *seat) {
 	r.n--
 }
 
-// row returns the row for a claim's seat: holders for a hold, aside for a waiter whose node is
-// disconnected, or else queue.
+// row returns the row for a claim's seat: holders for a hold, aside for a waiter that is
+// passed over, or else queue.
 func (l *lock) row(c *claim) *row {
 	switch {
 	case c.wait == nil:

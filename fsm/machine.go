@@ -61,6 +61,11 @@ type Machine struct {
 	removed   []RemoveServer // servers that were removed from the cluster, or will be
 	revoked   []uint64       // ids of revoked tokens, rising; snapshots share the list
 	orders    orders
+	pauses    Pauses
+
+	// Recover sets these fields.
+	floor   uint64 // fences, tickets and incarnations have continued from this number
+	settled Millis // nothing is granted before this time; 0 once it has come
 
 	// These fields belong to the entry that is being applied.
 	dirty  candidates // locks whose first waiter may be granted now
@@ -159,6 +164,10 @@ func (m *Machine) run(ask Ask, c Command) Result {
 		return m.useFormat(c)
 	case RevokeToken:
 		return m.revokeToken(c)
+	case Pause:
+		return m.pause(c)
+	case Unpause:
+		return m.unpause(c)
 	case OrderOpen:
 		return m.orderOpen(ask, c)
 	case OrderReport:
@@ -185,6 +194,7 @@ func (m *Machine) expire() {
 		m.endHold(c, cause, "")
 	}
 	m.expireOrders()
+	m.expireSettling()
 	m.grantWaiters()
 }
 

@@ -10,7 +10,11 @@ func (m *Machine) checkOrders() error {
 	if len(l.open) > MaxOpenOrders || len(l.closed) > MaxClosed {
 		return fmt.Errorf("I14: %d orders are open, and %d closed ones remembered", len(l.open), len(l.closed))
 	}
-	if ended := uint64(l.last) - uint64(len(l.open)); l.endedCount() < uint64(len(l.closed)) || l.endedCount() < ended || l.endedCount() > uint64(l.last) {
+	ended := uint64(l.last) - uint64(len(l.open))
+	if m.floor != 0 {
+		ended = 0 // Recover has skipped ids
+	}
+	if l.endedCount() < uint64(len(l.closed)) || l.endedCount() < ended || l.endedCount() > uint64(l.last) {
 		return fmt.Errorf("I14: %d orders have ended, of %d", l.endedCount(), l.last)
 	}
 	ids := make(map[OrderID]bool)

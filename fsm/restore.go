@@ -53,6 +53,7 @@ func restore(b []byte) (*Machine, error) {
 		m.format = r.format()
 	}
 	r.revoked(m)
+	r.pauses(m)
 	m.now = r.millis()
 	m.fence = Fence(r.uvarint())
 	m.ticket = Ticket(r.uvarint())
@@ -66,6 +67,11 @@ func restore(b []byte) (*Machine, error) {
 	r.orders(m)
 	if err := r.end(); err != nil {
 		return nil, err
+	}
+	for _, c := range m.waits.claims {
+		if m.belongsAside(c.wait) {
+			c.setAside()
+		}
 	}
 	if err := m.check(false); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
@@ -198,9 +204,6 @@ func (r *reader) away(m *Machine) {
 		}
 		last = inc
 		s.node.Away = true
-		for _, c := range s.claims() {
-			c.setAside()
-		}
 	}
 }
 

@@ -29,6 +29,7 @@ import (
 //	back NODE...
 //	remove ID [name=N] [addr=A] [out]
 //	revoke ID
+//	pause prefix|lock|host [NAME], unpause prefix|lock|host [NAME]
 //	order [NODE,...] [all] by=B [nonce=N] [action=A] [spec=S] [timeout=MS] [within=MS]
 //	        [attached] [fence=N] [release]
 //	report ORDER NODE ready|frozen|failed|thawed [text=T] [took=MS] [cause=C]
@@ -36,7 +37,8 @@ import (
 //
 // One more command, "format N", is a UseFormat. Every command also takes now=MS (the time of
 // the entry), ask=NODE/SEQ and floor=SEQ. Views: table, status, claim, nodes, process,
-// removed, revoked ID..., orders. "new" starts with an empty table.
+// removed, revoked ID..., orders. "new" starts with an empty table, and
+// "recover unix=SECONDS settle=MS" calls Machine.Recover.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
 		m := New()
@@ -44,6 +46,11 @@ func TestScripts(t *testing.T) {
 			a := args(t, d.CmdArgs)
 			if out, ok := view(m, d.Cmd, a); ok {
 				return out
+			}
+			if d.Cmd == "recover" {
+				m.Recover(uint32(a.number("unix")), Millis(a.number("settle")))
+				mustCheck(t, m)
+				return ""
 			}
 			e := Entry{Now: Millis(a.number("now"))}
 			if d.Cmd == "entry" {
@@ -241,6 +248,11 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = RemoveServer{ID: a.word(0), Name: a.values["name"], Addr: a.values["addr"], Out: a.has("out")}
 	case "format":
 		p.Command = UseFormat{Format: a.wordNumber(0)}
+	case "pause", "unpause":
+		scope := map[string]Scope{"lock": ScopeLock, "host": ScopeHost}[a.word(0)]
+		if p.Command = (Pause{Scope: scope, Name: a.word(1), By: "root"}); cmd == "unpause" {
+			p.Command = Unpause{Scope: scope, Name: a.word(1)}
+		}
 	case "revoke":
 		p.Command = RevokeToken{ID: a.wordNumber(0)}
 	case "order":

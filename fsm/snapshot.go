@@ -37,6 +37,9 @@ type Snapshot struct {
 	removed     []RemoveServer
 	revoked     []uint64
 	orders      orders
+	pauses      Pauses
+	floor       uint64
+	settled     Millis
 }
 
 // sessionCopy is a session at the time of the snapshot.
@@ -63,6 +66,9 @@ func (m *Machine) Snapshot() *Snapshot {
 		removed:     m.removed,
 		revoked:     m.revoked,
 		orders:      m.orders.clone(),
+		pauses:      m.pauses,
+		floor:       m.floor,
+		settled:     m.settled,
 	}
 	for i, o := range m.sessions {
 		s.sessions[i] = sessionCopy{node: o.node, floor: o.floor, answers: slices.Clone(o.answers)}
@@ -113,6 +119,8 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	renewed since; else 1
 //	uvarint format; only with version 3
 //	uvarint count, uvarint ids of revoked tokens, rising; only from format 3 on
+//	uvarints: floor and end of the settling after a Recover, or zeros; only from format 4 on
+//	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
@@ -160,6 +168,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 			}
 		}
 	}
+	b = s.appendPauses(b)
 	for _, v := range [...]uint64{uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation)} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -269,6 +278,21 @@ func appendHold(b []byte, h *Hold) []byte {
 		}
 	}
 	return b
+}
+
+// HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while
+// time passes and nodes join, and after [Machine.Recover].
+func (s *Snapshot) HoldsDigest() uint64 {
+	var sum uint64 // a sum does not depend on the order of the holds
+	var b []byte
+	h := fnv.New64a()
+	for _, hold := range s.holds.values() {
+		b = appendHold(b[:0], hold)
+		h.Reset()
+		h.Write(b)
+		sum += h.Sum64()
+	}
+	return sum
 }
 
 // Digest is a hash of the whole table: equal for equal tables. It costs as much

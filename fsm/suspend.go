@@ -128,6 +128,9 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	if !h.Suspended.Ended {
 		return refused(h.suspendedText() + ", and it may still run on " + brief(h.Process.Host))
 	}
+	if owner := m.pauseOwner(h.Locks, c.Process); owner != "" {
+		return refused(fmt.Sprintf("%s is not granted now %s: see lockctl status", brief(h.Locks[0]), owner))
+	}
 	me := claimant{c.Owner, c.ID}
 	for i := range cl.seats {
 		if s := cl.seats[i].lock.find(me); s != nil && s.claim != cl {

@@ -5,6 +5,7 @@ import (
 	"math/rand"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -29,6 +30,7 @@ type twin struct {
 	done        []OrderID // closed orders, in the sequence in which they were closed
 	format      uint64    // 0 until the first UseFormat
 	revoked     []uint64  // in the order of the commands
+	pauses      []Unpause // likewise
 }
 
 func newTwin() *twin {
@@ -252,6 +254,18 @@ func (t *twin) run(ask Ask, c Command) Result {
 		if !known {
 			t.revoked = append(t.revoked, c.ID)
 		}
+	case Pause:
+		if t.format < 4 {
+			return Result{Code: Refused}
+		}
+		if p := (Unpause{c.Scope, c.Name}); !slices.Contains(t.pauses, p) {
+			t.setPauses(append(t.pauses, p))
+		}
+	case Unpause:
+		if !slices.Contains(t.pauses, c) {
+			return Result{Code: NotHeld}
+		}
+		t.setPauses(slices.DeleteFunc(slices.Clone(t.pauses), func(p Unpause) bool { return p == c }))
 	case OrderOpen:
 		return t.openOrder(ask, c)
 	case OrderReport:
@@ -306,7 +320,8 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h := t.holds[i]
-	if h.Suspended == nil || !h.Suspended.Ended || h.Suspended.ContextID != c.ContextID {
+	if h.Suspended == nil || !h.Suspended.Ended || h.Suspended.ContextID != c.ContextID ||
+		t.drained(c.Process) || slices.ContainsFunc(h.Locks, t.paused) {
 		return Result{Code: Refused}
 	}
 	if c.Limit == 0 && h.Limit != 0 {
@@ -347,7 +362,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 		}
 	}
 	for _, w := range t.waits {
-		if changed[w.Ask.Node] {
+		if changed[w.Ask.Node] && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
 		}
 	}
@@ -372,8 +387,53 @@ func (t *twin) find(n Incarnation) (Node, bool) {
 	return t.nodes[i], true
 }
 
+// setPauses replaces the pauses, and passes waiters over or takes them back.
+func (t *twin) setPauses(list []Unpause) {
+	var before []bool
+	for _, w := range t.waits {
+		before = append(before, t.away(w))
+	}
+	t.pauses = list
+	for i, w := range t.waits {
+		t.noteAway(before[i], w)
+	}
+	t.settle()
+}
+
+// noteAway makes an event if the waiter was passed over and is not now, or the other way round.
+func (t *twin) noteAway(before bool, w Wait) {
+	if now := t.away(w); now != before {
+		t.event(map[bool]EventKind{true: EventAway, false: EventBack}[now], waitEvent(w))
+	}
+}
+
+func (t *twin) paused(name string) bool {
+	return slices.ContainsFunc(t.pauses, func(p Unpause) bool {
+		return p.Scope == ScopeLock && p.Name == name || p.Scope == ScopePrefix && strings.HasPrefix(name, p.Name)
+	})
+}
+
+// drained relies on the generator, whose processes name their hosts without a domain.
+func (t *twin) drained(q Process) bool {
+	return slices.ContainsFunc(t.pauses, func(p Unpause) bool {
+		return p.Scope == ScopeHost && q.Host != "" && strings.TrimSuffix(p.Name, ".example") == q.Host
+	})
+}
+
+// obstacle is like busy, for a request that is not granted.
+func (t *twin) obstacle(a Acquire) string {
+	switch {
+	case slices.ContainsFunc(t.holds, func(h Hold) bool { return meet(h.Locks, a.Locks) }):
+	case t.drained(a.Process):
+		return "(drained)"
+	case slices.ContainsFunc(a.Locks, t.paused):
+		return "(paused)"
+	}
+	return t.busy(a.Locks)
+}
+
 func (t *twin) away(w Wait) bool {
-	return slices.ContainsFunc(t.nodes, func(n Node) bool { return n.Incarnation == w.Ask.Node && n.Away })
+	return t.drained(w.Request.Process) || slices.ContainsFunc(t.nodes, func(n Node) bool { return n.Incarnation == w.Ask.Node && n.Away })
 }
 
 func (t *twin) acquire(ask Ask, a Acquire) Result {
@@ -428,15 +488,16 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				}
 				t.waits[i].Ask, t.waits[i].Request = ask, a
 				t.event(EventRenewed, waitEvent(t.waits[i]))
+				t.noteAway(t.away(w), t.waits[i])
 				if t.away(w) && !t.away(t.waits[i]) {
-					t.event(EventBack, waitEvent(t.waits[i]))
 					if locks := t.ready(t.waits[i]); locks != nil {
 						checks := t.checks(a, locks[0])
 						t.settle()
 						return Result{Code: Granted, Fence: t.fence, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 					}
 				}
-				return Result{Code: Queued, Ticket: w.Ticket, Owner: t.busy(a.Locks), Checks: t.checks(a, "")}
+				t.settle()
+				return Result{Code: Queued, Ticket: w.Ticket, Owner: t.obstacle(a), Checks: t.checks(a, "")}
 			}
 			t.leave(w, EventSuperseded, CauseOwner)
 			break
@@ -449,7 +510,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		t.grant(w, locks, false)
 		return Result{Code: Granted, Fence: t.fence, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 	}
-	r := Result{Code: Busy, Owner: t.busy(a.Locks), Checks: t.checks(a, "")}
+	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
 	if a.Block {
 		r.Code, r.Ticket = Queued, w.Ticket
 		t.ticket++
@@ -466,6 +527,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			}
 		}
 		t.event(EventQueued, waitEvent(w))
+		t.noteAway(false, w)
 	}
 	return r
 }
@@ -478,7 +540,7 @@ func (t *twin) ready(w Wait) []string {
 		return nil
 	}
 	for _, name := range w.Request.Locks {
-		free := true
+		free := !t.paused(name)
 		for _, o := range t.waits {
 			free = free && (o.Ticket >= w.Ticket || t.away(o) || !slices.Contains(o.Request.Locks, name))
 		}
@@ -642,9 +704,9 @@ func union(a, b []string) []string {
 // Results, events and tables must be equal.
 func TestMachineMatchesASimpleModel(t *testing.T) {
 	granted, queued, reconnected, suspended, resumed, resuspended := 0, 0, 0, 0, 0, 0
-	revoked := 0
+	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
-	for seed := range int64(180) {
+	for seed := range int64(220) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -654,6 +716,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			got, want := m.Apply(e), simple.apply(e)
 			mustCheck(t, m)
 			for j := range got.Results {
+				if a, ok := e.Proposals[j].Command.(Acquire); ok {
+					paused[m.pauseOwner(a.Locks, a.Process)]++
+				}
 				if want.Results[j].Code == got.Results[j].Code && (got.Results[j].Code == Refused || got.Results[j].Code == NotHeld) {
 					want.Results[j].Reason = got.Results[j].Reason // the twin gives no reasons
 				}
@@ -693,6 +758,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	}
 	if granted < 3_000 || queued < 3_000 || reconnected < 500 {
 		t.Errorf("got %d grants, %d waits and %d waiters that were connected again: too few for a useful test", granted, queued, reconnected)
+	}
+	if paused[OwnerPaused] < 100 || paused[OwnerDrained] < 100 {
+		t.Errorf("got %d requests for paused locks and %d of drained hosts: too few for a useful test", paused[OwnerPaused], paused[OwnerDrained])
 	}
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)

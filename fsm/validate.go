@@ -81,6 +81,10 @@ func Validate(c Command) error {
 		return c.validate()
 	case UseFormat:
 		return c.validate()
+	case Pause:
+		return c.validate()
+	case Unpause:
+		return c.validate()
 	case OrderOpen:
 		return c.validate()
 	case OrderReport:

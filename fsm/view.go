@@ -8,10 +8,14 @@ import (
 // Now returns the table's time.
 func (m *Machine) Now() Millis { return m.now }
 
-// NextDeadline returns when the next hold or order ends by itself, if any does.
+// NextDeadline returns when the next hold or order ends by itself, or when a recovered table
+// has settled. The second result is false if none of this will happen.
 func (m *Machine) NextDeadline() (Millis, bool) {
 	at, c := m.deadlines.first()
 	ok := c != nil
+	if m.settled != 0 && (!ok || m.settled < at) {
+		at, ok = m.settled, true
+	}
 	for _, o := range m.orders.open {
 		if end, timed := o.Deadline(); timed && (!ok || end < at) {
 			at, ok = end, true
@@ -153,6 +157,14 @@ func (m *Machine) Waits(n Incarnation) bool {
 	return s != nil && len(s.waits) > 0
 }
 
+// OldestWait returns the waiter that has waited longest, or nil. It looks at every waiter.
+func (m *Machine) OldestWait() *Wait {
+	if len(m.waits.claims) == 0 {
+		return nil
+	}
+	return slices.MinFunc(m.waits.claims, byAge).wait
+}
+
 // Counts are the sizes of the table.
 type Counts struct {
 	Locks  int // held or waited for
@@ -164,6 +176,7 @@ type Counts struct {
 	Ended  OrdersEnded
 	Fence  Fence  // the last one given out
 	Ticket Ticket // the last one given out
+	Floor  uint64 // fences and tickets have continued from this number: see [Machine.Recover]
 }
 
 // Counts returns the sizes of the table.
@@ -171,5 +184,6 @@ func (m *Machine) Counts() Counts {
 	return Counts{
 		Locks: len(m.locks), Holds: len(m.holds.claims), Waits: len(m.waits.claims),
 		Nodes: len(m.sessions), Orders: len(m.orders.open), Order: m.orders.last, Ended: m.orders.ended, Fence: m.fence, Ticket: m.ticket,
+		Floor: m.floor,
 	}
 }

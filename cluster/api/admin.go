@@ -41,3 +41,34 @@ type RemovedServer struct {
 type RevokeRequest struct {
 	ID string `json:"id"` // of the token: 16 hexadecimal digits
 }
+
+// Scopes of a pause.
+const (
+	ScopeLock   = "lock"   // one lock
+	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
+	ScopeHost   = "host"   // all requests of processes on a host; in a request, Name may also be that of a node
+)
+
+// PauseRequest is the body of POST /v1/pause and of POST /v1/resume.
+type PauseRequest struct {
+	Scope  string `json:"scope"`
+	Name   string `json:"name"`
+	Reason string `json:"reason,omitempty"` // for people to read; only for a pause
+}
+
+// Pause keeps locks from being granted. It is the answer to POST /v1/pause.
+type Pause struct {
+	Scope   string `json:"scope"`
+	Name    string `json:"name"`
+	By      string `json:"by"`
+	Reason  string `json:"reason,omitempty"`
+	Ago     int64  `json:"ms_ago"`
+	Holds   int    `json:"holds"`   // of these locks, or of processes on this host; suspended holds do not count
+	Waiters int    `json:"waiters"` // likewise
+}
+
+// Pauses is the answer to GET /v1/pauses.
+type Pauses struct {
+	Pauses   []Pause `json:"pauses"`
+	SettleMS int64   `json:"settle_ms,omitempty"` // a restored or recovered cluster grants nothing for this much longer
+}

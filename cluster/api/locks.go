@@ -39,7 +39,7 @@ type Waiter struct {
 	Owner  string   `json:"owner"`
 	Ticket uint64   `json:"ticket"`
 	Place  int      `json:"place"`          // in the queue; 1 is next
-	Away   bool     `json:"away,omitempty"` // passed over: its node is disconnected
+	Away   bool     `json:"away,omitempty"` // passed over: its node is disconnected, or its host is drained
 	Mode   string   `json:"mode"`
 	Choice string   `json:"choice"` // any or all of Locks
 	Host   string   `json:"host,omitempty"`

@@ -15,6 +15,14 @@ type Status struct {
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason,omitempty"` // why it is not ready
 
+	Problems []Problem `json:"problems,omitempty"` // the worst first; none if all is well
+
+	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // of the present waiters; 0 on an agent
+	CommitMS      float64 `json:"commit_ms,omitempty"`       // recent average time to commit a log entry; only on the leader
+	DiskWriteMS   float64 `json:"disk_write_ms,omitempty"`   // recent average time to write to the log on disk
+
+	LastBackup time.Time `json:"last_backup,omitzero"` // of this node's latest automatic backup
+
 	DiskFree int64 `json:"disk_free_bytes"` // on the disk with the data directory; -1 if it is not known, as on an agent
 	DiskLow  bool  `json:"disk_low"`        // the disk is nearly full: as leader, the node refuses new locks
 
@@ -38,6 +46,21 @@ type Status struct {
 	Index  uint64       `json:"digest_index,omitempty"` // the last log entry in Digest
 }
 
+// Severities of a [Problem].
+const (
+	Critical = "critical" // the node cannot serve: it is not ready
+	Warning  = "warning"  // the node serves, but an operator should act
+	Notice   = "notice"   // the node serves, and this may be intended
+)
+
+// Problem is the result of a health check that has found something.
+type Problem struct {
+	Check    string `json:"check"` // name of the check, one word
+	Severity string `json:"severity"`
+	Text     string `json:"text"` // what is wrong
+	Do       string `json:"do"`   // what to do about it
+}
+
 // ServerStatus is a server as another node sees it.
 type ServerStatus struct {
 	Name      string `json:"name,omitempty"` // empty until gossip reports it
@@ -53,9 +76,10 @@ type TableCounts struct {
 	Locks  int    `json:"locks"` // held or waited for
 	Holds  int    `json:"holds"`
 	Waits  int    `json:"waits"`
-	Nodes  int    `json:"nodes"`  // nodes that are registered in the table
-	Fence  uint64 `json:"fence"`  // the last fence given out; also the number of holds ever granted
-	Ticket uint64 `json:"ticket"` // the last ticket given out; also the number of requests ever queued
+	Nodes  int    `json:"nodes"`           // nodes that are registered in the table
+	Fence  uint64 `json:"fence"`           // the last fence given out
+	Ticket uint64 `json:"ticket"`          // the last ticket given out
+	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, fences and tickets have continued from this number
 
 	Orders      int               `json:"orders"`       // open orders
 	OrdersEnded map[string]uint64 `json:"orders_ended"` // orders ended since the cluster began, by reason
@@ -73,6 +97,8 @@ type Member struct {
 	Voter   bool   `json:"voter"`
 	Leader  bool   `json:"leader"`
 	Note    string `json:"note,omitempty"` // what is wrong with it, and what to do
+
+	Unreachable bool `json:"unreachable,omitempty"` // the node that answers has no connection to it
 
 	Keys     []string `json:"keys,omitempty"`     // ids of the keys in its key file, in that order
 	Insecure bool     `json:"insecure,omitempty"` // it has keys, but also works with nodes that have none

@@ -113,3 +113,33 @@ func Of(t fsm.Table) *View {
 	}
 	return v
 }
+
+// Pauses describes the pauses of a table.
+func Pauses(t fsm.Table) api.Pauses {
+	all := api.Pauses{Pauses: make([]api.Pause, len(t.Pauses))}
+	if t.Settled > t.Now {
+		all.SettleMS = int64(t.Settled - t.Now)
+	}
+	for i, p := range t.Pauses {
+		all.Pauses[i] = api.Pause{
+			Scope: p.Scope.String(), Name: transport.ToUTF8(p.Name), By: transport.ToUTF8(p.By),
+			Reason: transport.ToUTF8(p.Reason), Ago: int64(t.Now - p.Since),
+		}
+	}
+	if len(t.Pauses) == 0 {
+		return all
+	}
+	for _, h := range t.Holds {
+		for _, i := range t.Pauses.Covering(h.Locks, h.Process.Host) {
+			if h.Suspended == nil {
+				all.Pauses[i].Holds++
+			}
+		}
+	}
+	for _, w := range t.Waits {
+		for _, i := range t.Pauses.Covering(w.Request.Locks, w.Request.Process.Host) {
+			all.Pauses[i].Waiters++
+		}
+	}
+	return all
+}

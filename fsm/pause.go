@@ -1,0 +1,288 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const (
+	// maxPauses leaves room to drain every host of a large farm.
+	maxPauses = 8192
+
+	// maxPrefixes is lower, because every request is compared with every paused prefix.
+	maxPrefixes = 64
+
+	// MaxPauseReason is the greatest length of the reason of a pause, in bytes.
+	MaxPauseReason = 256
+
+	leastPause = 5 // bytes of an encoded pause
+)
+
+// Scope says what the name of a pause means.
+type Scope uint8
+
+const (
+	ScopePrefix Scope = iota // all locks whose names begin with it; "" means all locks
+	ScopeLock                // one lock
+	ScopeHost                // all requests of processes on this host; the name has no upper-case ASCII letters
+)
+
+func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
+
+// These owners stand in the result of an Acquire that only a pause keeps from its locks.
+const (
+	OwnerPaused   = "(paused)"
+	OwnerDrained  = "(drained)"
+	OwnerSettling = "(settling)"
+)
+
+// Pause stops new grants, until an [Unpause] with the same Scope and Name. The result is Done,
+// also if that pause exists already: it then stays as it is. The result is Refused if there are
+// too many pauses, or if the cluster's format is below [FormatPauses].
+//
+// A server that does not know FormatPauses stops when it reads Pause or Unpause. So a node must
+// check the format before it proposes one of them.
+type Pause struct {
+	Scope  Scope
+	Name   string
+	By     string // for people to read, like Reason
+	Reason string
+}
+
+// Unpause ends a pause. The result is NotHeld if there is no such pause.
+type Unpause struct {
+	Scope Scope
+	Name  string
+}
+
+func (Pause) isCommand()   {}
+func (Unpause) isCommand() {}
+
+// Paused is a pause that is in effect.
+type Paused struct {
+	Pause
+	Since Millis
+}
+
+func (c Pause) validate() error {
+	return firstError(
+		Unpause{c.Scope, c.Name}.validate(),
+		checkText("user name", c.By, MaxOwner), checkText("reason", c.Reason, MaxPauseReason),
+	)
+}
+
+func (c Unpause) validate() error {
+	switch {
+	case c.Scope > ScopeHost:
+		return fmt.Errorf("scope %d is not known", c.Scope)
+	case c.Scope == ScopePrefix && c.Name == "":
+		return nil
+	case c.Scope != ScopeHost:
+		return checkName(c.Name)
+	case c.Name == "" || c.Name != LowerHost(c.Name):
+		return errors.New("the name of a host must be in lower case, and not empty")
+	}
+	return checkText("host name", c.Name, MaxHost)
+}
+
+// LowerHost returns a host's name in lower case. It changes only ASCII letters, as DNS does (RFC
+// 4343). strings.ToLower depends on the Unicode version, which may differ between replicas.
+func LowerHost(host string) string {
+	b := []byte(host)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] = c - 'A' + 'a'
+		}
+	}
+	return string(b)
+}
+
+// Pauses is a list of pauses, sorted by scope and then by name. A list is never changed, so
+// snapshots share it with the table.
+type Pauses []Paused
+
+func (p Pauses) find(scope Scope, name string) (int, bool) {
+	return slices.BinarySearchFunc(p, name, func(v Paused, name string) int {
+		return cmp.Or(cmp.Compare(v.Scope, scope), cmp.Compare(v.Name, name))
+	})
+}
+
+// Covering returns the indexes of all pauses that cover one of the locks, or the host. Clients
+// name their host with or without its domain, so "n1" and "n1.example.com" count as the same
+// host. The same name in two different domains does not.
+func (p Pauses) Covering(locks []string, host string) (found []int) {
+	if len(p) == 0 {
+		return nil
+	}
+	exact := func(scope Scope, name string) {
+		if i, ok := p.find(scope, name); ok {
+			found = append(found, i)
+		}
+	}
+	for i := 0; i < len(p) && p[i].Scope == ScopePrefix; i++ {
+		if slices.ContainsFunc(locks, func(name string) bool { return strings.HasPrefix(name, p[i].Name) }) {
+			found = append(found, i)
+		}
+	}
+	for _, name := range locks {
+		exact(ScopeLock, name)
+	}
+	if host == "" {
+		return found
+	}
+	host = LowerHost(host)
+	exact(ScopeHost, host)
+	if short, _, qualified := strings.Cut(host, "."); qualified {
+		exact(ScopeHost, short)
+		return found
+	}
+	for i, _ := p.find(ScopeHost, host+"."); i < len(p) && strings.HasPrefix(p[i].Name, host+"."); i++ {
+		found = append(found, i)
+	}
+	return found
+}
+
+func (p Pauses) drains(host string) bool { return p.Covering(nil, host) != nil }
+
+// Pauses returns the pauses that are in effect.
+func (m *Machine) Pauses() Pauses { return m.pauses }
+
+// Pauses returns the pauses that were in effect.
+func (s *Snapshot) Pauses() Pauses { return s.pauses }
+
+// closed reports whether no request can be granted this lock now.
+func (m *Machine) closed(name string) bool {
+	return m.settled != 0 || len(m.pauses) > 0 && m.pauses.Covering([]string{name}, "") != nil
+}
+
+// drained reports whether no request of this process can be granted anything now.
+func (m *Machine) drained(p Process) bool { return len(m.pauses) > 0 && m.pauses.drains(p.Host) }
+
+// pauseOwner returns the owner that stands for the pause of a request, or "" if there is none.
+func (m *Machine) pauseOwner(locks []string, p Process) string {
+	switch {
+	case m.settled != 0:
+		return OwnerSettling
+	case m.drained(p):
+		return OwnerDrained
+	case slices.ContainsFunc(locks, m.closed):
+		return OwnerPaused
+	}
+	return ""
+}
+
+func (m *Machine) pause(c Pause) Result {
+	if m.format < FormatPauses {
+		return refused(fmt.Sprintf("cannot pause: the cluster uses format %d, and pauses need format %d; upgrade all nodes first", m.format, FormatPauses))
+	}
+	i, found := m.pauses.find(c.Scope, c.Name)
+	prefixes, _ := m.pauses.find(ScopeLock, "")
+	switch {
+	case found:
+		return Result{}
+	case len(m.pauses) >= maxPauses:
+		return refused(fmt.Sprintf("cannot pause: there are %d pauses already; resume some first", maxPauses))
+	case c.Scope == ScopePrefix && prefixes >= maxPrefixes:
+		return refused(fmt.Sprintf("cannot pause: %d prefixes are paused already; resume some first", maxPrefixes))
+	}
+	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
+	m.passOver(m.waiters(func(c *claim) bool { return !c.away && m.drained(c.wait.Request.Process) })...)
+	m.grantWaiters()
+	return Result{}
+}
+
+func (m *Machine) unpause(c Unpause) Result {
+	i, found := m.pauses.find(c.Scope, c.Name)
+	if !found {
+		return Result{Code: NotHeld}
+	}
+	m.pauses = slices.Concat(m.pauses[:i], m.pauses[i+1:])
+	m.requeue(m.waiters(func(c *claim) bool { return c.away && !m.belongsAside(c.wait) })...)
+	m.markQueuesDirty()
+	m.grantWaiters()
+	return Result{}
+}
+
+// waiters returns the waiters that pick chooses, sorted by ticket.
+func (m *Machine) waiters(pick func(*claim) bool) []*claim {
+	var list []*claim
+	for _, c := range m.waits.claims {
+		if pick(c) {
+			list = append(list, c)
+		}
+	}
+	slices.SortFunc(list, byAge)
+	return list
+}
+
+// markQueuesDirty makes grantWaiters check every lock that has a queue.
+func (m *Machine) markQueuesDirty() {
+	for _, c := range m.waits.claims {
+		m.markAllDirty(c)
+	}
+}
+
+func appendPause(b []byte, c Pause) []byte {
+	b = appendString(append(b, byte(c.Scope)), c.Name)
+	return appendString(appendString(b, c.By), c.Reason)
+}
+
+func (r *reader) pause() Pause {
+	c := r.unpause()
+	return Pause{Scope: c.Scope, Name: c.Name, By: r.text(MaxOwner, "user name"), Reason: r.text(MaxPauseReason, "reason")}
+}
+
+func (r *reader) unpause() Unpause {
+	return Unpause{Scope: Scope(r.upTo(uint64(ScopeHost), "scope")), Name: r.text(max(MaxName, MaxHost), "name of a pause")}
+}
+
+// appendPauses writes the part of a snapshot that format 4 has added.
+func (s *Snapshot) appendPauses(b []byte) []byte {
+	if s.format < FormatPauses {
+		return b
+	}
+	for _, v := range [...]uint64{s.floor, uint64(s.settled), uint64(len(s.pauses))} {
+		b = binary.AppendUvarint(b, v)
+	}
+	for _, p := range s.pauses {
+		b = binary.AppendUvarint(appendPause(b, p.Pause), uint64(p.Since))
+	}
+	return b
+}
+
+func (r *reader) pauses(m *Machine) {
+	if m.format < FormatPauses {
+		return
+	}
+	m.floor, m.settled = r.uvarint(), r.millis()
+	for range r.count(maxPauses, leastPause, "pauses") {
+		m.pauses = append(m.pauses, Paused{Pause: r.pause(), Since: r.millis()})
+	}
+}
+
+func (m *Machine) checkPauses() error {
+	prefixes, _ := m.pauses.find(ScopeLock, "")
+	switch {
+	case len(m.pauses) > maxPauses || prefixes > maxPrefixes:
+		return fmt.Errorf("I20: there are too many pauses: %d, with %d prefixes", len(m.pauses), prefixes)
+	case m.format < FormatPauses && (len(m.pauses) > 0 || m.settled != 0 || m.floor != 0):
+		return fmt.Errorf("I20: a table of format %d has pauses, or was recovered", m.format)
+	case m.settled != 0 && m.settled <= m.now:
+		return fmt.Errorf("I20: the table should have settled at %d", m.settled)
+	case m.floor > min(uint64(m.fence), uint64(m.ticket), uint64(m.incarnation)):
+		return fmt.Errorf("I20: a counter is below the floor %d of the recovery", m.floor)
+	}
+	for i, p := range m.pauses {
+		if err := p.validate(); err != nil {
+			return fmt.Errorf("I20: %w", err)
+		}
+		if at, _ := m.pauses.find(p.Scope, p.Name); at != i || p.Since > m.now {
+			return fmt.Errorf("I20: the pause of %s is repeated, out of order or in the future", brief(p.Name))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand"
+	"strings"
+	"testing"
+)
+
+// recoveredTableWithPauses returns a table that still settles, with a pause of each scope and a
+// waiter of the drained host.
+func recoveredTableWithPauses(t testing.TB) *Machine {
+	t.Helper()
+	m := tableWithRevokedTokens(t)
+	m.Recover(1_800_000_000, 60_000)
+	apply(m,
+		Pause{Scope: ScopeHost, Name: "h1", By: "root", Reason: "new disk"}, Pause{Scope: ScopeLock, Name: "b"}, Pause{Name: "ci/"},
+		Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: Process{Host: "h1"}},
+	)
+	mustCheck(t, m)
+	return m
+}
+
+func TestDrainedHostIsFoundWithAndWithoutItsDomain(t *testing.T) {
+	m := New()
+	apply(m, UseFormat{Format: FormatPauses}, Pause{Scope: ScopeHost, Name: "n1"}, Pause{Scope: ScopeHost, Name: "n2.a.example"}, Pause{Scope: ScopeLock, Name: "n3"})
+	for host, want := range map[string]bool{
+		"n1": true, "N1": true, "n1.a.example": true, "n2": true, "N2.A.example": true,
+		"n10": false, "n": false, "n2.b.example": false, "n2.a": false, "n3": false, "": false,
+	} {
+		if got := m.Pauses().drains(host); got != want {
+			t.Errorf("%q: got drained %v, want %v", host, got, want)
+		}
+	}
+}
+
+func TestTooManyPausesAreRefused(t *testing.T) {
+	m := New()
+	apply(m, UseFormat{Format: FormatPauses})
+	for i := range maxPrefixes {
+		apply(m, Pause{Name: fmt.Sprint(i)})
+	}
+	if r := apply(m, Pause{Name: "x"}).Results[0]; r.Code != Refused || !strings.Contains(r.Reason, "prefixes") {
+		t.Errorf("one prefix too many: got %+v, want a refusal", r)
+	}
+	for i := len(m.pauses); i < maxPauses; i++ { // each command copies the list, so fill it directly
+		m.pauses = append(m.pauses, Paused{Pause: Pause{Scope: ScopeLock, Name: fmt.Sprintf("%05d", i)}})
+	}
+	if r := apply(m, Pause{Scope: ScopeHost, Name: "h"}).Results[0]; r.Code != Refused {
+		t.Errorf("one pause too many: got %+v, want a refusal", r)
+	}
+	if _, err := Restore(encode(t, m)); err != nil {
+		t.Error(err)
+	}
+}
+
+// Random tables are recovered, and then get more random commands.
+func TestRecoveredTableKeepsHoldsAndGrantsNothingUntilSettled(t *testing.T) {
+	const unix, settle = 1_800_000_000, 300
+	later := 0
+	for seed := range int64(40) {
+		b := make([]byte, 4000)
+		rand.New(rand.NewSource(seed)).Read(b)
+		m := New()
+		for s := (&script{b: b[:2000], table: m}); !s.done(); {
+			m.Apply(s.entry())
+		}
+		before, began := m.Snapshot(), m.Now()
+		m.Recover(unix, settle)
+		mustCheck(t, m)
+		if c := m.Counts(); c.Waits+c.Nodes+c.Orders != 0 {
+			t.Fatalf("seed %d: the recovered table has waiters, nodes or orders: %+v", seed, c)
+		}
+		if len(before.orders.open) == 0 && m.Snapshot().HoldsDigest() != before.HoldsDigest() { // an order may end its hold
+			t.Fatalf("seed %d: the holds have changed", seed)
+		}
+		for s := (&script{b: b[2000:], table: m}); !s.done(); {
+			e := s.entry()
+			e.Now += began
+			for _, v := range m.Apply(e).Events {
+				if v.Kind != EventGranted {
+					continue
+				}
+				if later++; v.At <= began+settle || v.Fence <= unix<<20 {
+					t.Fatalf("seed %d: fence %d was granted %d ms after the recovery", seed, v.Fence, v.At-began)
+				}
+			}
+			mustCheck(t, m)
+		}
+		encoded := encode(t, m)
+		if back, err := Restore(encoded); err != nil || !bytes.Equal(encode(t, back), encoded) {
+			t.Fatalf("seed %d: the snapshot does not give the same table: %v", seed, err)
+		}
+	}
+	if later < 40 {
+		t.Errorf("got %d grants after the settling: too few for a useful test", later)
+	}
+}
+
+func TestHoldsDigestShowsEveryChangeOfAHold(t *testing.T) {
+	m := New()
+	seen := map[uint64]bool{m.Snapshot().HoldsDigest(): true}
+	for _, c := range []Command{
+		Acquire{Owner: "ann", Locks: []string{"a"}},
+		Acquire{Owner: "bob", Locks: []string{"b"}},
+		Acquire{Owner: "ann", Locks: []string{"a"}, Limit: 5},
+		Release{Owner: "bob", Locks: []string{"b"}},
+	} {
+		apply(m, c)
+		digest := m.Snapshot().HoldsDigest()
+		if seen[digest] {
+			t.Errorf("after %+v, the digest is one that the table had before", c)
+		}
+		seen[digest] = true
+	}
+}
