@@ -105,6 +105,15 @@ var layers = map[string]layer{
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
 		why:     "it only carries Raft's messages",
 	},
+	"cluster/internal/peerwire": {
+		ours: []string{"cluster/internal/liveness", "fsm"},
+		why:  "it only says what nodes send to each other",
+	},
+	"cluster/internal/replica": {
+		ours:    []string{"cluster/internal/feed", "fsm"},
+		modules: []string{"github.com/hashicorp/raft"},
+		why:     "it only applies Raft's log to the table; a recovery uses it without a node",
+	},
 	"cluster/internal/readindex": {
 		modules: []string{"github.com/hashicorp/raft"},
 		why:     "it needs only Raft's log, and calls the node by functions",
@@ -159,7 +168,7 @@ var layers = map[string]layer{
 	},
 	"cluster/internal/nodetest": {
 		ours: []string{"cluster/internal/feed", "fsm", "transport"},
-		why:  "the packages that use it in tests must not import the cluster either",
+		why:  "tests of the ports use it as a fake node, so it must not import package cluster",
 	},
 	"cluster/internal/view": {
 		ours: []string{"cluster/api", "fsm", "transport"},
@@ -225,7 +234,7 @@ var layers = map[string]layer{
 	},
 	"cmd/internal/freezing": {
 		ours: []string{"freezer", "getopt"},
-		why:  "it has the shared code of three commands",
+		why:  "it has the shared code of the commands that freeze",
 	},
 	"cmd/internal/getopttest": {
 		ours:    []string{"getopt"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
 )
@@ -74,7 +75,7 @@ func (n *Node) secureGossip(c *gossip.Config) {
 
 func (n *Node) holds(ctx context.Context, q access.HoldQuery) (list []access.Hold, err error) {
 	if n.replica == nil {
-		return decoded[[]access.Hold](n.askServer(ctx, askHolds, mustJSON(q)))
+		return decoded[[]access.Hold](n.askServer(ctx, peerwire.AskHolds, mustJSON(q)))
 	}
 	err = n.view(ctx, func(m *fsm.Machine) { list = q.Answer(m) })
 	return list, err
@@ -82,7 +83,7 @@ func (n *Node) holds(ctx context.Context, q access.HoldQuery) (list []access.Hol
 
 func (n *Node) token(ctx context.Context, q access.TokenQuery) (revoked bool, err error) {
 	if n.replica == nil {
-		return decoded[bool](n.askServer(ctx, askToken, mustJSON(q)))
+		return decoded[bool](n.askServer(ctx, peerwire.AskToken, mustJSON(q)))
 	}
 	if err := n.view(ctx, func(m *fsm.Machine) { revoked = m.Revoked(q.ID) }); err != nil || revoked || !q.Revoke {
 		return revoked, err

@@ -20,6 +20,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
@@ -125,18 +126,18 @@ func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error
 		return err
 	}
 	defer conn.Close()
-	out := transport.AppendFrame([]byte{HeaderPeer}, frameHello, mustJSON(peerHello{Protocol: peerProtocol, ID: "stranger", Agent: agent, Format: 99}))
-	out = transport.AppendFrame(out, frameAsk, append([]byte{1, method}, mustJSON(invitation{Cluster: k.clusterID(), Expect: 1})...))
+	out := transport.AppendFrame([]byte{HeaderPeer}, peerwire.FrameHello, mustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
+	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, mustJSON(peerwire.Invitation{Cluster: k.clusterID(), Expect: 1})...))
 	if _, err := conn.Write(out); err != nil {
 		return err
 	}
 	for r := bufio.NewReader(conn); ; {
-		switch kind, b, err := transport.ReadFrame(r, nil, maxHello); {
+		switch kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello); {
 		case err != nil:
 			return err
-		case kind == frameReply && b[1] == replyOK:
+		case kind == peerwire.FrameReply && b[1] == peerwire.ReplyOK:
 			return nil
-		case kind == frameReply:
+		case kind == peerwire.FrameReply:
 			return errors.New(string(b[2:]))
 		}
 	}
@@ -156,22 +157,22 @@ func TestPeerPortRefusesStrangers(t *testing.T) {
 	withTLS := func(max uint16) access.DialFunc {
 		return (&transport.Dialer{TLS: &tls.Config{InsecureSkipVerify: true, MaxVersion: max}}).Dial
 	}
-	if err := errors.Join(vote(k.as(keys.Server, k.key))(), k.greetAs(agent, true, askHealth), k.greetAs(k.as(keys.Server, k.key), false, askInvite)); err != nil {
+	if err := errors.Join(vote(k.as(keys.Server, k.key))(), k.greetAs(agent, true, peerwire.AskHealth), k.greetAs(k.as(keys.Server, k.key), false, peerwire.AskInvite)); err != nil {
 		t.Fatalf("the right keys: %v", err)
 	}
 	k.wantRefusal("a vote without a key", access.Plaintext, "peer port", vote(plain))
-	k.wantRefusal("a link without a key", access.Plaintext, "peer port", func() error { return k.greetAs(plain, true, askHealth) })
+	k.wantRefusal("a link without a key", access.Plaintext, "peer port", func() error { return k.greetAs(plain, true, peerwire.AskHealth) })
 	k.wantRefusal("TLS without a certificate", access.Handshake, "no certificate", vote(withTLS(tls.VersionTLS13)))
 	k.wantRefusal("TLS 1.2", access.Handshake, "unsupported versions", vote(withTLS(tls.VersionTLS12)))
 	other := keys.New()
 	k.wantRefusal("another cluster's key", access.Handshake, other.ID(), vote(k.as(keys.Server, other)))
-	k.wantRefusal("a link with a client key", access.Handshake, "needs the role agent", func() error { return k.greetAs(k.as(keys.Client, k.key), true, askHealth) })
+	k.wantRefusal("a link with a client key", access.Handshake, "needs the role agent", func() error { return k.greetAs(k.as(keys.Client, k.key), true, peerwire.AskHealth) })
 	k.wantRefusal("a vote with an agent key", access.WrongRole, "a agent (role agent, key "+k.key.ID(), vote(agent))
 	k.wantRefusal("an entry with an agent key", access.WrongRole, "take part in Raft", func() error {
 		return k.raftAs(agent).AppendEntries(id, addr, &raft.AppendEntriesRequest{RPCHeader: header, Term: term + 5, Entries: []*raft.Log{{Index: 1}}}, &raft.AppendEntriesResponse{})
 	})
-	k.wantRefusal("a server's link with an agent key", access.WrongRole, "connect as a server", func() error { return k.greetAs(agent, false, askHealth) })
-	k.wantRefusal("an invitation with an agent key", access.WrongRole, "create a cluster", func() error { return k.greetAs(agent, true, askInvite) })
+	k.wantRefusal("a server's link with an agent key", access.WrongRole, "connect as a server", func() error { return k.greetAs(agent, false, peerwire.AskHealth) })
+	k.wantRefusal("an invitation with an agent key", access.WrongRole, "create a cluster", func() error { return k.greetAs(agent, true, peerwire.AskInvite) })
 	if now := k.raft.CurrentTerm(); now != term {
 		t.Errorf("the term has changed from %d to %d", term, now)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // surveyTime bounds the wait for the servers' health reports. A server that takes longer
@@ -121,7 +122,7 @@ func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.Serve
 			continue
 		}
 		asked.Go(func() {
-			b, err := l.ask(ctx, askHealth, nil)
+			b, err := l.ask(ctx, peerwire.AskHealth, nil)
 			var h health
 			if err != nil || json.Unmarshal(b, &h) != nil {
 				return

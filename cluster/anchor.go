@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -37,18 +38,10 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 		return nil, errOtherHost
 	}
 	lift = l.Anchor(fence, over)
-	if n.replica != nil && n.replica.hasEnded(fence) {
+	if n.replica != nil && n.replica.HasEnded(fence) {
 		l.Over(fence)
 	}
 	return lift, nil
-}
-
-func (r *replica) hasEnded(fence fsm.Fence) (past bool) {
-	r.view(func(m *fsm.Machine) {
-		_, held := m.Heir(fence, "", fsm.RequestID{}, nil)
-		past = !held && fence <= m.Counts().Fence
-	})
-	return past
 }
 
 // unanchored returns the fences that have no anchor. Several nodes of one host may notice the
@@ -64,7 +57,7 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 		kept = append(kept, l.askAnchored(ctx, fences)...)
 	}
 	if n.replica == nil {
-		list, err := decoded[[]fsm.Fence](n.askServer(ctx, askAnchors, mustJSON(fences)))
+		list, err := decoded[[]fsm.Fence](n.askServer(ctx, peerwire.AskAnchors, mustJSON(fences)))
 		if err != nil {
 			return nil, fmt.Errorf("cannot learn which holds have an anchor at another node of this host: %w", err)
 		}
@@ -86,7 +79,7 @@ func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, e
 		return kept, nil
 	}
 	keys := make(map[string]bool)
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		for _, f := range fences {
 			if h := m.Hold(f); h != nil {
 				keys[liveness.KeyOf(h.Process)] = true
@@ -123,7 +116,7 @@ func (n *Node) neighbours() (list []*link) {
 func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
 	defer cancel()
-	b, err := l.ask(ctx, askAnchors, mustJSON(fences))
+	b, err := l.ask(ctx, peerwire.AskAnchors, mustJSON(fences))
 	switch {
 	case ctx.Err() != nil:
 		return fences
@@ -164,7 +157,7 @@ func (p *peer) askAnchored(ctx context.Context, fences []fsm.Fence) []fsm.Fence 
 		defer p.mu.Unlock()
 		delete(p.anchorQueries, id)
 	}()
-	p.out.Send(frameAnchorQuery, append(binary.AppendUvarint(nil, id), mustJSON(fences)...))
+	p.out.Send(peerwire.FrameAnchorQuery, append(binary.AppendUvarint(nil, id), mustJSON(fences)...))
 	t := time.NewTimer(neighbourWait)
 	defer t.Stop()
 	select {
@@ -178,7 +171,7 @@ func (p *peer) askAnchored(ctx context.Context, fences []fsm.Fence) []fsm.Fence 
 	return fences
 }
 
-// handleAnchorReply handles an agent's answer to frameAnchorQuery.
+// handleAnchorReply handles an agent's answer to peerwire.FrameAnchorQuery.
 func (p *peer) handleAnchorReply(b []byte) error {
 	id, list, err := decodeFences(b)
 	if err != nil {
@@ -203,17 +196,17 @@ func (l *link) answerAnchorQuery(b []byte) error {
 	out := l.out
 	l.mu.Unlock()
 	if out != nil {
-		out.Send(frameAnchorReply, append(binary.AppendUvarint(nil, id), mustJSON(l.node.liveness.Anchored(fences))...))
+		out.Send(peerwire.FrameAnchorReply, append(binary.AppendUvarint(nil, id), mustJSON(l.node.liveness.Anchored(fences))...))
 	}
 	return nil
 }
 
 func decodeFences(b []byte) (id uint64, fences []fsm.Fence, err error) {
-	if id, b, err = uvarint(b); err != nil {
+	if id, b, err = peerwire.Uvarint(b); err != nil {
 		return 0, nil, err
 	}
 	if err := json.Unmarshal(b, &fences); err != nil {
-		return 0, nil, fmt.Errorf("%w: %w", errPeerGarbage, err)
+		return 0, nil, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 	}
 	return id, fences, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,7 +26,7 @@ func inJSON[Q, A any](f func(context.Context, Q) (A, error)) answerer {
 		var q Q
 		if _, bare := any(q).(nothing); !bare {
 			if err := json.Unmarshal(payload, &q); err != nil {
-				return nil, fmt.Errorf("%w: %w", errPeerGarbage, err)
+				return nil, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 			}
 		}
 		a, err := f(ctx, q)
@@ -47,11 +48,11 @@ func (n *Node) answerers() map[byte]answerer {
 		}
 	}
 	return map[byte]answerer{
-		askIndex: func(ctx context.Context, _ []byte) ([]byte, error) {
+		peerwire.AskIndex: func(ctx context.Context, _ []byte) ([]byte, error) {
 			r, err := n.ownReadIndex(ctx)
 			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
 		},
-		askTable: func(ctx context.Context, payload []byte) (b []byte, err error) {
+		peerwire.AskTable: func(ctx context.Context, payload []byte) (b []byte, err error) {
 			_, snap, err := n.capture(ctx, len(payload) == 1 && payload[0] == 1)
 			if err != nil {
 				return nil, err
@@ -59,52 +60,52 @@ func (n *Node) answerers() map[byte]answerer {
 			err = snap.Encode(func(chunk []byte) error { b = append(b, chunk...); return nil })
 			return b, err
 		},
-		askStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
-			q, err := decoded[statusQuery](payload, nil)
+		peerwire.AskStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
+			q, err := decoded[peerwire.StatusQuery](payload, nil)
 			if err != nil {
 				return nil, err
 			}
 			res, err := n.Status(ctx, transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
 			return fsm.AppendResult(nil, res), err
 		},
-		askClaimStates: inJSON(func(ctx context.Context, list []claimState) ([]claimState, error) {
+		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []claimState) ([]claimState, error) {
 			return list, n.readClaimStates(ctx, list)
 		}),
-		askEnded:   server(inJSON(n.Ended)),
-		askVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return n.voterIDs(ctx), nil }),
-		askOwned:   inJSON(n.owned),
-		askDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
-		askAnchors: inJSON(n.anchored),
-		askInvite:  inJSON(func(_ context.Context, i invitation) (nothing, error) { return nothing{}, n.invited(i) }),
-		askHealth:  inJSON(func(context.Context, nothing) (health, error) { return n.health(), nil }),
+		peerwire.AskEnded:   server(inJSON(n.Ended)),
+		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return n.voterIDs(ctx), nil }),
+		peerwire.AskOwned:   inJSON(n.owned),
+		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
+		peerwire.AskAnchors: inJSON(n.anchored),
+		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, n.invited(i) }),
+		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (health, error) { return n.health(), nil }),
 
-		askHolds: inJSON(n.holds),
-		askToken: inJSON(n.token),
+		peerwire.AskHolds: inJSON(n.holds),
+		peerwire.AskToken: inJSON(n.token),
 
-		askTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
-		askRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),
-		askMembers:  inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
+		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
+		peerwire.AskRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),
+		peerwire.AskMembers:  inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
 
-		askOrders: inJSON(func(ctx context.Context, list []orders.Word) ([]orders.Word, error) {
+		peerwire.AskOrders: inJSON(func(ctx context.Context, list []orders.Word) ([]orders.Word, error) {
 			if n.leading.Load() == nil {
 				return nil, errNotLeading
 			}
 			return list, n.orderStates(ctx, list)
 		}),
-		askAbsent: inJSON(func(context.Context, nothing) ([]string, error) {
+		peerwire.AskAbsent: inJSON(func(context.Context, nothing) ([]string, error) {
 			if n.leading.Load() == nil {
 				return nil, errNotLeading
 			}
 			return n.absent(), nil
 		}),
-		askOrderList: inJSON(n.Orders),
-		askFollow:    server(inJSON(n.follow)),
+		peerwire.AskOrderList: inJSON(n.Orders),
+		peerwire.AskFollow:    server(inJSON(n.follow)),
 	}
 }
 
 // mayAsk returns an error if the other node's role does not allow a question.
 func (p *peer) mayAsk(method byte) error {
-	if method == askInvite {
+	if method == peerwire.AskInvite {
 		return p.node.access.MustBeServer(p.conn, "create a cluster")
 	}
 	return nil
@@ -123,9 +124,18 @@ func (p *peer) answer(id uint64, method byte, payload []byte) {
 	if p.node.ctx.Err() != nil {
 		return // This node stops. An error would count as final, but another node can answer.
 	}
-	status := byte(replyOK)
+	status := byte(peerwire.ReplyOK)
 	if err != nil {
-		status, b = replyError, []byte(err.Error())
+		status, b = peerwire.ReplyError, []byte(err.Error())
 	}
-	p.out.Send(frameReply, append(append(binary.AppendUvarint(nil, id), status), b...))
+	p.out.Send(peerwire.FrameReply, append(append(binary.AppendUvarint(nil, id), status), b...))
+}
+
+// mustJSON encodes a value of a type of the peer protocol. That cannot fail.
+func mustJSON(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("encode %T: %v", v, err))
+	}
+	return b
 }

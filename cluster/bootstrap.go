@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 const bootstrapEvery = 250 * time.Millisecond
@@ -87,7 +88,7 @@ func (n *Node) tryBootstrap(servers []gossip.Member) error {
 		if l == nil {
 			return fmt.Errorf("%s is not connected yet", s.Name)
 		}
-		if _, err := l.ask(ctx, askInvite, mustJSON(invitation{Cluster: cluster, Expect: n.cfg.BootstrapExpect})); err != nil {
+		if _, err := l.ask(ctx, peerwire.AskInvite, mustJSON(peerwire.Invitation{Cluster: cluster, Expect: n.cfg.BootstrapExpect})); err != nil {
 			return fmt.Errorf("invite %s: %w", s.Name, err)
 		}
 	}
@@ -101,12 +102,12 @@ func (n *Node) tryBootstrap(servers []gossip.Member) error {
 }
 
 // invited answers an invitation to a new cluster. A nil error accepts it.
-func (n *Node) invited(inv invitation) error {
+func (n *Node) invited(inv peerwire.Invitation) error {
 	if n.raft == nil {
 		return fmt.Errorf("%s is an agent, and only servers can form a new cluster", n.cfg.Name)
 	}
 	if inv.Cluster == "" {
-		return errPeerGarbage
+		return peerwire.ErrGarbage
 	}
 	if inv.Expect != n.cfg.BootstrapExpect {
 		return fmt.Errorf("%s expects %d servers (--bootstrap-expect), not %d", n.cfg.Name, n.cfg.BootstrapExpect, inv.Expect)

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // callLeader calls the given function until it succeeds. If this node leads, the function gets
 // this node's present term as its parameter own. Otherwise it gets the link to the leader's
 // node as its parameter other. The parameter that is not used is nil.
 //
-// callLeader returns two kinds of error at once: a finalError, and errPeerGarbage (the answer
+// callLeader returns two kinds of error at once: a finalError, and peerwire.ErrGarbage (the answer
 // could not be decoded). After any other error, it tries again when the leader or the
 // connection to it changes, and at the latest after resendPause. If there has been no leader
 // for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
@@ -29,7 +30,7 @@ func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other 
 		switch {
 		case errors.As(err, &final):
 			return final.error
-		case err == nil, errors.Is(err, errPeerGarbage):
+		case err == nil, errors.Is(err, peerwire.ErrGarbage):
 			return err
 		}
 		if err := n.awaitLeader(ctx, changed, err); err != nil {
@@ -90,7 +91,7 @@ func (n *Node) askServer(ctx context.Context, method byte, payload []byte) (answ
 // decoded reads an answer in JSON.
 func decoded[A any](b []byte, err error) (answer A, _ error) {
 	if err == nil && json.Unmarshal(b, &answer) != nil {
-		err = errPeerGarbage
+		err = peerwire.ErrGarbage
 	}
 	return answer, err
 }

@@ -50,7 +50,7 @@ type Config struct {
 	Advertise string
 
 	// PeerListener is the peer port: it accepts the connections of other nodes, for Raft and
-	// for the protocol in peerwire.go. Servers need it.
+	// for the protocol in internal/peerwire. Servers need it.
 	PeerListener net.Listener
 
 	// Dial connects to the peer ports of other nodes. Default: TCP with keepalive. With

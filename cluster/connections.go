@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -24,7 +25,7 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 		n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
 	}
 	var last fsm.Incarnation
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			last = node.Incarnation
 		}
@@ -78,7 +79,7 @@ func (n *Node) tellGivenUp() {
 	n.peers.mu.Unlock()
 	own := n.pending.incarnation()
 	known := make(map[fsm.Incarnation]bool)
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			known[node.Incarnation] = true
 		}
@@ -88,7 +89,7 @@ func (n *Node) tellGivenUp() {
 	}
 	for inc, p := range by {
 		if !known[inc] {
-			p.out.Send(frameGivenUp, binary.AppendUvarint(nil, uint64(inc)))
+			p.out.Send(peerwire.FrameGivenUp, binary.AppendUvarint(nil, uint64(inc)))
 		}
 	}
 }
@@ -105,7 +106,7 @@ func (n *Node) tellGivenUp() {
 // disconnected only if its process is known to have ended.
 func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
 	var nodes []fsm.Node
-	n.replica.view(func(m *fsm.Machine) { nodes = m.Nodes() })
+	n.replica.View(func(m *fsm.Machine) { nodes = m.Nodes() })
 	own := n.pending.incarnation()
 	var dead map[string]bool
 	if len(awaited) > 0 {
@@ -143,7 +144,7 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 // if it is attached, the node that requested it.
 func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
 	var open []*fsm.Order
-	n.replica.view(func(m *fsm.Machine) { open, _ = m.Orders() })
+	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	need := make(map[fsm.Incarnation]bool)
 	for _, o := range open {
 		if o.IsOver() {

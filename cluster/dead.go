@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -30,7 +31,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 		}
 	}
 	if n.replica == nil {
-		_, err := n.askServer(ctx, askDead, mustJSON(p))
+		_, err := n.askServer(ctx, peerwire.AskDead, mustJSON(p))
 		return err
 	}
 	var list []liveness.Hold
@@ -72,6 +73,6 @@ func (n *Node) pass(ctx context.Context, m gossip.Member, p fsm.Process) error {
 	if l == nil {
 		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is disconnected", p.PID, m.Name)
 	}
-	_, err := l.ask(ctx, askDead, mustJSON(p))
+	_, err := l.ask(ctx, peerwire.AskDead, mustJSON(p))
 	return err
 }

@@ -19,7 +19,7 @@
 //     leader's node (link.go), where peer.submit (peer.go) receives the command.
 //  5. leaderterm.go: leaderTerm.enqueue puts it into the leader's queue. leaderTerm.run makes
 //     one log entry of all queued commands, and gives it to Raft.
-//  6. replica.go: when a majority has the entry on disk, Raft calls replica.Apply on every
+//  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). There the lock is granted, or
 //     the request is queued.
 //  7. leaderterm.go: inFlight.answer passes the result on. If this node leads, it goes to the
@@ -71,11 +71,12 @@
 //	node.go, config.go                 a node's start and end
 //	claim.go, pending.go, route.go     requests of clients, on their way to the leader
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
-//	peerwire.go                        their protocol
+//	internal/peerwire                  their protocol
 //	leadership.go, leaderterm.go       the leader's terms, log entries and regular jobs
 //	connections.go, poll.go            more jobs: track connected nodes, check processes
 //	failover.go                        an election as soon as the leader's process has ended
-//	raft*.go, replica.go, read.go      Raft, the replica of the table, linearizable reads
+//	raftnode.go, read.go               Raft, and linearizable reads
+//	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
 //	bootstrap.go, gossip.go            a new cluster's configuration, and live nodes
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader

@@ -2,9 +2,8 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -13,19 +12,12 @@ import (
 // for the holds that ended most recently. An agent asks the leader.
 func (n *Node) Ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
 	if n.replica == nil {
-		b, err := n.askServer(ctx, askEnded, mustJSON(f))
-		if err != nil {
-			return fsm.CauseNone, err
-		}
-		var cause fsm.Cause
-		if err := json.Unmarshal(b, &cause); err != nil {
-			return fsm.CauseNone, fmt.Errorf("%w: %w", errPeerGarbage, err)
-		}
-		return cause, nil
+		return decoded[fsm.Cause](n.askServer(ctx, peerwire.AskEnded, mustJSON(f)))
 	}
-	var cause fsm.Cause
-	err := n.view(ctx, func(*fsm.Machine) { cause = n.replica.ended.Cause(f) })
-	return cause, err
+	if _, err := n.catchUp(ctx); err != nil {
+		return fsm.CauseNone, err
+	}
+	return n.replica.Cause(f), nil
 }
 
 // Subscribe returns a channel with the events that this node's replica applies from now on,

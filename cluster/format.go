@@ -28,7 +28,7 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 // format returns the format that the cluster uses. An agent does not know it, and returns 0.
 func (n *Node) format() (f uint64) {
 	if n.replica != nil {
-		n.replica.view(func(m *fsm.Machine) { f = m.Format() })
+		n.replica.View(func(m *fsm.Machine) { f = m.Format() })
 	}
 	return f
 }
@@ -52,7 +52,7 @@ func (ps *peers) closeOutdated(format uint64) {
 // up.
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
-	n.replica.view(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
+	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
 	present, voters, names, own := format, n.voters(), n.names(), n.pending.incarnation()
 	format = fsm.LatestFormat
 	n.peers.mu.Lock()

@@ -99,7 +99,7 @@ func (n *Node) serveTerm(ctx context.Context) {
 	}
 	term := n.raft.CurrentTerm()
 	var base fsm.Millis
-	n.replica.view(func(m *fsm.Machine) { base = m.Now() })
+	n.replica.View(func(m *fsm.Machine) { base = m.Now() })
 	known := n.syncConnected(base)
 	lead := newLeaderTerm(n.raft, term, base)
 	lead.refuse = func(c fsm.Command) (string, bool) { return n.refuse(lead, c) }
@@ -161,7 +161,7 @@ func (n *Node) tick(ctx context.Context, lead *leaderTerm) {
 // some hold or order has a deadline and the leader's clock is at least tickEvery ahead of the
 // replicated time.
 func (n *Node) tickDue(now fsm.Millis) (due bool) {
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		end, ok := m.NextDeadline()
 		due = ok && (end <= now || now >= m.Now()+fsm.Millis(tickEvery/time.Millisecond))
 	})
@@ -169,7 +169,7 @@ func (n *Node) tickDue(now fsm.Millis) (due bool) {
 }
 
 func (n *Node) deadline() (due fsm.Millis, ok bool) {
-	n.replica.view(func(m *fsm.Machine) { due, ok = m.NextDeadline() })
+	n.replica.View(func(m *fsm.Machine) { due, ok = m.NextDeadline() })
 	return due, ok
 }
 
@@ -185,7 +185,7 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	for {
 		var nodes []fsm.Node
 		waits := make(map[fsm.Incarnation]bool)
-		n.replica.view(func(m *fsm.Machine) {
+		n.replica.View(func(m *fsm.Machine) {
 			nodes = m.Nodes()
 			for _, node := range nodes {
 				waits[node.Incarnation] = m.Waits(node.Incarnation)
@@ -237,7 +237,7 @@ func (n *Node) refuse(lead *leaderTerm, c fsm.Command) (reason string, soon bool
 // same request. The request then adds no hold and no waiter to the table. A waiter whose node has
 // stopped must be able to ask again at another node: otherwise it loses its place in the queue.
 func (n *Node) isRepeated(a fsm.Acquire) (repeated bool) {
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		if ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks); ok {
 			hold, wait := m.Claim(ask)
 			repeated = hold != nil || a.Block && a.Choice == wait.Request.Choice && a.Mode == wait.Request.Mode &&

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -210,20 +211,20 @@ func (l *link) connect(ctx context.Context) error {
 }
 
 // greet says hello and reads the welcome.
-func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerWelcome, error) {
-	var w peerWelcome
+func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
+	var w peerwire.Welcome
 	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
-	if _, err := conn.Write(transport.AppendFrame(nil, frameHello, mustJSON(l.node.hello()))); err != nil {
+	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(l.node.hello()))); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
-	kind, b, err := transport.ReadFrame(r, nil, maxHello)
+	kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello)
 	if err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
-	if kind != frameWelcome || json.Unmarshal(b, &w) != nil {
-		return w, fmt.Errorf("greet: %w", errPeerGarbage)
+	if kind != peerwire.FrameWelcome || json.Unmarshal(b, &w) != nil {
+		return w, fmt.Errorf("greet: %w", peerwire.ErrGarbage)
 	}
 	if w.Removed {
 		l.node.toldRemoved(w.Cluster)
@@ -246,7 +247,7 @@ func (l *link) read(conn net.Conn, r *bufio.Reader) error {
 	var buf []byte
 	for {
 		l.extendDeadline(conn)
-		kind, b, err := transport.ReadFrame(r, buf, maxPeerFrame)
+		kind, b, err := transport.ReadFrame(r, buf, peerwire.MaxFrame)
 		if err != nil {
 			return err
 		}
@@ -262,19 +263,19 @@ func (l *link) read(conn net.Conn, r *bufio.Reader) error {
 
 func (l *link) handle(kind byte, b []byte) error {
 	switch kind {
-	case framePong:
-	case frameLeader:
-		var p peerLeader
+	case peerwire.FramePong:
+	case peerwire.FrameLeader:
+		var p peerwire.Leader
 		if err := json.Unmarshal(b, &p); err != nil {
-			return fmt.Errorf("%w: %w", errPeerGarbage, err)
+			return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 		}
 		l.node.heardLeader(p)
-	case frameResults:
-		return eachAnswer(b, l.node.pending.answer)
-	case frameBounced:
+	case peerwire.FrameResults:
+		return peerwire.EachAnswer(b, l.node.pending.answer)
+	case peerwire.FrameBounced:
 		l.node.pending.bounce(l)
-	case frameEvents:
-		events, err := decodeEvents(b)
+	case peerwire.FrameEvents:
+		events, err := peerwire.DecodeEvents(b)
 		if err != nil {
 			return err
 		}
@@ -283,33 +284,33 @@ func (l *link) handle(kind byte, b []byte) error {
 		if l.node.replica == nil {
 			l.node.liveness.Note(events)
 		}
-	case frameOrders:
-		events, err := decodeEvents(b)
+	case peerwire.FrameOrders:
+		events, err := peerwire.DecodeEvents(b)
 		if err != nil {
 			return err
 		}
 		l.node.orders.Note(events)
 		l.node.endRest()
-	case frameReply:
+	case peerwire.FrameReply:
 		return l.reply(b)
-	case frameAnchorQuery:
+	case peerwire.FrameAnchorQuery:
 		return l.answerAnchorQuery(b)
-	case frameGivenUp:
-		inc, _, err := uvarint(b)
+	case peerwire.FrameGivenUp:
+		inc, _, err := peerwire.Uvarint(b)
 		if err != nil {
 			return err
 		}
 		l.node.pending.givenUp(fsm.Incarnation(inc))
-	case frameRemoved:
+	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
 	}
 	return nil // frames of an unknown kind come from a later release, and are ignored
 }
 
 func (l *link) reply(b []byte) error {
-	id, b, err := uvarint(b)
+	id, b, err := peerwire.Uvarint(b)
 	if err != nil || len(b) == 0 {
-		return errPeerGarbage
+		return peerwire.ErrGarbage
 	}
 	l.mu.Lock()
 	ch := l.asks[id]
@@ -318,7 +319,7 @@ func (l *link) reply(b []byte) error {
 	if ch == nil {
 		return nil // the caller has given up
 	}
-	if b[0] != replyOK {
+	if b[0] != peerwire.ReplyOK {
 		ch <- peerReply{err: remoteError(string(b[1:]))}
 		return nil
 	}
@@ -332,7 +333,7 @@ func (l *link) send(p fsm.Proposal) {
 	out := l.out
 	l.mu.Unlock()
 	if out != nil {
-		out.Send(framePropose, fsm.AppendProposal(nil, p))
+		out.Send(peerwire.FramePropose, fsm.AppendProposal(nil, p))
 	}
 }
 
@@ -352,14 +353,14 @@ func (l *link) ask(ctx context.Context, method byte, payload []byte) ([]byte, er
 	l.node.openQuestions.Add(1)
 	defer l.node.openQuestions.Add(-1)
 	l.node.endRest()
-	if method == askClaimStates {
+	if method == peerwire.AskClaimStates {
 		// After its answer, the server sends this node the later events of the node's
 		// requests. For this it needs the node's incarnation, which is in the ping. So the
 		// ping must arrive before the question.
 		l.sendPing(out)
 	}
 	b := append(binary.AppendUvarint(nil, id), method)
-	out.Send(frameAsk, append(b, payload...))
+	out.Send(peerwire.FrameAsk, append(b, payload...))
 	select {
 	case r := <-ch:
 		return r.payload, r.err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -27,8 +28,8 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	for _, reason := range []string{"too old", "too old", "", "too old", "removed", "removed"} {
 		here, there := net.Pipe()
 		go func() {
-			_, _, _ = transport.ReadFrame(bufio.NewReader(there), nil, maxHello)
-			_, _ = there.Write(transport.AppendFrame(nil, frameWelcome, mustJSON(peerWelcome{Error: reason})))
+			_, _, _ = transport.ReadFrame(bufio.NewReader(there), nil, peerwire.MaxHello)
+			_, _ = there.Write(transport.AppendFrame(nil, peerwire.FrameWelcome, mustJSON(peerwire.Welcome{Error: reason})))
 			_, _ = io.Copy(io.Discard, there)
 		}()
 		if _, err := l.greet(here, bufio.NewReader(here)); (err != nil) != (reason != "") {

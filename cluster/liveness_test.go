@@ -463,7 +463,7 @@ func (u pidReuseTest) wantOwner(lock, owner string) {
 }
 
 func (n *Node) lastFence() (f fsm.Fence) {
-	n.replica.view(func(m *fsm.Machine) { f = m.Counts().Fence })
+	n.replica.View(func(m *fsm.Machine) { f = m.Counts().Fence })
 	return f
 }
 

@@ -21,9 +21,11 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -89,7 +91,7 @@ type Node struct {
 	retired       bool // told that it was removed from the cluster
 	links         map[string]*linkRun
 	route         route
-	knownLeader   peerLeader
+	knownLeader   peerwire.Leader
 	routeChanged  chan struct{} // closed and replaced when knownLeader or route changes
 	endReload     func()        // ends the latest comparison with the table: see reload
 	rests         atomic.Bool   // some link may rest: see pings.go
@@ -109,7 +111,7 @@ type Node struct {
 	liveness *liveness.Watch
 
 	// Only servers have the fields below; they are nil in an agent.
-	replica   *replica
+	replica   *replica.Replica
 	raft      *raft.Raft
 	entries   raft.LogStore  // Raft's log
 	verifying sync.WaitGroup // counts the calls that ask Raft whether this node leads
@@ -476,16 +478,16 @@ func (n *Node) adopt(cluster string) error {
 	return err
 }
 
-func (n *Node) hello() peerHello {
-	return peerHello{
-		Protocol: peerProtocol, Cluster: n.clusterID(), ID: n.id, Name: n.cfg.Name,
+func (n *Node) hello() peerwire.Hello {
+	return peerwire.Hello{
+		Protocol: peerwire.Version, Cluster: n.clusterID(), ID: n.id, Name: n.cfg.Name,
 		Host: n.host, Agent: n.cfg.Agent, Version: n.cfg.Version, Format: fsm.LatestFormat, Place: n.liveness.Watches(),
 	}
 }
 
-func (n *Node) welcome() peerWelcome {
-	return peerWelcome{
-		Protocol: peerProtocol, Cluster: n.clusterID(), ID: n.id, Name: n.cfg.Name,
+func (n *Node) welcome() peerwire.Welcome {
+	return peerwire.Welcome{
+		Protocol: peerwire.Version, Cluster: n.clusterID(), ID: n.id, Name: n.cfg.Name,
 		Boot: n.boot, Version: n.cfg.Version, Leader: n.leader(), Place: n.liveness.Watches(),
 		Rests: true,
 	}

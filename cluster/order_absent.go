@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -13,7 +14,7 @@ func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
 		if own != nil {
 			names = n.absent()
 		} else {
-			names, err = decoded[[]string](other.ask(ctx, askAbsent, nil))
+			names, err = decoded[[]string](other.ask(ctx, peerwire.AskAbsent, nil))
 		}
 		return err
 	})
@@ -25,7 +26,7 @@ func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
 // table was given up or never connected, so it counts as disconnected.
 func (n *Node) absent() (list []string) {
 	here := make(map[string]bool)
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			here[node.Name] = !node.Away // the latest incarnation of a name comes last
 		}

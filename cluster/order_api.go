@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -127,7 +128,7 @@ type orderQuery struct {
 // order, follow returns an order without an id.
 func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error) {
 	if n.replica == nil {
-		return decoded[*api.OrderInfo](n.askServer(ctx, askFollow, mustJSON(q)))
+		return decoded[*api.OrderInfo](n.askServer(ctx, peerwire.AskFollow, mustJSON(q)))
 	}
 	t := time.NewTimer(followFor)
 	defer t.Stop()
@@ -137,7 +138,7 @@ func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error)
 		var away map[fsm.Incarnation]bool
 		var now fsm.Millis
 		forgotten := false
-		n.replica.view(func(m *fsm.Machine) {
+		n.replica.View(func(m *fsm.Machine) {
 			o, away, now = m.Order(fsm.OrderID(q.ID)), view.NodesAway(m), m.Now()
 			forgotten = o == nil && uint64(m.Counts().Order) >= q.ID
 		})
@@ -164,7 +165,7 @@ func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error)
 // still remembered are included.
 func (n *Node) Orders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
 	if n.replica == nil {
-		return decoded[[]api.OrderInfo](n.askServer(ctx, askOrderList, mustJSON(all)))
+		return decoded[[]api.OrderInfo](n.askServer(ctx, peerwire.AskOrderList, mustJSON(all)))
 	}
 	list := []api.OrderInfo{}
 	var open, closed []*fsm.Order
@@ -173,7 +174,7 @@ func (n *Node) Orders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		open, closed = m.Orders()
 		away = view.NodesAway(m)
 	})

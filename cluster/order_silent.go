@@ -11,7 +11,7 @@ import (
 // endSilent.
 func (n *Node) endSilent(ctx context.Context, lead *leaderTerm) {
 	var open []*fsm.Order
-	n.replica.view(func(m *fsm.Machine) { open, _ = m.Orders() })
+	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	for _, c := range lead.askers.Silent(open, 2*n.cfg.OrderGrace) {
 		n.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)
 		if _, err := lead.do(ctx, c); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -18,12 +19,12 @@ func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 	if l == nil {
 		return ErrNoLeader
 	}
-	got, err := decoded[[]orders.Word](l.ask(ctx, askOrders, mustJSON(list)))
+	got, err := decoded[[]orders.Word](l.ask(ctx, peerwire.AskOrders, mustJSON(list)))
 	if err != nil {
 		return err
 	}
 	if len(got) != len(list) {
-		return errPeerGarbage
+		return peerwire.ErrGarbage
 	}
 	for i := range list {
 		list[i].State = got[i].State
@@ -36,11 +37,11 @@ func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 // that is still open.
 func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	if len(list) > orders.MaxWords {
-		return fmt.Errorf("%w: a node asked for %d orders at once", errPeerGarbage, len(list))
+		return fmt.Errorf("%w: a node asked for %d orders at once", peerwire.ErrGarbage, len(list))
 	}
 	r, err := n.ownReadIndex(ctx)
 	if err == nil {
-		err = n.replica.waitFor(ctx, r.index)
+		err = n.replica.WaitFor(ctx, r.index)
 	}
 	if err != nil {
 		return err
@@ -48,7 +49,7 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	if lead := n.leading.Load(); lead != nil {
 		lead.askers.Asked(list)
 	}
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		for i, w := range list {
 			list[i].State = fsm.OrderClosed
 			if o := m.Order(w.Order); o != nil {
@@ -65,7 +66,7 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 // leader calls it. Earlier messages may have been lost with a connection or a leader.
 func (n *Node) remind() {
 	var open []*fsm.Order
-	n.replica.view(func(m *fsm.Machine) { open, _ = m.Orders() })
+	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	own := n.pending.incarnation()
 	for _, o := range open {
 		kind, waits := orders.Pending(o.State)
@@ -92,6 +93,6 @@ func (ps *peers) sendOrder(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart
 	if p := ps.byIncarnation[part.Node]; p != nil {
 		onlyPart := *o
 		onlyPart.Parts = []*fsm.OrderPart{part}
-		p.out.Send(frameOrders, fsm.AppendEvent(nil, fsm.Event{Kind: kind, By: o.By, Order: &onlyPart}))
+		p.out.Send(peerwire.FrameOrders, fsm.AppendEvent(nil, fsm.Event{Kind: kind, By: o.By, Order: &onlyPart}))
 	}
 }

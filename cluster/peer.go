@@ -18,11 +18,19 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
 const (
+	// The first byte of each connection to the peer port is HeaderRaft or HeaderPeer. It says
+	// whether Raft or the protocol between nodes uses the connection.
+	HeaderRaft = 'R'
+	HeaderPeer = 'N'
+
+	headerProof = 'P' // like these, for access.ServeProofs
+
 	// maxPeers is the largest number of connections from other nodes, mostly agents.
 	maxPeers = 20_000
 
@@ -66,7 +74,7 @@ type peer struct {
 	node  *Node
 	conn  net.Conn
 	out   *outbox.Outbox
-	hello peerHello
+	hello peerwire.Hello
 	inc   fsm.Incarnation // the latest one; guarded by peers.mu
 	gone  chan struct{}   // closed with the connection
 
@@ -217,7 +225,7 @@ func (ps *peers) push(events []fsm.Event) {
 		}
 	}
 	for p, b := range frames {
-		p.out.Send(frameEvents, b)
+		p.out.Send(peerwire.FrameEvents, b)
 	}
 }
 
@@ -305,7 +313,7 @@ func (n *Node) servePeer(conn net.Conn) {
 	writer.Go(p.out.Run)
 	defer writer.Wait()
 	defer p.out.Close()
-	p.out.Send(frameLeader, mustJSON(n.leader()))
+	p.out.Send(peerwire.FrameLeader, mustJSON(n.leader()))
 
 	var buf []byte
 	for {
@@ -338,12 +346,12 @@ func (p *peer) handshake(r *bufio.Reader) error {
 	if err := p.conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return err
 	}
-	kind, b, err := transport.ReadFrame(r, nil, maxHello)
+	kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello)
 	if err != nil {
 		return err
 	}
-	if kind != frameHello || json.Unmarshal(b, &p.hello) != nil {
-		return errPeerGarbage
+	if kind != peerwire.FrameHello || json.Unmarshal(b, &p.hello) != nil {
+		return peerwire.ErrGarbage
 	}
 	w := p.node.welcome()
 	if !p.hello.Agent {
@@ -352,8 +360,8 @@ func (p *peer) handshake(r *bufio.Reader) error {
 	switch {
 	case err != nil:
 		w.Error = err.Error()
-	case p.hello.Protocol != peerProtocol:
-		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerProtocol, p.hello.Protocol)
+	case p.hello.Protocol != peerwire.Version:
+		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerwire.Version, p.hello.Protocol)
 	case p.hello.Cluster != "" && w.Cluster != "" && p.hello.Cluster != w.Cluster:
 		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join, or give your node an empty --data-dir", w.Name, w.Cluster, p.hello.Cluster)
 	case max(p.hello.Format, 1) < p.node.format():
@@ -361,7 +369,7 @@ func (p *peer) handshake(r *bufio.Reader) error {
 	case p.node.removed().isComplete(p.hello.ID):
 		w.Error, w.Removed = ErrRemoved.Error(), true
 	}
-	if _, err := p.conn.Write(transport.AppendFrame(nil, frameWelcome, mustJSON(w))); err != nil {
+	if _, err := p.conn.Write(transport.AppendFrame(nil, peerwire.FrameWelcome, mustJSON(w))); err != nil {
 		return err
 	}
 	if w.Error != "" {
@@ -372,26 +380,26 @@ func (p *peer) handshake(r *bufio.Reader) error {
 
 func (p *peer) handle(kind byte, b []byte) error {
 	switch kind {
-	case framePing:
+	case peerwire.FramePing:
 		return p.handlePing(b)
-	case framePropose:
+	case peerwire.FramePropose:
 		for len(b) > 0 {
 			prop, rest, err := fsm.DecodeProposal(b)
 			if err != nil {
-				return fmt.Errorf("%w: %w", errPeerGarbage, err)
+				return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 			}
 			p.submit(prop, bytes.Clone(b[:len(b)-len(rest)]))
 			b = rest
 		}
-	case frameAsk:
-		id, b, err := uvarint(b)
+	case peerwire.FrameAsk:
+		id, b, err := peerwire.Uvarint(b)
 		if err != nil || len(b) == 0 {
-			return errPeerGarbage
+			return peerwire.ErrGarbage
 		}
 		method, payload := b[0], append([]byte(nil), b[1:]...)
 		// An answer may have to wait for the log. The next frames must not wait for it.
 		p.node.run(func() { p.answer(id, method, payload) })
-	case frameAnchorReply:
+	case peerwire.FrameAnchorReply:
 		return p.handleAnchorReply(b)
 	}
 	return nil
@@ -404,14 +412,14 @@ func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.node.peers.noteConnected(p, prop.Ask.Node)
 	lead := p.node.leading.Load()
 	if lead == nil {
-		p.out.Send(frameBounced, nil)
+		p.out.Send(peerwire.FrameBounced, nil)
 		return
 	}
 	lead.enqueueEncoded(prop, encoded, func(res fsm.Result, err error) {
 		if err != nil {
-			p.out.Send(frameBounced, nil)
+			p.out.Send(peerwire.FrameBounced, nil)
 			return
 		}
-		p.out.Send(frameResults, appendAnswer(nil, prop.Ask, res))
+		p.out.Send(peerwire.FrameResults, peerwire.AppendAnswer(nil, prop.Ask, res))
 	})
 }

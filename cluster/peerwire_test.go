@@ -13,33 +13,35 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 )
 
 // FuzzPeerFrames gives arbitrary frames to the two ends of a connection between nodes: a peer
-// and a link (see doc.go). Each frame is accepted, or refused with errPeerGarbage. The table
+// and a link (see doc.go). Each frame is accepted, or refused with peerwire.ErrGarbage. The table
 // does not change.
 func FuzzPeerFrames(f *testing.F) {
 	ask := func(method byte, payload string) []byte {
 		return append(append(binary.AppendUvarint(nil, 1), method), payload...)
 	}
-	f.Add(byte(framePing), binary.AppendUvarint(nil, 3))
-	f.Add(byte(framePropose), fsm.AppendProposal(nil, fsm.Proposal{Ask: fsm.Ask{Node: 1, Seq: 2}, Command: fsm.Acquire{Owner: "amy", Locks: []string{"a"}}}))
-	f.Add(byte(frameAsk), ask(askClaimStates, `[{"Ask":{"Node":1,"Seq":2}}]`))
-	f.Add(byte(frameAsk), ask(askStatus, `{"owner":"amy","locks":["a"]}`))
-	f.Add(byte(frameAsk), ask(askTable, "\x01"))
-	f.Add(byte(frameAsk), ask(askDead, `{"Host":"h","PID":7}`))
-	f.Add(byte(frameAsk), ask(askOwned, `{"hosts":["h"]}`))
-	f.Add(byte(frameAsk), ask('?', ""))
-	f.Add(byte(frameResults), appendAnswer(nil, fsm.Ask{Node: 1, Seq: 2}, fsm.Result{Code: fsm.Granted, Fence: 4, Locks: []string{"a"}}))
-	f.Add(byte(frameEvents), fsm.AppendEvent(nil, fsm.Event{Kind: fsm.EventGranted, Ask: fsm.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
-	f.Add(byte(frameLeader), []byte(`{"id":"n1","addr":"n1:1","term":4}`))
-	f.Add(byte(frameAnchorReply), []byte("\x01[7]"))
-	f.Add(byte(frameAnchorQuery), []byte("\x01[7,8]"))
-	f.Add(byte(frameReply), append(binary.AppendUvarint(nil, 1), replyError, 'x'))
+	f.Add(byte(peerwire.FramePing), binary.AppendUvarint(nil, 3))
+	f.Add(byte(peerwire.FramePropose), fsm.AppendProposal(nil, fsm.Proposal{Ask: fsm.Ask{Node: 1, Seq: 2}, Command: fsm.Acquire{Owner: "amy", Locks: []string{"a"}}}))
+	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskClaimStates, `[{"Ask":{"Node":1,"Seq":2}}]`))
+	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskStatus, `{"owner":"amy","locks":["a"]}`))
+	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskTable, "\x01"))
+	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskDead, `{"Host":"h","PID":7}`))
+	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskOwned, `{"hosts":["h"]}`))
+	f.Add(byte(peerwire.FrameAsk), ask('?', ""))
+	f.Add(byte(peerwire.FrameResults), peerwire.AppendAnswer(nil, fsm.Ask{Node: 1, Seq: 2}, fsm.Result{Code: fsm.Granted, Fence: 4, Locks: []string{"a"}}))
+	f.Add(byte(peerwire.FrameEvents), fsm.AppendEvent(nil, fsm.Event{Kind: fsm.EventGranted, Ask: fsm.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
+	f.Add(byte(peerwire.FrameLeader), []byte(`{"id":"n1","addr":"n1:1","term":4}`))
+	f.Add(byte(peerwire.FrameAnchorReply), []byte("\x01[7]"))
+	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
+	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		n := &Node{
-			log: testLogger("fuzz"), pending: newPendingRequests("n"), peers: newPeers(), replica: quietReplica(),
+			log: testLogger("fuzz"), pending: newPendingRequests("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
 			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
 		}
 		n.ctx, n.cancel = context.WithCancelCause(context.Background())
@@ -50,15 +52,16 @@ func FuzzPeerFrames(f *testing.F) {
 		p := newPeer(n, near)
 		l := newLink(n, "s", "s:1")
 		for _, err := range []error{p.handle(kind, bytes.Clone(b)), l.handle(kind, bytes.Clone(b))} {
-			if err != nil && !errors.Is(err, errPeerGarbage) {
-				t.Errorf("frame of kind %q: got error %v, want %v", kind, err, errPeerGarbage)
+			if err != nil && !errors.Is(err, peerwire.ErrGarbage) {
+				t.Errorf("frame of kind %q: got error %v, want %v", kind, err, peerwire.ErrGarbage)
 			}
 		}
 		n.cancel(clientport.ErrClosed)
 		n.wg.Wait()
 		_ = near.Close()
 		_ = far.Close()
-		if c := n.replica.machine.Counts(); c.Holds+c.Waits+c.Nodes > 0 {
+		var c fsm.Counts
+		if n.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
 			t.Errorf("the table has %+v, want it empty", c)
 		}
 	})
@@ -68,19 +71,19 @@ func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
 	var b []byte
 	asks := []fsm.Ask{{Node: 1, Seq: 2}, {}, {Node: ^fsm.Incarnation(0), Seq: ^uint64(0)}}
 	for i, a := range asks {
-		b = appendAnswer(b, a, fsm.Result{Code: fsm.Granted, Fence: fsm.Fence(i), Locks: []string{"a", "b"}})
+		b = peerwire.AppendAnswer(b, a, fsm.Result{Code: fsm.Granted, Fence: fsm.Fence(i), Locks: []string{"a", "b"}})
 	}
 	var got []fsm.Ask
-	if err := eachAnswer(b, func(a fsm.Ask, r fsm.Result) { got = append(got, a) }); err != nil || !slices.Equal(got, asks) {
+	if err := peerwire.EachAnswer(b, func(a fsm.Ask, r fsm.Result) { got = append(got, a) }); err != nil || !slices.Equal(got, asks) {
 		t.Errorf("got answers to %v, %v; want %v", got, err, asks)
 	}
 	for cut := 1; cut < len(b); cut++ {
-		if err := eachAnswer(b[:cut], func(fsm.Ask, fsm.Result) {}); err != nil && !errors.Is(err, errPeerGarbage) {
-			t.Errorf("cut after %d bytes: got error %v, want %v", cut, err, errPeerGarbage)
+		if err := peerwire.EachAnswer(b[:cut], func(fsm.Ask, fsm.Result) {}); err != nil && !errors.Is(err, peerwire.ErrGarbage) {
+			t.Errorf("cut after %d bytes: got error %v, want %v", cut, err, peerwire.ErrGarbage)
 		}
 	}
-	if _, err := decodeEvents([]byte("garbage")); !errors.Is(err, errPeerGarbage) {
-		t.Errorf("events: got error %v, want %v", err, errPeerGarbage)
+	if _, err := peerwire.DecodeEvents([]byte("garbage")); !errors.Is(err, peerwire.ErrGarbage) {
+		t.Errorf("events: got error %v, want %v", err, peerwire.ErrGarbage)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -122,12 +123,12 @@ func (l *link) sendPing(out *outbox.Outbox) {
 	if flags != 0 {
 		b = append(b, flags)
 	}
-	out.Send(framePing, b)
+	out.Send(peerwire.FramePing, b)
 }
 
 // handlePing notes what another node's ping says, and answers it.
 func (p *peer) handlePing(b []byte) error {
-	inc, rest, err := uvarint(b)
+	inc, rest, err := peerwire.Uvarint(b)
 	if err != nil {
 		return err
 	}
@@ -138,7 +139,7 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.rests.Store(flags&pingRests != 0)
 	p.node.peers.noteConnected(p, fsm.Incarnation(inc))
-	p.out.Send(framePong, nil)
+	p.out.Send(peerwire.FramePong, nil)
 	return nil
 }
 

@@ -24,7 +24,7 @@ func (n *Node) poll(ctx context.Context, lead *leaderTerm) {
 	pause(ctx, pollGrace)
 	p := polls.New(polls.Config{
 		Log: n.log, Liveness: n.liveness, Open: n.openRemote,
-		Table:   func() *fsm.Snapshot { _, table := n.replica.snapshot(); return table },
+		Table:   func() *fsm.Snapshot { _, table := n.replica.Capture(); return table },
 		Watched: n.peers.isWatched, Lost: n.peers.lost, Hosts: n.watchedHosts,
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
 			_, err := lead.do(ctx, gone)

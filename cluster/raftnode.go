@@ -17,8 +17,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -56,11 +58,11 @@ func (n *Node) openRaft() error {
 	if err != nil {
 		return fmt.Errorf("make log cache: %w", err)
 	}
-	n.replica = newReplica()
-	n.replica.halt = n.fail
-	n.replica.written = n.logWritten
-	n.replica.restored = func() { n.events.Skip(); n.orders.Tell(); n.reload() }
-	n.replica.applied = n.entryApplied
+	n.replica = replica.New(replica.Hooks{
+		Applied:  func(o fsm.Outcome, size int) { n.entryApplied(o); n.logWritten(size) },
+		Restored: func() { n.events.Skip(); n.orders.Tell(); n.reload() },
+		Halt:     n.fail,
+	})
 
 	place := func(_ raft.ServerID, addr raft.ServerAddress) raft.ServerAddress { return addr }
 	if n.gossip != nil {
@@ -229,12 +231,12 @@ func (n *Node) watchLeader() {
 // elected returns the leader that Raft knows, and its term. Raft has no call that reads both at
 // once. It forgets the leader before it begins the next term. So if the term is the same before
 // and after the leader is read, it is the leader's term.
-func (n *Node) elected() peerLeader {
+func (n *Node) elected() peerwire.Leader {
 	for {
 		term := n.raft.CurrentTerm()
 		addr, id := n.raft.LeaderWithID()
 		if n.raft.CurrentTerm() == term {
-			return peerLeader{ID: string(id), Addr: string(addr), Term: term}
+			return peerwire.Leader{ID: string(id), Addr: string(addr), Term: term}
 		}
 	}
 }

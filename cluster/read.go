@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -17,7 +18,7 @@ import (
 // first busy one. See [fsm.Machine.Status]. The read is linearizable.
 func (n *Node) Status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
 	if n.replica == nil {
-		b, err := n.askServer(ctx, askStatus, mustJSON(statusQuery{Owner: transport.ToUTF8(owner), Locks: transport.ListToUTF8(locks)}))
+		b, err := n.askServer(ctx, peerwire.AskStatus, mustJSON(peerwire.StatusQuery{Owner: transport.ToUTF8(owner), Locks: transport.ListToUTF8(locks)}))
 		if err != nil {
 			return fsm.Result{}, err
 		}
@@ -46,7 +47,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if stale {
 			flag[0] = 1
 		}
-		b, err := n.askServer(ctx, askTable, flag)
+		b, err := n.askServer(ctx, peerwire.AskTable, flag)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -64,7 +65,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		}
 		leaderTime = r.now
 	}
-	now, snap := n.replica.snapshot()
+	now, snap := n.replica.Capture()
 	return max(now, leaderTime), snap, nil
 }
 
@@ -73,7 +74,7 @@ func (n *Node) view(ctx context.Context, f func(*fsm.Machine)) error {
 	if _, err := n.catchUp(ctx); err != nil {
 		return err
 	}
-	n.replica.view(f)
+	n.replica.View(f)
 	return nil
 }
 
@@ -86,12 +87,12 @@ const claimBatch = 40
 func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 	if n.replica == nil {
 		for part := range slices.Chunk(list, claimBatch) {
-			got, err := decoded[[]claimState](n.askServer(ctx, askClaimStates, mustJSON(part)))
+			got, err := decoded[[]claimState](n.askServer(ctx, peerwire.AskClaimStates, mustJSON(part)))
 			if err != nil {
 				return err
 			}
 			if len(got) != len(part) {
-				return errPeerGarbage
+				return peerwire.ErrGarbage
 			}
 			copy(part, got)
 		}
@@ -122,20 +123,20 @@ func (n *Node) catchUp(ctx context.Context) (readIndex, error) {
 	if err != nil {
 		return readIndex{}, err
 	}
-	return r, n.replica.waitFor(ctx, r.index)
+	return r, n.replica.WaitFor(ctx, r.index)
 }
 
 // readIndexOf asks another node for the read index. That node returns one only if it leads.
 func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
-	b, err := l.ask(ctx, askIndex, nil)
+	b, err := l.ask(ctx, peerwire.AskIndex, nil)
 	if err != nil {
 		return readIndex{}, err
 	}
-	index, b, err := uvarint(b)
+	index, b, err := peerwire.Uvarint(b)
 	if err != nil {
 		return readIndex{}, err
 	}
-	now, _, err := uvarint(b)
+	now, _, err := peerwire.Uvarint(b)
 	return readIndex{index: index, now: fsm.Millis(now)}, err
 }
 
@@ -184,7 +185,7 @@ func (n *Node) verifyLeader(term uint64) error {
 // node's Raft knows. This node may not have applied that entry yet. But a follower may have
 // applied it, and told a client of a grant.
 func (n *Node) committed() (uint64, error) {
-	return readindex.LastCommand(n.entries, n.replica.appliedIndex(), n.raft.CommitIndex())
+	return readindex.LastCommand(n.entries, n.replica.AppliedIndex(), n.raft.CommitIndex())
 }
 
 // readIndex is the log index that a linearizable read has to wait for, and the leader's

@@ -33,9 +33,9 @@ func TestSimulatedReadBehindAFollower(t *testing.T) {
 
 		// The leader's table hangs after it has applied the next entry.
 		hung, gate := make(chan struct{}, 1), make(chan struct{})
-		applied := leader.replica.applied
-		leader.replica.applied = func(o fsm.Outcome) {
-			applied(o)
+		applied := leader.replica.Hooks.Applied
+		leader.replica.Hooks.Applied = func(o fsm.Outcome, size int) {
+			applied(o, size)
 			select {
 			case hung <- struct{}{}:
 			default:

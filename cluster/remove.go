@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -25,7 +26,7 @@ type removeQuery struct {
 // no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
 	q := removeQuery{Node: node, Force: force}
-	reply, err := n.admin(ctx, askRemove,
+	reply, err := n.admin(ctx, peerwire.AskRemove,
 		func(string) any { return q },
 		func(ctx context.Context, _ string) adminReply { return n.removeServer(ctx, q) })
 	return api.RemovedServer{ID: reply.ID, Name: reply.Name, Addr: reply.Addr}, err
@@ -164,7 +165,7 @@ type removals []fsm.RemoveServer
 // removed returns the removals that this server's replica knows. On an agent, there are none.
 func (n *Node) removed() (list removals) {
 	if n.replica != nil {
-		n.replica.view(func(m *fsm.Machine) { list = m.Removed() })
+		n.replica.View(func(m *fsm.Machine) { list = m.Removed() })
 	}
 	return list
 }

@@ -3,6 +3,8 @@ package cluster
 import (
 	"fmt"
 	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // retireDelay is how long a server continues to run after it has learned of its removal. The
@@ -26,7 +28,7 @@ func (n *Node) tellRemoved() {
 	defer n.peers.mu.Unlock()
 	for p := range n.peers.all {
 		if gone.isComplete(p.hello.ID) {
-			p.out.Send(frameRemoved, cluster)
+			p.out.Send(peerwire.FrameRemoved, cluster)
 		}
 	}
 }

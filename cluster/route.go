@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -29,7 +30,7 @@ func (r *ownTerm) send(p fsm.Proposal) {
 }
 
 // leader returns the leader that this node knows. Without one, the id is empty.
-func (n *Node) leader() peerLeader {
+func (n *Node) leader() peerwire.Leader {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.knownLeader
@@ -37,7 +38,7 @@ func (n *Node) leader() peerLeader {
 
 // setLeader notes a new leader and sends the commands there. All servers tell an agent who
 // leads. Some may be late, so an agent ignores the leaders of earlier terms.
-func (n *Node) setLeader(p peerLeader) {
+func (n *Node) setLeader(p peerwire.Leader) {
 	n.mu.Lock()
 	if n.knownLeader == p || n.cfg.Agent && p.Term < n.knownLeader.Term {
 		n.mu.Unlock()
@@ -47,7 +48,7 @@ func (n *Node) setLeader(p peerLeader) {
 	n.mu.Unlock()
 	n.log.Info("leader", "id", p.ID, "addr", p.Addr, "term", p.Term)
 	n.reroute()
-	n.peers.broadcast(frameLeader, mustJSON(p))
+	n.peers.broadcast(peerwire.FrameLeader, mustJSON(p))
 	n.reloadIfAgent()
 }
 
@@ -76,7 +77,7 @@ func (n *Node) reload() {
 // heardLeader handles a server's message that names the leader. Only agents need it. A message
 // without a leader is ignored: its sender has lost the leader, but other servers may still have
 // one.
-func (n *Node) heardLeader(p peerLeader) {
+func (n *Node) heardLeader(p peerwire.Leader) {
 	if n.cfg.Agent && p.ID != "" {
 		n.setLeader(p)
 	}
@@ -120,7 +121,7 @@ func (n *Node) leaderLink() *link {
 }
 
 // linkUp is called by a link when it has connected.
-func (n *Node) linkUp(l *link, w peerWelcome) {
+func (n *Node) linkUp(l *link, w peerwire.Welcome) {
 	n.heardLeader(w.Leader)
 	n.reroute()
 	n.reloadIfAgent()
@@ -207,7 +208,7 @@ func (n *Node) reloadOwned(ctx context.Context) {
 // owned returns the holds and waiters that end with one of the processes that p describes.
 func (n *Node) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
 	if n.replica == nil {
-		return decoded[[]liveness.Hold](n.askServer(ctx, askOwned, mustJSON(p)))
+		return decoded[[]liveness.Hold](n.askServer(ctx, peerwire.AskOwned, mustJSON(p)))
 	}
 	t, err := n.Table(ctx, false)
 	return liveness.HeldBy(p, t.Holds, t.Waits), err

@@ -45,7 +45,7 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 		if i == down {
 			continue
 		}
-		if err := n.replica.waitFor(ctx, leader.replica.appliedIndex()); err != nil {
+		if err := n.replica.WaitFor(ctx, leader.replica.AppliedIndex()); err != nil {
 			t.Fatal(err)
 		}
 		conf := n.raft.ReloadableConfig()
@@ -62,7 +62,7 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 	for round := range 3 {
 		n := f.start(down)
 		lock(f.leader())
-		if err := n.replica.waitFor(ctx, f.leader().replica.appliedIndex()); err != nil {
+		if err := n.replica.WaitFor(ctx, f.leader().replica.AppliedIndex()); err != nil {
 			t.Fatalf("round %d: wait for the last entry: %v", round, err)
 		}
 		if table, err := n.Table(ctx, false); err != nil || len(table.Holds) != locks {

@@ -214,7 +214,7 @@ func (c *chaos) describe(r *simRequest) string {
 	defer c.mu.Unlock()
 	for id, n := range c.alive {
 		if n.replica != nil {
-			n.replica.view(func(m *fsm.Machine) {
+			n.replica.View(func(m *fsm.Machine) {
 				h, w := m.Claim(r.claim.ask)
 				s += fmt.Sprintf("; %s: holds %v, waits %v;", id, h != nil, w != nil)
 				for _, name := range r.a.Locks {
@@ -330,9 +330,9 @@ func (c *chaos) settle() {
 	c.cleanUp(ctx)
 	time.Sleep(30 * time.Second) // until dead nodes are given up and the cluster is idle
 	c.converge()
-	written := c.leader().replica.appliedIndex()
+	written := c.leader().replica.AppliedIndex()
 	time.Sleep(3 * time.Second)
-	if now := c.leader().replica.appliedIndex(); now != written {
+	if now := c.leader().replica.AppliedIndex(); now != written {
 		c.check.fail("the idle cluster wrote %d log entries in 3 s, want none", now-written)
 	}
 	c.mu.Lock()
@@ -360,7 +360,7 @@ func (c *chaos) settle() {
 		if n.replica == nil {
 			continue
 		}
-		n.replica.view(func(m *fsm.Machine) {
+		n.replica.View(func(m *fsm.Machine) {
 			if err := m.Check(); err != nil {
 				c.check.fail("%s: %v", id, err)
 			}
@@ -373,7 +373,7 @@ func (c *chaos) settle() {
 			}
 		})
 	}
-	now, snap := c.leader().replica.snapshot()
+	now, snap := c.leader().replica.Capture()
 	for _, h := range snap.Holds() {
 		c.check.fail("at time %d: hold %+v is left", now, h)
 	}

@@ -342,7 +342,7 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 			found := false
-			leader.replica.view(func(m *fsm.Machine) {
+			leader.replica.View(func(m *fsm.Machine) {
 				for _, node := range m.Nodes() {
 					found = found || node.Incarnation == n.pending.incarnation()
 				}

@@ -143,7 +143,7 @@ func (s *sim) converge() {
 		clear(digests)
 		for _, n := range s.nodes {
 			if n.replica != nil {
-				n.replica.view(func(m *fsm.Machine) { digests[m.Digest()] = true })
+				n.replica.View(func(m *fsm.Machine) { digests[m.Digest()] = true })
 			}
 		}
 		if len(digests) == 1 {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -41,14 +42,14 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 					time.Sleep(20*time.Second + phase*time.Millisecond)
 					n := tt.come(s)
 					time.Sleep(5 * time.Second)
-					inc, index := n.pending.incarnation(), leader.replica.appliedIndex()
+					inc, index := n.pending.incarnation(), leader.replica.AppliedIndex()
 					for range 40 {
 						time.Sleep(500 * time.Millisecond)
 						if now := n.pending.incarnation(); now != inc || !leader.knows(inc) {
 							t.Fatalf("got incarnation %d, then %d, want no change; the table has the first: %v", inc, now, leader.knows(inc))
 						}
 					}
-					if now := leader.replica.appliedIndex(); now != index {
+					if now := leader.replica.AppliedIndex(); now != index {
 						t.Errorf("got %d log entries, want none", now-index)
 					}
 				})
@@ -65,7 +66,7 @@ func simAgent(cfg *Config) {
 
 // knows reports whether this server's table has an incarnation.
 func (n *Node) knows(inc fsm.Incarnation) (known bool) {
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		known = slices.ContainsFunc(m.Nodes(), func(node fsm.Node) bool { return node.Incarnation == inc })
 	})
 	return known
@@ -80,13 +81,13 @@ func TestAnAgentHearsOfTheLatestLeader(t *testing.T) {
 		s.configure = simAgent
 		s.peers = []Server{{ID: "n1", Addr: "n1:1"}, {ID: "n2", Addr: "n2:1"}}
 		n := s.start("agent")
-		n.heardLeader(peerLeader{ID: "n2", Term: 7})
-		n.setLeader(peerLeader{ID: "n1", Term: 6})
-		n.heardLeader(peerLeader{ID: "n1", Term: 6})
+		n.heardLeader(peerwire.Leader{ID: "n2", Term: 7})
+		n.setLeader(peerwire.Leader{ID: "n1", Term: 6})
+		n.heardLeader(peerwire.Leader{ID: "n1", Term: 6})
 		if got := n.leader(); got.ID != "n2" {
 			t.Errorf("after terms 7 and 6: got leader %+v, want n2 of term 7", got)
 		}
-		n.heardLeader(peerLeader{ID: "n1", Term: 8})
+		n.heardLeader(peerwire.Leader{ID: "n1", Term: 8})
 		if got := n.leader(); got.ID != "n1" {
 			t.Errorf("after term 8: got leader %+v, want n1 of term 8", got)
 		}

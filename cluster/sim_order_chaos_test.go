@@ -300,7 +300,7 @@ func (c *orderChaos) settle() {
 		c.t.Error(err)
 	}
 	time.Sleep(2 * time.Second)
-	leader.replica.view(func(m *fsm.Machine) {
+	leader.replica.View(func(m *fsm.Machine) {
 		if err := m.Check(); err != nil {
 			c.t.Error(err)
 		}

@@ -291,9 +291,9 @@ func TestIdleOrdersWriteNoLogEntries(t *testing.T) {
 		n := s.leader()
 		id := s.open(n, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
 		s.reach(n, id, fsm.OrderFrozen)
-		index := n.replica.appliedIndex()
+		index := n.replica.AppliedIndex()
 		time.Sleep(10 * time.Second)
-		if now := n.replica.appliedIndex(); now != index {
+		if now := n.replica.AppliedIndex(); now != index {
 			t.Errorf("got %d log entries in 10 s, want none", now-index)
 		}
 		if _, err := n.Thaw(t.Context(), api.ThawRequest{ID: id}, "ann"); err != nil {

@@ -69,7 +69,7 @@ func (s *orderSim) joined() {
 			here[n.pending.incarnation()] = true
 		}
 		found := 0
-		s.leader().replica.view(func(m *fsm.Machine) {
+		s.leader().replica.View(func(m *fsm.Machine) {
 			for _, node := range m.Nodes() {
 				switch {
 				case here[node.Incarnation] && !node.Away:

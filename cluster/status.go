@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -46,7 +46,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
 		_, s.Outdated = n.sharedFormat()
 	}
 	s.Term, s.Commit, s.Applied = n.raft.CurrentTerm(), n.raft.CommitIndex(), n.raft.AppliedIndex()
-	n.replica.view(func(m *fsm.Machine) {
+	n.replica.View(func(m *fsm.Machine) {
 		c := m.Counts()
 		s.Counts = &api.TableCounts{
 			Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Nodes: c.Nodes,
@@ -61,21 +61,8 @@ func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
 		return s, nil
 	}
 	var err error
-	s.Index, s.Digest, err = n.replica.digest(ctx)
+	s.Index, s.Digest, err = n.replica.Digest(ctx)
 	return s, err
-}
-
-// digest hashes the table. Meanwhile, Apply can go on.
-func (r *replica) digest(ctx context.Context) (index uint64, digest string, err error) {
-	r.mu.Lock()
-	index, snap := r.index, r.machine.Snapshot()
-	r.mu.Unlock()
-	h := fnv.New64a()
-	err = snap.Encode(func(b []byte) error {
-		_, _ = h.Write(b) // never fails: hash.Hash
-		return context.Cause(ctx)
-	})
-	return index, fmt.Sprintf("%016x", h.Sum64()), err
 }
 
 // serverStatus lists the servers that Raft or gossip knows, by name and id.
@@ -116,7 +103,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	if n.raft == nil {
 		if l := n.leaderLink(); l != nil {
 			// Only servers see Raft's configuration.
-			if b, err := l.ask(ctx, askMembers, nil); err == nil && json.Unmarshal(b, &list) == nil {
+			if b, err := l.ask(ctx, peerwire.AskMembers, nil); err == nil && json.Unmarshal(b, &list) == nil {
 				return list, nil
 			}
 			list = []api.Member{}
@@ -200,7 +187,7 @@ func (n *Node) isConnected(id string) bool {
 func (n *Node) voterIDs(ctx context.Context) map[string]bool {
 	ids := make(map[string]bool)
 	if l := n.leaderLink(); n.raft == nil && l != nil {
-		if b, err := l.ask(ctx, askVoters, nil); err == nil {
+		if b, err := l.ask(ctx, peerwire.AskVoters, nil); err == nil {
 			_ = json.Unmarshal(b, &ids) // if the answer cannot be read, the result is empty
 		}
 		return ids

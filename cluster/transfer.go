@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // transferQuery asks the leader to hand over. If To is empty, From is the server that led when
@@ -30,7 +31,7 @@ func (n *Node) Transfer(ctx context.Context, to string) (leader string, err erro
 			return "", err
 		}
 	}
-	reply, err := n.admin(ctx, askTransfer,
+	reply, err := n.admin(ctx, peerwire.AskTransfer,
 		func(string) any { return q },
 		func(ctx context.Context, _ string) adminReply { return n.transferTo(ctx, q) })
 	return cmp.Or(reply.Name, reply.ID), err

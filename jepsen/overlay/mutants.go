@@ -69,8 +69,8 @@ var Mutants = []Mutant{
 		Name: "follower-read", About: "a follower answers reads from its own table, however old",
 		Check: "linearizable (porcupine)",
 		Patches: []Patch{{
-			"cluster/read.go", "	if _, err := n.catchUp(ctx); err != nil {\n		return err\n	}\n	n.replica.view(f)",
-			"	n.replica.view(f)",
+			"cluster/read.go", "	if _, err := n.catchUp(ctx); err != nil {\n		return err\n	}\n	n.replica.View(f)",
+			"	n.replica.View(f)",
 		}},
 		Workload: "status", Nemesis: []string{"partition"}, Nodes: 3,
 	},

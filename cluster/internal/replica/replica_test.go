@@ -1,4 +1,4 @@
-package cluster
+package replica
 
 import (
 	"bytes"
@@ -14,14 +14,6 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// quietReplica returns a replica whose callbacks do nothing.
-func quietReplica() *replica {
-	r := newReplica()
-	r.applied, r.restored = func(fsm.Outcome) {}, func() {}
-	r.halt, r.written = func(error) {}, func(int) {}
-	return r
-}
-
 func entryOf(now fsm.Millis, commands ...fsm.Command) []byte {
 	e := fsm.Entry{Now: now}
 	for _, c := range commands {
@@ -30,13 +22,13 @@ func entryOf(now fsm.Millis, commands ...fsm.Command) []byte {
 	return fsm.AppendEntry(nil, e)
 }
 
-func persist(t *testing.T, r *replica) []byte {
+func persist(t *testing.T, r *Replica) []byte {
 	t.Helper()
 	snap, err := r.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	store := &simSnapshots{}
+	store := raft.NewInmemSnapshotStore()
 	sink, err := store.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -44,20 +36,28 @@ func persist(t *testing.T, r *replica) []byte {
 	if err := snap.Persist(sink); err != nil {
 		t.Fatal(err)
 	}
-	return store.data
+	_, stored, err := store.Open(sink.ID())
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := io.ReadAll(stored)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
 }
 
 // TestRestoreSetsTheAppliedIndex restores a snapshot in another replica. There, a reader waits
 // for an entry that the snapshot includes.
 func TestRestoreSetsTheAppliedIndex(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := quietReplica()
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Hooks{})
 		r.Apply(&raft.Log{Index: 41, Data: entryOf(5, fsm.Acquire{Owner: "amy", Locks: []string{"a"}})})
 		b := persist(t, r)
 
-		to := quietReplica()
+		to := New(Hooks{})
 		read := make(chan error, 1)
-		go func() { read <- to.waitFor(context.Background(), 41) }()
+		go func() { read <- to.WaitFor(context.Background(), 41) }()
 		synctest.Wait()
 		if err := to.Restore(io.NopCloser(bytes.NewReader(b))); err != nil {
 			t.Fatal(err)
@@ -71,13 +71,13 @@ func TestRestoreSetsTheAppliedIndex(t *testing.T) {
 		default:
 			t.Error("the reader still waits after the restore")
 		}
-		if to.appliedIndex() != 41 || to.machine.Digest() != r.machine.Digest() {
-			t.Errorf("got index %d, want 41; digests %x and %x", to.appliedIndex(), to.machine.Digest(), r.machine.Digest())
+		if to.AppliedIndex() != 41 || to.machine.Digest() != r.machine.Digest() {
+			t.Errorf("got index %d, want 41; digests %x and %x", to.AppliedIndex(), to.machine.Digest(), r.machine.Digest())
 		}
 		late, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if err := to.waitFor(late, 42); err == nil {
-			t.Error("waitFor(42) succeeded, want an error: entry 42 was never applied")
+		if err := to.WaitFor(late, 42); err == nil {
+			t.Error("WaitFor(42) succeeded, want an error: entry 42 was never applied")
 		}
 	})
 }
@@ -85,7 +85,7 @@ func TestRestoreSetsTheAppliedIndex(t *testing.T) {
 // TestRestoreRefusesDamagedSnapshots restores damaged snapshots. Each one is refused, and the
 // table does not change.
 func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
-	r := quietReplica()
+	r := New(Hooks{})
 	for i := range 20 {
 		r.Apply(&raft.Log{Index: uint64(i + 1), Data: entryOf(5, fsm.Acquire{Owner: "amy", Locks: []string{string(rune('a' + i))}})})
 	}
@@ -100,7 +100,7 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 			t.Errorf("case %d, %d bytes: restored, want an error", i, len(b))
 		}
 	}
-	if r.machine.Digest() != before || r.appliedIndex() != 20 {
+	if r.machine.Digest() != before || r.AppliedIndex() != 20 {
 		t.Error("a refused snapshot has changed the table")
 	}
 }
@@ -108,16 +108,16 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 // TestAnUnreadableEntryHalts applies an entry that cannot be decoded, and then a good one. The
 // replica has skipped an entry, so it must not apply any later one.
 func TestAnUnreadableEntryHalts(t *testing.T) {
-	r := quietReplica()
+	r := New(Hooks{})
 	var halted error
-	r.halt = func(err error) { halted = err }
+	r.Hooks.Halt = func(err error) { halted = err }
 	if _, ok := r.Apply(&raft.Log{Index: 7, Data: []byte("garbage")}).(error); !ok || halted == nil {
 		t.Errorf("got halt with %v, want an error", halted)
 	}
 	if _, ok := r.Apply(&raft.Log{Index: 8, Data: entryOf(1, fsm.Acquire{Owner: "amy", Locks: []string{"a"}})}).(error); !ok {
 		t.Error("a later entry was applied")
 	}
-	if r.appliedIndex() != 0 || r.machine.Counts().Holds != 0 {
-		t.Errorf("got index %d and %+v, want 0 and an empty table", r.appliedIndex(), r.machine.Counts())
+	if r.AppliedIndex() != 0 || r.machine.Counts().Holds != 0 {
+		t.Errorf("got index %d and %+v, want 0 and an empty table", r.AppliedIndex(), r.machine.Counts())
 	}
 }

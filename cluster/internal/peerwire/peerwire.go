@@ -1,0 +1,180 @@
+// Package peerwire has the frames and messages of the protocol between nodes.
+package peerwire
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// These are the frames of the protocol between nodes. Raft has connections and a protocol of
+// its own. Each node keeps one connection to every server. The node sends requests, and the
+// server sends answers and events. The first frames are hello and welcome.
+const (
+	// From the node that dialed.
+	FrameHello       = 'h' // Hello as JSON
+	FramePing        = 'i' // the incarnation and flags: see cluster/pings.go
+	FramePropose     = 'p' // proposals for the leader
+	FrameAsk         = 'a' // id, method, payload
+	FrameAnchorReply = 'n' // the answer to FrameAnchorQuery: id, []fsm.Fence as JSON
+
+	// From the server.
+	FrameWelcome     = 'w' // Welcome as JSON
+	FrameLeader      = 'l' // Leader as JSON, whenever it changes
+	FramePong        = 'o' // the answer to FramePing
+	FrameResults     = 'r' // the answers to proposals: number of the request, result, and so on
+	FrameBounced     = 'b' // a proposal was refused, because the server does not lead
+	FrameEvents      = 'e' // events that concern the node's clients, or the processes of an agent's host
+	FrameReply       = 'y' // id, status, payload
+	FrameRemoved     = 'x' // the node was removed: id of the cluster
+	FrameGivenUp     = 'g' // the node's incarnation, which is no longer in the table
+	FrameOrders      = 'd' // events of orders in which the node has a part; without other nodes' parts
+	FrameAnchorQuery = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
+)
+
+const (
+	// Version is the version of the protocol.
+	Version = 1
+
+	// MaxFrame is the largest size of a frame from a server, in bytes. The largest frame
+	// has a whole table for an agent.
+	MaxFrame = 256 << 20
+	MaxHello = 16 << 10
+)
+
+// Hello describes the node that dials.
+type Hello struct {
+	Protocol int            `json:"protocol"`
+	Cluster  string         `json:"cluster,omitempty"`
+	ID       string         `json:"id"`
+	Name     string         `json:"name"`
+	Host     string         `json:"host"`
+	Agent    bool           `json:"agent,omitempty"`
+	Version  string         `json:"version"`
+	Format   uint64         `json:"format,omitempty"` // the latest that it knows: see fsm.UseFormat. The first release sends none
+	Place    liveness.Place `json:"place"`
+}
+
+// Welcome describes the server that answers. Boot changes with every start of that node's
+// process.
+type Welcome struct {
+	Protocol int            `json:"protocol"`
+	Cluster  string         `json:"cluster,omitempty"`
+	ID       string         `json:"id"`
+	Name     string         `json:"name"`
+	Boot     string         `json:"boot"`
+	Version  string         `json:"version"`
+	Error    string         `json:"error,omitempty"`   // why the server refuses the connection
+	Removed  bool           `json:"removed,omitempty"` // the reason is that the node was removed from the cluster
+	Leader   Leader         `json:"leader"`
+	Place    liveness.Place `json:"place"`
+	Rests    bool           `json:"rests,omitempty"` // the server allows an idle agent to send fewer pings (to rest): see cluster/pings.go
+}
+
+// Leader names the leader that a server follows; without one, ID is empty.
+type Leader struct {
+	ID   string `json:"id"`
+	Addr string `json:"addr"`
+	Term uint64 `json:"term"`
+}
+
+// Methods of FrameAsk.
+const (
+	AskIndex       = 'i' // linearizable read index; answered by the leader
+	AskStatus      = 's' // StatusQuery -> fsm result
+	AskTable       = 't' // stale flag -> snapshot of the table
+	AskClaimStates = 'k' // []claimState -> []claimState, filled in from the table
+	AskEnded       = 'e' // fsm.Fence -> fsm.Cause: why that hold has ended
+	AskVoters      = 'o' // -> ids of the servers with a vote
+	AskDead        = 'd' // fsm.Process: a client reports that this process has ended
+	AskOwned       = 'c' // place -> []liveness.Hold: holds and waiters that end with its processes
+	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
+	AskInvite      = 'v' // invitation to form a new cluster
+	AskHealth      = 'h' // -> health
+	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
+	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
+
+	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
+	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
+	AskMembers  = 'm' // -> []Member
+
+	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
+	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo
+	AskAbsent    = 'b' // -> names of the servers that are disconnected; answered by the leader
+	AskFollow    = 'u' // orderQuery -> OrderInfo, as soon as the order's state is later than the one in the query; null if that takes longer than followFor
+)
+
+// Status bytes of FrameReply.
+const (
+	ReplyOK    = 0
+	ReplyError = 1
+)
+
+// StatusQuery is the question of AskStatus.
+type StatusQuery struct {
+	Owner string   `json:"owner"`
+	Locks []string `json:"locks"`
+}
+
+// Invitation asks a server without a cluster to take part in a new one.
+type Invitation struct {
+	Cluster string `json:"cluster"`
+	Expect  int    `json:"expect"`
+}
+
+// ErrGarbage is the error for a frame that cannot be decoded.
+var ErrGarbage = errors.New("another node sent data that this node cannot read")
+
+// AppendAnswer appends one answer of a FrameResults.
+func AppendAnswer(dst []byte, ask fsm.Ask, res fsm.Result) []byte {
+	dst = binary.AppendUvarint(dst, uint64(ask.Node))
+	dst = binary.AppendUvarint(dst, ask.Seq)
+	return fsm.AppendResult(dst, res)
+}
+
+// EachAnswer calls f for every answer in a FrameResults.
+func EachAnswer(b []byte, f func(fsm.Ask, fsm.Result)) error {
+	for len(b) > 0 {
+		node, n := binary.Uvarint(b)
+		if n <= 0 {
+			return ErrGarbage
+		}
+		seq, k := binary.Uvarint(b[n:])
+		if k <= 0 {
+			return ErrGarbage
+		}
+		res, rest, err := fsm.DecodeResult(b[n+k:])
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrGarbage, err)
+		}
+		b = rest
+		f(fsm.Ask{Node: fsm.Incarnation(node), Seq: seq}, res)
+	}
+	return nil
+}
+
+// DecodeEvents decodes a FrameEvents or a FrameOrders.
+func DecodeEvents(b []byte) ([]fsm.Event, error) {
+	var events []fsm.Event
+	for len(b) > 0 {
+		e, rest, err := fsm.DecodeEvent(b)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrGarbage, err)
+		}
+		events = append(events, e)
+		b = rest
+	}
+	return events, nil
+}
+
+// Uvarint reads a number off the front of b.
+func Uvarint(b []byte) (uint64, []byte, error) {
+	v, n := binary.Uvarint(b)
+	if n <= 0 {
+		return 0, nil, ErrGarbage
+	}
+	return v, b[n:], nil
+}

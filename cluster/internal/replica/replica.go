@@ -1,0 +1,244 @@
+// Package replica has a server's copy of the lock table, which Raft keeps up to date.
+package replica
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// maxSnapshot is the largest snapshot that a server reads, in bytes. It has room for about 20
+// million locks.
+const maxSnapshot = 4 << 30
+
+// Hooks tell the node what happens to its replica. They run on Raft's goroutine, and must not
+// block. Each of them may be nil.
+type Hooks struct {
+	Applied  func(o fsm.Outcome, entryBytes int) // after every entry, before its commands are answered
+	Restored func()                              // a snapshot has replaced the table, so events were skipped
+	Halt     func(error)                         // an entry cannot be applied, or a snapshot is from a newer release
+}
+
+// Replica is this server's copy of the lock table. Raft calls it for each committed entry.
+// Only Raft's own goroutine changes the table.
+type Replica struct {
+	Hooks Hooks
+
+	mu      sync.RWMutex
+	machine *fsm.Machine
+	ended   feed.Endings
+	index   uint64        // of the last entry applied
+	changed time.Time     // when it was applied
+	moved   chan struct{} // closed and replaced when index grows while WaitFor is waiting
+	waiting int
+	halted  bool
+}
+
+// New returns a replica with an empty table.
+func New(h Hooks) *Replica {
+	if h.Applied == nil {
+		h.Applied = func(fsm.Outcome, int) {}
+	}
+	if h.Restored == nil {
+		h.Restored = func() {}
+	}
+	if h.Halt == nil {
+		h.Halt = func(error) {}
+	}
+	return &Replica{Hooks: h, machine: fsm.New(), ended: feed.NewEndings(), changed: time.Now(), moved: make(chan struct{})}
+}
+
+// Apply implements raft.FSM. Its answer is an fsm.Outcome, or an error if the entry could not
+// be read. A node that cannot read an entry stops, because its table would then differ from
+// those of the other servers.
+func (r *Replica) Apply(l *raft.Log) any {
+	e, err := fsm.DecodeEntry(l.Data)
+	if err == nil && r.isHalted() {
+		err = errors.New("an earlier entry could not be applied")
+	}
+	if err != nil {
+		err = fmt.Errorf("log entry %d: %w", l.Index, err)
+		r.mu.Lock()
+		r.halted = true
+		r.mu.Unlock()
+		r.Hooks.Halt(err)
+		return err
+	}
+	r.mu.Lock()
+	o := r.machine.Apply(e)
+	r.ended.Note(o.Events)
+	r.advance(l.Index)
+	r.mu.Unlock()
+	r.Hooks.Applied(o, len(l.Data))
+	return o
+}
+
+// advance notes that the table has all entries up to index. The caller holds r.mu.
+func (r *Replica) advance(index uint64) {
+	r.index, r.changed = index, time.Now()
+	if r.waiting > 0 {
+		close(r.moved)
+		r.moved = make(chan struct{})
+		r.waiting = 0
+	}
+}
+
+func (r *Replica) isHalted() bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.halted
+}
+
+// Snapshot implements raft.FSM. Only pointers are copied while Apply waits.
+func (r *Replica) Snapshot() (raft.FSMSnapshot, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return &tableSnapshot{index: r.index, table: r.machine.Snapshot()}, nil
+}
+
+// Restore implements raft.FSM.
+func (r *Replica) Restore(rc io.ReadCloser) error {
+	defer func() { _ = rc.Close() }()
+	b, err := io.ReadAll(io.LimitReader(rc, maxSnapshot+1))
+	if err != nil {
+		return fmt.Errorf("read snapshot: %w", err)
+	}
+	if len(b) > maxSnapshot || len(b) < 8 {
+		return fmt.Errorf("the snapshot has %d bytes, and not between 8 and %d", len(b), maxSnapshot)
+	}
+	m, err := fsm.Restore(b[8:])
+	if err != nil {
+		err = fmt.Errorf("restore snapshot: %w", err)
+		if errors.Is(err, fsm.ErrNewer) {
+			r.Hooks.Halt(err) // otherwise the leader would send it again and again
+		}
+		return err
+	}
+	r.mu.Lock()
+	r.machine = m
+	r.advance(binary.BigEndian.Uint64(b))
+	r.mu.Unlock()
+	r.Hooks.Restored()
+	return nil
+}
+
+// View runs f on this server's copy of the table, which may be behind the leader's. f must be
+// quick: Apply waits.
+func (r *Replica) View(f func(*fsm.Machine)) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	f(r.machine)
+}
+
+// Capture returns the replicated time and a copy of the table, which can be read while the
+// table changes.
+func (r *Replica) Capture() (fsm.Millis, *fsm.Snapshot) {
+	// A snapshot changes no hold or waiter. But it may mark pointers in the table as shared,
+	// so it needs the writer's lock, like Snapshot.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.machine.Now(), r.machine.Snapshot()
+}
+
+// Digest hashes the table. Meanwhile, Apply can go on.
+func (r *Replica) Digest(ctx context.Context) (index uint64, digest string, err error) {
+	r.mu.Lock()
+	index, snap := r.index, r.machine.Snapshot()
+	r.mu.Unlock()
+	h := fnv.New64a()
+	err = snap.Encode(func(b []byte) error {
+		_, _ = h.Write(b) // never fails: hash.Hash
+		return context.Cause(ctx)
+	})
+	return index, fmt.Sprintf("%016x", h.Sum64()), err
+}
+
+// Now estimates the replicated time without asking the leader. The table's own time stands
+// still while no entry is written.
+func (r *Replica) Now() fsm.Millis {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.machine.Now() + fsm.Millis(time.Since(r.changed).Milliseconds())
+}
+
+// Cause returns why a hold has ended, if it is one of those that ended most recently.
+func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.ended.Cause(f)
+}
+
+// HasEnded reports whether a hold was granted, and has ended or is suspended.
+func (r *Replica) HasEnded(f fsm.Fence) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	_, held := r.machine.Heir(f, "", fsm.RequestID{}, nil)
+	return !held && f <= r.machine.Counts().Fence
+}
+
+// AppliedIndex returns the index of the last entry in the table.
+func (r *Replica) AppliedIndex() uint64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.index
+}
+
+// WaitFor waits until the entry with that index has been applied here.
+func (r *Replica) WaitFor(ctx context.Context, index uint64) error {
+	for {
+		r.mu.Lock()
+		if r.index >= index {
+			r.mu.Unlock()
+			return nil
+		}
+		r.waiting++
+		moved := r.moved
+		r.mu.Unlock()
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for log entry %d: %w", index, context.Cause(ctx))
+		}
+	}
+}
+
+// Persist writes a table as the snapshot for a log index, and closes the sink.
+func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
+	return (&tableSnapshot{index: index, table: table}).Persist(sink)
+}
+
+// tableSnapshot is the table at one index, on its way to disk. The index is written first,
+// because Raft does not pass it to Restore. Reads that wait for an index need it: they must
+// not wait for entries that the snapshot already contains.
+type tableSnapshot struct {
+	index uint64
+	table *fsm.Snapshot
+}
+
+// Persist implements raft.FSMSnapshot.
+func (s *tableSnapshot) Persist(sink raft.SnapshotSink) error {
+	_, err := sink.Write(binary.BigEndian.AppendUint64(nil, s.index))
+	if err == nil {
+		err = s.table.Encode(func(b []byte) error {
+			_, err := sink.Write(b)
+			return err
+		})
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
+	}
+	return sink.Close()
+}
+
+// Release implements raft.FSMSnapshot.
+func (s *tableSnapshot) Release() {}
