@@ -23,6 +23,22 @@ const (
 type electionLimiter struct {
 	mu   sync.Mutex
 	last time.Time
+
+	lost   string // id of the last leader that Raft has forgotten
+	lostAt time.Time
+}
+
+func (s *electionLimiter) noteLost(leader string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lost, s.lostAt = leader, time.Now()
+}
+
+// justLost reports whether a server was the leader until a moment ago.
+func (s *electionLimiter) justLost(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lost == id && time.Since(s.lostAt) < candidateGap
 }
 
 // serverDied is called when a server's process has ended. The node knows that because the
@@ -34,7 +50,9 @@ type electionLimiter struct {
 // To start an election, a voter sends itself the message that a leader sends to hand over. If
 // the leader is alive after all, this costs only an election.
 func (n *Node) serverDied(id string) {
-	if n.raft == nil || n.leader().ID != id {
+	// Another voter may have noticed the death first. Its request for votes makes Raft forget
+	// the leader. That voter may lose, so this one must still stand.
+	if lead := n.leader().ID; n.raft == nil || lead != id && (lead != "" || !n.elections.justLost(id)) {
 		return
 	}
 	var voters []string

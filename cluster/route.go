@@ -44,6 +44,9 @@ func (n *Node) setLeader(p peerwire.Leader) {
 		n.mu.Unlock()
 		return
 	}
+	if p.ID == "" && n.knownLeader.ID != "" {
+		n.elections.noteLost(n.knownLeader.ID)
+	}
 	n.knownLeader = p
 	n.mu.Unlock()
 	n.log.Info("leader", "id", p.ID, "addr", p.Addr, "term", p.Term)

@@ -154,6 +154,43 @@ func (s *sim) converge() {
 	s.t.Errorf("the replicas still differ after 10 s: %d digests", len(digests))
 }
 
+// A voter whose log is behind notices the crash of the leader first, and loses its election. The
+// other voter notices the crash after that, and must not wait for the heartbeat timeout.
+func TestSimulatedVoterStandsAfterAnotherHasLost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		old := s.leader()
+		var others []*Node
+		for _, n := range s.nodes {
+			if n != old {
+				others = append(others, n)
+			}
+		}
+		behind, ahead := others[0], others[1]
+		time.Sleep(10 * time.Second) // until every node is connected to every other
+		s.net.Cut(old.cfg.Name+":1", behind.cfg.Name+":1")
+		if _, err := ahead.Submit(t.Context(), fsm.Tick{}); err != nil {
+			t.Fatal(err)
+		}
+		s.net.Isolate(old.cfg.Name + ":1") // so the test decides when each voter notices
+		died := time.Now()
+		behind.campaign()
+		for ahead.leader().ID != "" {
+			time.Sleep(time.Millisecond)
+		}
+		ahead.serverDied(old.id)
+		for ahead.leading.Load() == nil {
+			time.Sleep(time.Millisecond)
+		}
+		if took := time.Since(died); took > 500*time.Millisecond {
+			t.Errorf("%v from the crash to the next leader, want at most 500 ms", took)
+		}
+		s.net.Heal()
+		s.converge()
+	})
+}
+
 // TestSimulatedCrashIsNoticedAtOnce kills the process of the leader, which resets its
 // connections. The others elect a new leader at once, long before a heartbeat is missed. A
 // client at a follower gets its lock from the new leader.
