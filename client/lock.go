@@ -38,6 +38,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 			return err
 		}
 	}
+	l.waitedFor.Store(nil)
 	a := &attempt{Locker: l, retries: l.retries()}
 	if a.id = l.opts.Request; a.id == [16]byte{} {
 		rand.Read(a.id[:])
@@ -169,7 +170,9 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			a.queued = true
 			a.closeSilent()
 			if !a.waited {
-				a.opts.Hooks.Waiting(r.Owner)
+				owner := r.Owner
+				a.waitedFor.Store(&owner)
+				a.opts.Hooks.Waiting(owner)
 			}
 			a.waited = true
 		case transport.ReplyPlace:

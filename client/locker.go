@@ -31,6 +31,17 @@ type Locker struct {
 
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
 	idle    atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
+
+	waitedFor atomic.Pointer[string] // see WaitedFor
+}
+
+// WaitedFor returns the owner that the latest call of Lock began to wait for. It is "" if that
+// call has not waited.
+func (l *Locker) WaitedFor() string {
+	if owner := l.waitedFor.Load(); owner != nil {
+		return *owner
+	}
+	return ""
 }
 
 // New prepares a Locker. It does not contact a server.

@@ -164,7 +164,7 @@ func awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{
 	}
 	select {
 	case err := <-answer:
-		return lockCode(err), err
+		return lockCode(err), namingHolder(l, err)
 	case sig := <-signals:
 		giveUp()
 		return 0, signalled(sig.(syscall.Signal))
@@ -175,6 +175,23 @@ func awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{
 		}
 		return exitInternal, errors.New("the process that waited to execute the command has been killed")
 	}
+}
+
+// ownerTime bounds the question who holds the lock, after lockersh has given up waiting.
+const ownerTime = 500 * time.Millisecond
+
+// namingHolder adds the owner of the lock to the error of a wait that took too long. The lock may
+// have changed hands during the wait, so it asks again.
+func namingHolder(l *client.Locker, err error) error {
+	if !errors.Is(err, client.ErrTimeout) || l.WaitedFor() == "" {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), ownerTime)
+	defer cancel()
+	if owner, _ := l.Owner(ctx); owner != "" {
+		return fmt.Errorf("%w: held by %s", err, transport.Printable(owner))
+	}
+	return fmt.Errorf("%w: held by %s when the wait began", err, transport.Printable(l.WaitedFor()))
 }
 
 // delayedSignal is called when the process that waited to execute the command has ended. A
