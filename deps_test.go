@@ -105,6 +105,25 @@ var layers = map[string]layer{
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
 		why:     "it only carries Raft's messages",
 	},
+	"cluster/backup": {
+		ours:    []string{"cluster/api", "cluster/internal/datadir", "cluster/internal/raftstore", "cluster/internal/replica", "cluster/internal/view", "fsm", "internal/atomicfile"},
+		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
+		why:     "it works on files while no node runs",
+	},
+	"cluster/internal/autobackup": {
+		ours:    []string{"cluster/backup", "fsm", "internal/atomicfile"},
+		modules: []string{"github.com/hashicorp/go-hclog"},
+		why:     "it gets the table from the node by a function",
+	},
+	"cluster/internal/health": {
+		ours: []string{"cluster/api", "fsm", "transport"},
+		why:  "it only judges the facts that the node passes to it",
+	},
+	"cluster/internal/successor": {
+		ours:    []string{"cluster/backup", "cluster/internal/datadir", "cluster/internal/raftstore", "cluster/internal/replica", "fsm", "internal/atomicfile"},
+		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
+		why:     "it writes the first data of a server before Raft starts",
+	},
 	"cluster/internal/peerwire": {
 		ours: []string{"cluster/internal/liveness", "fsm"},
 		why:  "it only says what nodes send to each other",
@@ -124,7 +143,7 @@ var layers = map[string]layer{
 		why:     "it only stores bytes for Raft",
 	},
 	"cluster/internal/adminhttp": {
-		ours:    []string{"cluster/api", "cluster/internal/access", "cluster/internal/view", "fsm", "internal/keys", "transport"},
+		ours:    []string{"cluster/api", "cluster/backup", "cluster/internal/access", "cluster/internal/health", "cluster/internal/view", "fsm", "internal/keys", "transport"},
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/prometheus/client_golang"},
 		why:     "it calls the node by an interface",
 	},
@@ -252,7 +271,7 @@ var layers = map[string]layer{
 	},
 	"cmd/...": {
 		ours: []string{
-			"client", "cmd/internal/freezing", "cluster", "cluster/api", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
+			"client", "cmd/internal/freezing", "cluster", "cluster/api", "cluster/backup", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
 			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/keys", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
 		},
 		modules: []string{"*"},

@@ -84,16 +84,16 @@ func (n *Node) serialize(ctx context.Context) (done func(), err error) {
 	}
 }
 
-// health is a server's report on its own disk and log. The leader needs it to choose a new
+// logState is a server's report on its own disk and log. The leader needs it to choose a new
 // leader, to give a server its vote, and to check a removal.
-type health struct {
+type logState struct {
 	LowDisk bool   `json:"low_disk,omitempty"`
 	Last    uint64 `json:"last"` // index of the last entry in its log
 	Applied uint64 `json:"applied"`
 }
 
-func (n *Node) health() health {
-	h := health{LowDisk: n.space.IsLow()}
+func (n *Node) logState() logState {
+	h := logState{LowDisk: n.space.IsLow()}
 	if n.raft != nil {
 		h.Last, h.Applied = n.raft.LastIndex(), n.raft.AppliedIndex()
 	}
@@ -102,16 +102,16 @@ func (n *Node) health() health {
 
 // survey asks servers for their health. Servers that do not answer within surveyTime are
 // missing from the result.
-func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]health {
+func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	var mu sync.Mutex
-	got := make(map[raft.ServerID]health)
+	got := make(map[raft.ServerID]logState)
 	var asked sync.WaitGroup
 	for _, s := range servers {
 		if string(s.ID) == n.id {
 			mu.Lock()
-			got[s.ID] = n.health()
+			got[s.ID] = n.logState()
 			mu.Unlock()
 			continue
 		}
@@ -123,7 +123,7 @@ func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.Serve
 		}
 		asked.Go(func() {
 			b, err := l.ask(ctx, peerwire.AskHealth, nil)
-			var h health
+			var h logState
 			if err != nil || json.Unmarshal(b, &h) != nil {
 				return
 			}

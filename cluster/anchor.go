@@ -2,8 +2,8 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -146,67 +146,13 @@ func (ps *peers) agents(key string) (list []*peer) {
 // askAnchored asks an agent which of the fences have an anchor there. It works like
 // link.askAnchored, but uses the connection that the agent has opened to this server.
 func (p *peer) askAnchored(ctx context.Context, fences []fsm.Fence) []fsm.Fence {
-	answer := make(chan []fsm.Fence, 1)
-	p.mu.Lock()
-	p.lastID++
-	id := p.lastID
-	p.anchorQueries[id] = answer
-	p.mu.Unlock()
-	defer func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		delete(p.anchorQueries, id)
-	}()
-	p.out.Send(peerwire.FrameAnchorQuery, append(binary.AppendUvarint(nil, id), mustJSON(fences)...))
-	t := time.NewTimer(neighbourWait)
-	defer t.Stop()
-	select {
-	case list := <-answer:
-		return list
-	case <-p.gone:
+	b, err := p.query(ctx, peerwire.FrameAnchorQuery, fences, neighbourWait)
+	if errors.Is(err, errLinkDown) {
 		return nil
-	case <-ctx.Done():
-	case <-t.C:
 	}
-	return fences
-}
-
-// handleAnchorReply handles an agent's answer to peerwire.FrameAnchorQuery.
-func (p *peer) handleAnchorReply(b []byte) error {
-	id, list, err := decodeFences(b)
+	list, err := decoded[[]fsm.Fence](b, err)
 	if err != nil {
-		return err
+		return fences
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if answer := p.anchorQueries[id]; answer != nil {
-		delete(p.anchorQueries, id)
-		answer <- list
-	}
-	return nil
-}
-
-// answerAnchorQuery answers a server's question for this node's anchors.
-func (l *link) answerAnchorQuery(b []byte) error {
-	id, fences, err := decodeFences(b)
-	if err != nil {
-		return err
-	}
-	l.mu.Lock()
-	out := l.out
-	l.mu.Unlock()
-	if out != nil {
-		out.Send(peerwire.FrameAnchorReply, append(binary.AppendUvarint(nil, id), mustJSON(l.node.liveness.Anchored(fences))...))
-	}
-	return nil
-}
-
-func decodeFences(b []byte) (id uint64, fences []fsm.Fence, err error) {
-	if id, b, err = peerwire.Uvarint(b); err != nil {
-		return 0, nil, err
-	}
-	if err := json.Unmarshal(b, &fences); err != nil {
-		return 0, nil, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
-	}
-	return id, fences, nil
+	return list
 }

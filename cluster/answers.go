@@ -77,10 +77,11 @@ func (n *Node) answerers() map[byte]answerer {
 		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
 		peerwire.AskAnchors: inJSON(n.anchored),
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, n.invited(i) }),
-		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (health, error) { return n.health(), nil }),
+		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return n.logState(), nil }),
 
-		peerwire.AskHolds: inJSON(n.holds),
-		peerwire.AskToken: inJSON(n.token),
+		peerwire.AskReport: inJSON(n.ReportOf),
+		peerwire.AskHolds:  inJSON(n.holds),
+		peerwire.AskToken:  inJSON(n.token),
 
 		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
 		peerwire.AskRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),

@@ -42,6 +42,9 @@ func (n *Node) bootstrapCluster() {
 		err := n.tryBootstrap(n.gossip.Servers())
 		if err != nil && err.Error() != said {
 			said = err.Error()
+			n.mu.Lock()
+			n.bootstrapWait = said
+			n.mu.Unlock()
 			n.log.Info("waiting to create the cluster", "reason", said)
 		}
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,6 +151,13 @@ type Config struct {
 	// partitioned cluster stay frozen longer.
 	OrderGrace time.Duration
 
+	// Backups makes the node save the table at regular times.
+	Backups Backups
+
+	// LongWait is how long a request may wait before the health checks report it. Default 1 h.
+	// Negative: they report no wait.
+	LongWait time.Duration
+
 	machine     *datadir.Machine       // where the node runs; tests set it
 	liveServers func() []gossip.Member // lists the live servers; set by simulations, since they have no gossip
 
@@ -219,7 +227,11 @@ func (c Config) withDefaults() (Config, error) {
 	if c.LogStore == "" {
 		c.LogStore = LogStoreWAL
 	}
+	c.LongWait = cmp.Or(c.LongWait, time.Hour)
+	c.Backups.Every, c.Backups.Keep = cmp.Or(c.Backups.Every, time.Hour), cmp.Or(c.Backups.Keep, 48)
 	switch {
+	case c.Backups.Every < time.Second || c.Backups.Keep < 1:
+		return c, errors.New("config: backups must be at least a second apart, and at least one must be kept")
 	case c.LogStore != LogStoreWAL && c.LogStore != LogStoreBolt:
 		return c, fmt.Errorf("config: log store %q is unknown: use %s or %s", c.LogStore, LogStoreWAL, LogStoreBolt)
 	case c.PidstatPort > math.MaxUint16:

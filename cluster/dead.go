@@ -13,9 +13,10 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Dead handles a client's report that a process has ended. If a node runs on the host of that
-// process, the node checks whether the report is right. If there is no such node, Dead believes
-// the report, like the server of IPC::Locker.
+// Dead handles a client's report that a process has ended. If a server runs on the host of that
+// process, that server checks the report. If only an agent runs there, Dead does not end the
+// hold: the agent reports the death itself. On a host without a node, Dead believes the report,
+// like the server of IPC::Locker.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {

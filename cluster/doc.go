@@ -82,6 +82,10 @@
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go                           the common code of the operator's commands above
 //	processes.go, anchor.go, dead.go   the end of processes: who reports it, and anchors
+//	status.go, health.go               what a node says about itself; internal/health judges it
+//	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
+//	internal/successor                 the start of a restored or recovered cluster
+//	query.go, commands.go              a server's questions about the hosts of other nodes
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
@@ -114,6 +118,8 @@
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server
 //     hears of its removal only when it is out of Raft's configuration.
+//   - A restored or recovered cluster has a new id. No server of the lost one can join it with its
+//     old data.
 //   - Any error when Raft's log is read or written ends the node. A replica that cannot trust its log must not vote.
 //   - Only administrators can give orders and change the cluster: see package access.
 //

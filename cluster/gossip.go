@@ -16,6 +16,7 @@ func (n *Node) openGossip() (err error) {
 		Log: n.log, Context: n.ctx, ID: n.id, Agent: n.cfg.Agent,
 		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join,
 		Cluster:   n.clusterID,
+		Related:   datadir.Related,
 		Self:      n.selfForGossip,
 		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.servers())) },
 		Deaths:    n.liveness.Pending,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
@@ -57,9 +58,10 @@ type leaderTerm struct {
 	base fsm.Millis // the table's time when the term began
 	from time.Time  // when the term began, on the monotonic clock
 
-	refuse veto
-	reads  *readindex.Checker
-	askers orders.Askers
+	refuse  veto
+	reads   *readindex.Checker
+	askers  orders.Askers
+	commits health.Mean
 
 	mu     sync.Mutex
 	queue  []proposal
@@ -161,6 +163,7 @@ func (t *leaderTerm) take() []proposal {
 type inFlight struct {
 	batch  []proposal
 	future raft.ApplyFuture
+	sent   time.Time
 }
 
 // run proposes batches until ctx ends. Then it answers the commands that are still queued with
@@ -172,6 +175,7 @@ func (t *leaderTerm) run(ctx context.Context) {
 	answering.Go(func() {
 		for f := range sent {
 			f.answer()
+			t.commits.Since(f.sent)
 			<-slots
 		}
 	})
@@ -199,7 +203,7 @@ func (t *leaderTerm) run(ctx context.Context) {
 				<-slots
 				break
 			}
-			sent <- inFlight{batch: batch, future: t.raft.Apply(t.entry(batch), 0)}
+			sent <- inFlight{sent: time.Now(), batch: batch, future: t.raft.Apply(t.entry(batch), 0)}
 		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -34,6 +36,8 @@ type link struct {
 	node *Node
 	id   string
 	log  func(msg string, args ...any)
+
+	reports health.Heard
 
 	mu        sync.Mutex
 	addr      string
@@ -264,6 +268,7 @@ func (l *link) read(conn net.Conn, r *bufio.Reader) error {
 func (l *link) handle(kind byte, b []byte) error {
 	switch kind {
 	case peerwire.FramePong:
+		l.reports.Note(b, time.Now())
 	case peerwire.FrameLeader:
 		var p peerwire.Leader
 		if err := json.Unmarshal(b, &p); err != nil {
@@ -294,7 +299,21 @@ func (l *link) handle(kind byte, b []byte) error {
 	case peerwire.FrameReply:
 		return l.reply(b)
 	case peerwire.FrameAnchorQuery:
-		return l.answerAnchorQuery(b)
+		send, err := answerQuery(l, b, l.node.liveness.Anchored)
+		send()
+		return err
+	case peerwire.FrameCommandQuery:
+		send, err := answerQuery(l, b, l.node.liveness.Place().Commands)
+		// The read of a command line waits if the memory of its process is locked. The link and
+		// Close must not wait with it, and only one such read may wait at a time.
+		if l.node.readsCommands.CompareAndSwap(false, true) {
+			go func() { send(); l.node.readsCommands.Store(false) }()
+		}
+		return err
+	case peerwire.FrameReportQuery:
+		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
+		l.node.run(send) // the report of an agent waits for answers that come over this link
+		return err
 	case peerwire.FrameGivenUp:
 		inc, _, err := peerwire.Uvarint(b)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 const (
@@ -171,10 +172,14 @@ func (n *Node) liveServers() []gossip.Member {
 
 // byID returns the connection that a node has to this server, or nil.
 func (ps *peers) byID(id string) *peer {
+	return ps.find(func(h *peerwire.Hello) bool { return h.ID == id })
+}
+
+func (ps *peers) find(is func(*peerwire.Hello) bool) *peer {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for p := range ps.all {
-		if p.hello.ID == id {
+		if is(&p.hello) {
 			return p
 		}
 	}

@@ -15,10 +15,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/autobackup"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -26,6 +29,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
+	"github.com/lockerd/lockerd/cluster/internal/successor"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -81,6 +85,7 @@ type Node struct {
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	opened chan struct{} // closed when Open has set all fields
 	done   chan struct{} // closed when the node has failed or is closed
 
 	mu            sync.Mutex
@@ -88,13 +93,15 @@ type Node struct {
 	stopped       bool
 	closed        chan struct{} // made when Close begins, closed when it ends
 	err           error
-	retired       bool // told that it was removed from the cluster
+	retired       bool   // told that it was removed from the cluster
+	bootstrapWait string // why this server has no cluster yet
 	links         map[string]*linkRun
 	route         route
 	knownLeader   peerwire.Leader
 	routeChanged  chan struct{} // closed and replaced when knownLeader or route changes
 	endReload     func()        // ends the latest comparison with the table: see reload
 	rests         atomic.Bool   // some link may rest: see pings.go
+	readsCommands atomic.Bool   // a server's query about commands is being answered
 	openQuestions atomic.Int64  // questions to servers that are not answered yet
 
 	timers  sync.Pool // for submit, which reuses them; each node has its own pool, because a simulation has its own clock, and its timers do not work outside it
@@ -108,7 +115,9 @@ type Node struct {
 	gossip  *gossip.Gossip
 	clients *clientport.Server
 
-	liveness *liveness.Watch
+	liveness   *liveness.Watch
+	backups    autobackup.Schedule
+	successors successor.Watch // only for the goroutine of keepLinks
 
 	// Only servers have the fields below; they are nil in an agent.
 	replica   *replica.Replica
@@ -126,6 +135,7 @@ type Node struct {
 	sinceSnapshot atomic.Int64                // bytes written to the log since the last snapshot
 	snapshotting  atomic.Bool                 // a snapshot is being taken
 	space         raftstore.Space
+	diskWrites    health.Mean
 	elections     electionLimiter
 	adminBusy     chan struct{} // holds a token while a command about membership or leadership runs
 }
@@ -153,6 +163,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		boot:         datadir.NewID(),
 		host:         host,
 		started:      time.Now(),
+		opened:       make(chan struct{}),
 		done:         make(chan struct{}),
 		links:        make(map[string]*linkRun),
 		routeChanged: make(chan struct{}),
@@ -182,6 +193,9 @@ func (n *Node) open() error {
 	if err := n.openAccess(); err != nil {
 		return err
 	}
+	if n.cfg.PeerListener != nil {
+		n.addr = advertised(n.cfg.PeerListener.Addr().String(), n.cfg.Advertise)
+	}
 	if err := n.openIdentity(); err != nil {
 		return err
 	}
@@ -189,7 +203,6 @@ func (n *Node) open() error {
 		return err
 	}
 	if n.cfg.PeerListener != nil {
-		n.addr = advertised(n.cfg.PeerListener.Addr().String(), n.cfg.Advertise)
 		n.mux = transport.NewMux(n.access.PeerPort().Listener(n.cfg.PeerListener))
 	}
 	// Gossip comes first: Raft asks it for addresses.
@@ -232,6 +245,10 @@ func (n *Node) open() error {
 		n.run(n.bootstrapCluster)
 	}
 	n.openClients()
+	n.backups.Config, n.backups.Log = n.cfg.Backups, n.log
+	n.backups.Capture = func(ctx context.Context) (backup.Header, *fsm.Snapshot, error) { return n.Backup(ctx, false) }
+	n.run(func() { n.backups.Run(n.ctx) })
+	close(n.opened)
 	return nil
 }
 
@@ -253,6 +270,9 @@ func (n *Node) openIdentity() error {
 	}
 	if id.Removed {
 		return removedFrom(n.cfg.DataDir)
+	}
+	if err := successor.Create(id, n.addr, n.log); err != nil {
+		return err
 	}
 	n.identity, n.id = id, id.ID
 	return nil

@@ -81,15 +81,15 @@ type peer struct {
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
 	rests   atomic.Bool // the node reports that it rests: see pings.go
 
-	mu            sync.Mutex
-	lastID        uint64
-	anchorQueries map[uint64]chan []fsm.Fence // questions about anchors that are not answered yet
+	mu      sync.Mutex
+	lastID  uint64
+	queries map[uint64]chan []byte // queries that are not answered yet
 }
 
 func newPeer(n *Node, conn net.Conn) *peer {
 	return &peer{
 		node: n, conn: conn, out: outbox.New(conn),
-		gone: make(chan struct{}), anchorQueries: make(map[uint64]chan []fsm.Fence),
+		gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
 	}
 }
 
@@ -399,8 +399,8 @@ func (p *peer) handle(kind byte, b []byte) error {
 		method, payload := b[0], append([]byte(nil), b[1:]...)
 		// An answer may have to wait for the log. The next frames must not wait for it.
 		p.node.run(func() { p.answer(id, method, payload) })
-	case peerwire.FrameAnchorReply:
-		return p.handleAnchorReply(b)
+	case peerwire.FrameQueryReply:
+		return p.handleQueryReply(b)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameResults), peerwire.AppendAnswer(nil, fsm.Ask{Node: 1, Seq: 2}, fsm.Result{Code: fsm.Granted, Fence: 4, Locks: []string{"a"}}))
 	f.Add(byte(peerwire.FrameEvents), fsm.AppendEvent(nil, fsm.Event{Kind: fsm.EventGranted, Ask: fsm.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
 	f.Add(byte(peerwire.FrameLeader), []byte(`{"id":"n1","addr":"n1:1","term":4}`))
-	f.Add(byte(peerwire.FrameAnchorReply), []byte("\x01[7]"))
+	f.Add(byte(peerwire.FrameQueryReply), []byte("\x01[7]"))
 	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {

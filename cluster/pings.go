@@ -139,7 +139,7 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.rests.Store(flags&pingRests != 0)
 	p.node.peers.noteConnected(p, fsm.Incarnation(inc))
-	p.out.Send(peerwire.FramePong, nil)
+	p.out.Send(peerwire.FramePong, p.node.ownReport().Append(nil, time.Now()))
 	return nil
 }
 

@@ -54,6 +54,7 @@ func (n *Node) openRaft() error {
 		stores = s
 	}
 	n.disk = raftstore.NewDisk(stores, n.fail)
+	n.disk.Wrote = n.diskWrites.Since
 	cache, err := raft.NewLogCache(logCacheEntries, n.disk)
 	if err != nil {
 		return fmt.Errorf("make log cache: %w", err)

@@ -115,7 +115,7 @@ func (n *Node) toRemove(list []namedServer, gone removals, what string) (namedSe
 
 // checkRemovable returns an error if the cluster would have no leader without the server
 // target. With force, it allows that the other servers are disconnected.
-func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerID]health, force bool) error {
+func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerID]logState, force bool) error {
 	if target.Suffrage != raft.Voter {
 		return nil
 	}
@@ -139,7 +139,7 @@ func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerI
 }
 
 // handOverBeforeRemoval hands leadership over, so that the next leader removes this server.
-func (n *Node) handOverBeforeRemoval(ctx context.Context, lead *leaderTerm, list []namedServer, got map[raft.ServerID]health) adminReply {
+func (n *Node) handOverBeforeRemoval(ctx context.Context, lead *leaderTerm, list []namedServer, got map[raft.ServerID]logState) adminReply {
 	to, err := chooseLeader(list, n.id, namedServer{}, got)
 	if err != nil {
 		return adminReply{Refused: fmt.Sprintf("%s is the leader, and cannot hand leadership over: %v", n.cfg.Name, err)}

@@ -61,15 +61,18 @@ func (n *Node) retire() {
 	}
 	n.run(func() {
 		pause(n.ctx, retireDelay)
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if n.err != nil || n.stopped {
-			return
-		}
-		// Do not call fail here. It would end everything at once, but the clients must first be
-		// told which other nodes to use.
-		n.err = removedFrom(n.cfg.DataDir)
-		n.log.Error("the node stops", "error", n.err)
-		close(n.done)
+		n.leave(removedFrom(n.cfg.DataDir))
 	})
+}
+
+// leave is like fail, for a server that no longer belongs to the cluster. fail would end
+// everything at once, but the clients must first be told which other nodes to use.
+func (n *Node) leave(err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.err == nil && !n.stopped {
+		n.err = err
+		n.log.Error("the node stops", "error", err)
+		close(n.done)
+	}
 }

@@ -222,6 +222,7 @@ func (n *Node) keepLinks() {
 	t := time.NewTicker(pingInterval)
 	defer t.Stop()
 	for {
+		n.yieldToSuccessor()
 		n.syncLinks()
 		n.learnCluster()
 		n.tellRemoved()

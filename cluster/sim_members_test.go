@@ -409,10 +409,10 @@ func TestRemovalMustKeepAQuorum(t *testing.T) {
 		{"vvvvv-", "yyy--y", 1, false, false}, // a server without a vote does not count for the quorum
 	} {
 		list := servers(c.votes)
-		got := make(map[raft.ServerID]health)
+		got := make(map[raft.ServerID]logState)
 		for i, s := range list {
 			if c.connected[i] == 'y' {
-				got[s.ID] = health{}
+				got[s.ID] = logState{}
 			}
 		}
 		var no adminhttp.Refusal

@@ -175,9 +175,9 @@ func TestTransferPicksTheLongestLog(t *testing.T) {
 		return namedServer{Server: raft.Server{ID: raft.ServerID(id), Suffrage: s}, Member: true}
 	}
 	list := []namedServer{server("n1", raft.Voter), server("n2", raft.Voter), server("n3", raft.Voter), server("n4", raft.Nonvoter)}
-	all := map[raft.ServerID]health{"n1": {Last: 9}, "n2": {Last: 7}, "n3": {Last: 8}, "n4": {Last: 9}}
-	with := func(id raft.ServerID, h health) map[raft.ServerID]health {
-		got := map[raft.ServerID]health{id: h}
+	all := map[raft.ServerID]logState{"n1": {Last: 9}, "n2": {Last: 7}, "n3": {Last: 8}, "n4": {Last: 9}}
+	with := func(id raft.ServerID, h logState) map[raft.ServerID]logState {
+		got := map[raft.ServerID]logState{id: h}
 		for k, v := range all {
 			if k != id {
 				got[k] = v
@@ -187,17 +187,17 @@ func TestTransferPicksTheLongestLog(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name, to string
-		got      map[raft.ServerID]health
+		got      map[raft.ServerID]logState
 		want     string
 	}{
 		{"longest log", "", all, "n3"},
-		{"equal logs: the lower id", "", with("n2", health{Last: 8}), "n2"},
-		{"full disk: the next one", "", with("n3", health{Last: 8, LowDisk: true}), "n2"},
-		{"no other server is connected", "", map[raft.ServerID]health{"n1": {}, "n4": {}}, ""},
+		{"equal logs: the lower id", "", with("n2", logState{Last: 8}), "n2"},
+		{"full disk: the next one", "", with("n3", logState{Last: 8, LowDisk: true}), "n2"},
+		{"no other server is connected", "", map[raft.ServerID]logState{"n1": {}, "n4": {}}, ""},
 		{"a named server", "n2", all, "n2"},
 		{"no vote", "n4", all, ""},
-		{"not connected", "n3", map[raft.ServerID]health{"n1": {}}, ""},
-		{"full disk", "n3", with("n3", health{LowDisk: true}), ""},
+		{"not connected", "n3", map[raft.ServerID]logState{"n1": {}}, ""},
+		{"full disk", "n3", with("n3", logState{LowDisk: true}), ""},
 	} {
 		var target namedServer
 		if c.to != "" {

@@ -12,7 +12,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -32,12 +31,8 @@ func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
 			s.Leader, s.LeaderID, s.LeaderAddr = v.Name, v.ID, v.Addr
 		}
 	}
-	s.DiskFree, s.DiskLow = n.space.Left(), n.space.IsLow()
-	if err := n.checkLocally(); err != nil {
-		s.Reason = err.Error()
-	}
-	s.Ready = s.Reason == ""
 	if n.raft == nil {
+		n.addHealth(&s)
 		return s, nil
 	}
 	s.Role = strings.ToLower(n.raft.State().String())
@@ -50,13 +45,14 @@ func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
 		c := m.Counts()
 		s.Counts = &api.TableCounts{
 			Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Nodes: c.Nodes,
-			Fence: uint64(c.Fence), Ticket: uint64(c.Ticket),
+			Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Floor: c.Floor,
 			Orders: c.Orders, OrdersEnded: make(map[string]uint64),
 		}
 		for reason := fsm.OrderThawed; int(reason) < len(c.Ended); reason++ {
 			s.Counts.OrdersEnded[reason.String()] = c.Ended[reason]
 		}
 	})
+	n.addHealth(&s)
 	if !digest {
 		return s, nil
 	}
@@ -86,7 +82,6 @@ func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 // Members lists the live nodes of the cluster, and those that have no cluster yet, sorted by
 // name.
 func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
-	voters, lead := n.voterIDs(ctx), n.leader().ID
 	list := []api.Member{}
 	if n.gossip == nil {
 		for _, s := range n.serverStatus(ctx) {
@@ -106,10 +101,14 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 			if b, err := l.ask(ctx, peerwire.AskMembers, nil); err == nil && json.Unmarshal(b, &list) == nil {
 				return list, nil
 			}
-			list = []api.Member{}
 		}
 	}
-	notes := n.notes()
+	return n.gossipMembers(n.voterIDs(ctx)), nil
+}
+
+// gossipMembers lists the nodes that gossip knows.
+func (n *Node) gossipMembers(voters map[string]bool) []api.Member {
+	list, notes, lead, connected := []api.Member{}, n.notes(), n.leader().ID, n.peers.ids()
 	for _, m := range n.gossip.All() {
 		kind := "server"
 		if m.Agent {
@@ -119,9 +118,22 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 			Name: m.Name, ID: m.ID, Kind: kind, Host: m.Host, Peer: m.Addr, Client: m.Client,
 			Version: m.Version, Voter: voters[m.ID], Leader: m.ID == lead, Note: notes[m.ID],
 			Keys: m.KeyIDs(), Insecure: m.Insecure,
+			// Agents connect only to servers.
+			Unreachable: !m.Agent && !n.isConnected(m.ID) || m.Agent && !n.cfg.Agent && !connected[m.ID],
 		})
 	}
-	return list, nil
+	return list
+}
+
+// ids returns the ids of the nodes that are connected to this server.
+func (ps *peers) ids() map[string]bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ids := make(map[string]bool, len(ps.all))
+	for p := range ps.all {
+		ids[p.hello.ID] = true
+	}
+	return ids
 }
 
 // notes returns a note for each server that has lost its data, is being removed or was
@@ -138,40 +150,6 @@ func (n *Node) notes() map[string]string {
 		}
 	}
 	return notes
-}
-
-// Ready returns nil if the node can serve clients now, and otherwise an error that says why
-// not. It checks that the node is connected to the leader or leads, that its disk is not
-// nearly full, and that clients can connect. On a server, it also checks that a linearizable
-// read works.
-func (n *Node) Ready(ctx context.Context) error {
-	if err := n.checkLocally(); err != nil {
-		return err
-	}
-	if closed := n.clients.ClosedPort(); closed != nil {
-		return fmt.Errorf("the client port %s is not open yet", closed)
-	}
-	if n.replica == nil {
-		return nil
-	}
-	_, err := n.catchUp(ctx)
-	return err
-}
-
-// checkLocally makes the checks of Ready, except those of the client port and of a linearizable
-// read. It asks no other node.
-func (n *Node) checkLocally() error {
-	switch {
-	case n.Err() != nil:
-		return n.Err()
-	case n.ctx.Err() != nil:
-		return clientport.ErrClosed
-	case n.leading.Load() == nil && n.leaderLink() == nil:
-		return n.noLeader()
-	case n.space.IsLow():
-		return fmt.Errorf("the disk of %s is nearly full, with %d MB free: make room, because a leader with a full disk refuses new locks", n.cfg.DataDir, n.space.Left()>>20)
-	}
-	return nil
 }
 
 // isConnected reports whether this node is connected to a server, or is that server.

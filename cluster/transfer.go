@@ -139,7 +139,7 @@ func (n *Node) awaitNewLeader(ctx context.Context, term uint64) (id string, err 
 // chooseLeader chooses the server that gets leadership. If an operator has named a server,
 // target is that server, and chooseLeader only checks it. Otherwise chooseLeader chooses the
 // suitable server with the longest log. The parameter own is this node's id.
-func chooseLeader(list []namedServer, own string, target namedServer, got map[raft.ServerID]health) (namedServer, error) {
+func chooseLeader(list []namedServer, own string, target namedServer, got map[raft.ServerID]logState) (namedServer, error) {
 	if target.ID != "" {
 		h, there := got[target.ID]
 		switch {

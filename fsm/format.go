@@ -39,9 +39,6 @@ func (m *Machine) useFormat(c UseFormat) Result {
 // Format returns the number of the format that the cluster uses.
 func (m *Machine) Format() uint64 { return m.format }
 
-// Format returns the number of the format that the cluster used.
-func (s *Snapshot) Format() uint64 { return s.format }
-
 // format reads the number of a format, which must be at least 2. If this release does not know
 // the format, the error is [ErrNewer].
 func (r *reader) format() uint64 {

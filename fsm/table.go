@@ -7,6 +7,7 @@ type Table struct {
 	Waits []*Wait         // by ticket
 	Away  map[Ticket]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
 
+	Format  uint64 // that the cluster uses
 	Pauses  Pauses
 	Settled Millis // see [Machine.Settled]
 }
@@ -14,7 +15,7 @@ type Table struct {
 // Table returns the snapshot's holds and waiters. The parameter now becomes Table.Now, from
 // which ages and remaining times are counted. It may be later than the time of the snapshot.
 func (s *Snapshot) Table(now Millis) Table {
-	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Pauses: s.pauses, Settled: s.settled}
+	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Settled: s.settled}
 	for _, w := range t.Waits {
 		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) {
 			t.Away[w.Ticket] = true

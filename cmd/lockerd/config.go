@@ -162,6 +162,14 @@ func (o *options) validate(ctx context.Context) error {
 		return usagef("there is no default data directory, because $HOME is not set: give one with --data-dir")
 	case o.logStore != cluster.LogStoreWAL && o.logStore != cluster.LogStoreBolt:
 		return usagef("--log-store %q is unknown: use wal or bolt", o.logStore)
+	case o.backups.Dir == "" && o.set["backup-dir"]+o.set["backup-every"]+o.set["backup-keep"] != "":
+		return usagef("automatic backups need a directory: give one with --backup-dir")
+	case o.backups.Every < time.Second:
+		return usagef("--backup-every %v: wants at least 1s", o.backups.Every)
+	case o.backups.Keep < 1:
+		return usagef("--backup-keep %d: wants at least 1", o.backups.Keep)
+	case o.longWait < 0:
+		return usagef("--long-wait %v: wants a time such as 2h, or 0 for no warning", o.longWait)
 	case strings.ContainsAny(o.name, " \t\r\n") || len(o.name) > 255:
 		return usagef("--name %q: a name can have at most 255 bytes, and no white space", o.name)
 	}

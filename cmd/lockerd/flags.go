@@ -30,6 +30,8 @@ type options struct {
 	http, advertise  string
 	config           string
 	access           cluster.Access
+	backups          cluster.Backups
+	longWait         time.Duration
 
 	executors, protect []string
 	hooks, admin       string
@@ -73,6 +75,10 @@ func flags(o *options) *pflag.FlagSet {
 	fs.DurationVar(&o.hookTimeout, "hook-timeout", freezer.DefaultHookTimeout, "how long one program of --hooks may take")
 	fs.StringSliceVar(&o.protect, "protect", nil, "more `paths` whose file systems must never be frozen")
 	fs.StringVar(&o.admin, "admin", "", "UNIX `socket` at which root, and the user that lockerd runs as, administer the cluster; off for none (default admin.sock in $RUNTIME_DIRECTORY, or in /run/lockerd for root, or in $XDG_RUNTIME_DIR/lockerd)")
+	fs.StringVar(&o.backups.Dir, "backup-dir", "", "`directory` for automatic backups of the lock table (default: no backups)")
+	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
+	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
+	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
@@ -188,7 +194,7 @@ var otherVariables = map[string]bool{"CRIU": true, "TOKEN": true, "REQUIRE_CRIU"
 // complete fills in the defaults that depend on the host, the user and the environment.
 func (o *options) complete(getenv func(string) string) error {
 	o.host = strings.Trim(o.host, "[]") // of an IPv6 address
-	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
+	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,6 +119,8 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Clients:         []net.Listener{ports.client},
 		HTTPNames:       append(o.webNames(), "localhost", "127.0.0.1", "::1"),
 		Access:          o.access,
+		Backups:         o.backups,
+		LongWait:        cmp.Or(o.longWait, -1), // in Config, 0 means the default
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),

@@ -1,8 +1,9 @@
-// Package atomicfile replaces small files.
+// Package atomicfile replaces files.
 package atomicfile
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 )
@@ -14,13 +15,23 @@ const TempPrefix = ".tmp-"
 // Write replaces a file by one with the given content. At any moment, the path has either the
 // whole old content or the whole new content. When Write returns, the new file is on the disk.
 func Write(path string, b []byte, mode os.FileMode) error {
-	tmp, err := os.CreateTemp(filepath.Dir(path), TempPrefix+"*")
+	return replace(path, TempPrefix, mode, func(w io.Writer) error { _, err := w.Write(b); return err })
+}
+
+// WriteFunc is like Write, but the function write makes the content. If it returns an error, the
+// path keeps its old content. The name of the unfinished file is TempPrefix, then the name in
+// path, and then a random part.
+func WriteFunc(path string, mode os.FileMode, write func(io.Writer) error) error {
+	return replace(path, TempPrefix+filepath.Base(path)+"-", mode, write)
+}
+
+func replace(path, prefix string, mode os.FileMode, write func(io.Writer) error) error {
+	tmp, err := os.CreateTemp(filepath.Dir(path), prefix+"*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(tmp.Name()) }() // after a success, the file has its new name
-	_, err = tmp.Write(b)
-	err = errors.Join(err, tmp.Chmod(mode), tmp.Sync(), tmp.Close())
+	err = errors.Join(write(tmp), tmp.Chmod(mode), tmp.Sync(), tmp.Close())
 	if err == nil {
 		err = os.Rename(tmp.Name(), path)
 	}

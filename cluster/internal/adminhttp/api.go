@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// status answers GET /v1/status[?digest=1].
+// status answers GET /v1/status[?digest=1] and GET /v1/status?node=NAME.
 func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 	digest, err := flag(r, "digest")
 	if err != nil {
@@ -27,12 +27,33 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
+	if name := r.URL.Query().Get("node"); name != "" {
+		p.statusOf(ctx, w, name)
+		return
+	}
 	s, err := p.node.Report(ctx, digest)
 	if err != nil {
 		failNode(w, err)
 		return
 	}
 	s.AdminSocket = p.socketPath()
+	answer(w, http.StatusOK, s)
+}
+
+// statusOf answers with the status of another node.
+func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, name string) {
+	node, ok := p.node.(interface {
+		ReportOf(ctx context.Context, name string) (api.Status, error)
+	})
+	if !ok || len(name) > maxServerName {
+		fail(w, http.StatusBadRequest, errors.New("cannot ask a node of that name"))
+		return
+	}
+	s, err := node.ReportOf(ctx, name)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
 	answer(w, http.StatusOK, s)
 }
 

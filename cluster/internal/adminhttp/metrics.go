@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 )
 
 // metric is one series. Every scrape takes its value from the node's status.
@@ -23,13 +24,17 @@ func series(name, help string, kind prometheus.ValueType, value func(*api.Status
 	return metric{prometheus.NewDesc("lockerd_"+name, help, nil, nil), kind, value}
 }
 
+// severities are the values of lockerd_health.
+var severities = map[string]float64{api.Notice: 1, api.Warning: 2, api.Critical: 3}
+
 // nodeCollector turns the node's status into metrics.
 type nodeCollector struct {
-	node  Node
-	build *prometheus.Desc
-	ended *prometheus.Desc // only for servers, like the metrics in the field table
-	all   []metric
-	table []metric
+	node   Node
+	build  *prometheus.Desc
+	checks *prometheus.Desc
+	ended  *prometheus.Desc // only for servers, like the metrics in the field table
+	all    []metric
+	table  []metric
 }
 
 func newNodeCollector(node Node) *nodeCollector {
@@ -41,9 +46,10 @@ func newNodeCollector(node Node) *nodeCollector {
 		return 0
 	}
 	return &nodeCollector{
-		node:  node,
-		build: prometheus.NewDesc("lockerd_build_info", "1, with the node's version, name and role.", []string{"version", "name", "role"}, nil),
-		ended: prometheus.NewDesc("lockerd_orders_ended_total", "Orders that have ended since the cluster began, by reason.", []string{"reason"}, nil),
+		node:   node,
+		build:  prometheus.NewDesc("lockerd_build_info", "1, with the node's version and name.", []string{"version", "name"}, nil),
+		checks: prometheus.NewDesc("lockerd_health", "Result of each health check: 0 fine, 1 notice, 2 warning, 3 critical. lockctl status says what to do.", []string{"check"}, nil),
+		ended:  prometheus.NewDesc("lockerd_orders_ended_total", "Orders that have ended since the cluster began, by reason.", []string{"reason"}, nil),
 		all: []metric{
 			series("disk_free_bytes", "Free bytes on the disk with the data directory; -1 if the node has no data directory.", gauge, func(s *api.Status) float64 { return float64(s.DiskFree) }),
 			series("disk_low", "1 if free disk space is too low: as leader, the node then refuses new locks.", gauge, func(s *api.Status) float64 { return yes(s.DiskLow) }),
@@ -60,18 +66,22 @@ func newNodeCollector(node Node) *nodeCollector {
 				}
 				return float64(n)
 			}),
+			series("last_backup_time_seconds", "When the node made its latest automatic backup, in seconds since 1970; 0 if it has made none.", gauge, func(s *api.Status) float64 { return float64(max(s.LastBackup.Unix(), 0)) }),
 			series("raft_term", "The term: it grows with every election.", gauge, func(s *api.Status) float64 { return float64(s.Term) }),
 		},
 		table: []metric{
 			series("raft_commit_index", "Last log entry known to be committed.", gauge, func(s *api.Status) float64 { return float64(s.Commit) }),
 			series("raft_applied_index", "Last log entry applied to this node's table.", gauge, func(s *api.Status) float64 { return float64(s.Applied) }),
+			series("commit_latency_seconds", "Average time to commit a log entry in the last one to two minutes; 0 on followers, and without entries.", gauge, func(s *api.Status) float64 { return s.CommitMS / 1000 }),
+			series("disk_write_seconds", "Average time to write to the log on disk in the last one to two minutes; 0 without writes.", gauge, func(s *api.Status) float64 { return s.DiskWriteMS / 1000 }),
+			series("longest_wait_seconds", "How long the oldest waiter has waited.", gauge, func(s *api.Status) float64 { return float64(s.LongestWaitMS) / 1000 }),
 			series("locks", "Locks held or waited for.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Locks) }),
 			series("holds", "Holds.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Holds) }),
 			series("waits", "Requests queued.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Waits) }),
 			series("table_nodes", "Nodes that are registered in the table.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Nodes) }),
 			series("orders", "Orders that are open.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Orders) }),
-			series("grants_total", "Holds granted since the cluster began.", counter, func(s *api.Status) float64 { return float64(s.Counts.Fence) }),
-			series("queued_total", "Requests ever queued since the cluster began.", counter, func(s *api.Status) float64 { return float64(s.Counts.Ticket) }),
+			series("grants_total", "Holds granted since the cluster began.", counter, func(s *api.Status) float64 { return float64(s.Counts.Fence - s.Counts.Floor) }),
+			series("queued_total", "Requests ever queued since the cluster began.", counter, func(s *api.Status) float64 { return float64(s.Counts.Ticket - s.Counts.Floor) }),
 		},
 	}
 }
@@ -79,6 +89,7 @@ func newNodeCollector(node Node) *nodeCollector {
 // Describe implements prometheus.Collector.
 func (c *nodeCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.build
+	ch <- c.checks
 	ch <- c.ended
 	for _, m := range append(c.all, c.table...) {
 		ch <- m.desc
@@ -94,7 +105,16 @@ func (c *nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.NewInvalidMetric(c.build, err)
 		return
 	}
-	ch <- prometheus.MustNewConstMetric(c.build, prometheus.GaugeValue, 1, s.Version, s.Name, s.Role)
+	ch <- prometheus.MustNewConstMetric(c.build, prometheus.GaugeValue, 1, s.Version, s.Name)
+	for _, check := range health.Checks {
+		worst := 0.0
+		for _, p := range s.Problems {
+			if p.Check == check {
+				worst = max(worst, severities[p.Severity])
+			}
+		}
+		ch <- prometheus.MustNewConstMetric(c.checks, prometheus.GaugeValue, worst, check)
+	}
 	list := c.all
 	if s.Counts != nil {
 		list = append(list[:len(list):len(list)], c.table...)

@@ -36,9 +36,8 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 
 // openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of
 // the order. The stream of an attached order ends when the order is closed. Any other stream
-// ends when the order is frozen or closed. If the connection ends early, an attached order
-// ends too. Any other order ends only if the stream has not reported the state "frozen" yet,
-// because its requester would not know that the order is frozen.
+// ends when the order is frozen or closed. If the connection ends before the stream
+// does, the node ends the order: the requester could otherwise not know that it is frozen.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.admin(w, r)
 	if !ok {

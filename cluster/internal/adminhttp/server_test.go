@@ -166,7 +166,7 @@ func TestHTTPMetrics(t *testing.T) {
 	_, body := nodetest.Get(t, s.URL+"/metrics")
 	for _, want := range []string{
 		"lockerd_holds 2\n", "lockerd_waits 2\n", "lockerd_grants_total 2\n", "lockerd_raft_term 7\n", "lockerd_ready 1\n",
-		"lockerd_servers 2\n", "lockerd_servers_reachable 1\n", `lockerd_build_info{name="n1",role="follower",version="2.0"} 1`,
+		"lockerd_servers 2\n", "lockerd_servers_reachable 1\n", `lockerd_build_info{name="n1",version="2.0"} 1`,
 		"go_goroutines ", "process_open_fds ",
 	} {
 		if !strings.Contains(body, want) {

@@ -66,7 +66,7 @@ type session struct {
 	since     time.Time                  // start of the idle time: the connection's start, or the end of the last request or hold
 	held      map[fsm.Fence]*sessionHold // proto 2: the client is told when one of these holds ends
 	last      *sessionHold               // proto 2: the hold that the last LOCK got; nil if it got none
-	restarted bool                       // the client has sent RESTART, and the log says so
+	restarted bool                       // the client has sent RESTART before; only the first one logs a warning
 	hasAnchor bool                       // ANCHOR was answered
 	admit     func(net.Conn)             // starts the session of a stream that this connection carries; nil if it can carry none
 	waiting   bool                       // a LOCK waits, and waitEnd is the read deadline

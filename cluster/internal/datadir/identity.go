@@ -26,6 +26,9 @@ const (
 	// log is in raft.db. In format 4 it may be in segments, which older releases do not know.
 	boltVersion    = 3
 	segmentVersion = 4
+
+	// Format 5 has a Seed.
+	seedVersion = 5
 )
 
 // Identity is the content of the file that identifies the node of a data directory. ID is the
@@ -43,6 +46,8 @@ type Identity struct {
 
 	Removed  bool `json:"removed,omitempty"`  // the node was removed from the cluster; its data must not be used again
 	Segments bool `json:"segments,omitempty"` // the move of the log to segments is complete, so missing segments mean damage
+
+	Seed *Seed `json:"seed,omitempty"` // set by a restore or a recovery, until lockerd has created the new cluster
 
 	path string
 }
@@ -76,8 +81,8 @@ func Open(dir string) (*Identity, error) {
 	if err := json.Unmarshal(b, id); err != nil || id.ID == "" {
 		return nil, fmt.Errorf("%s is damaged: restore it from a backup, or move %s away and let the node join as a new one", path, dir)
 	}
-	if id.Version > segmentVersion {
-		return nil, fmt.Errorf("%s was written by a newer lockerd (format %d, this one knows %d): upgrade this node", path, id.Version, segmentVersion)
+	if id.Version > seedVersion {
+		return nil, fmt.Errorf("%s was written by a newer lockerd (format %d, this one knows %d): upgrade this node again; to keep the older version, move %s away and let the node join as a new one", path, id.Version, seedVersion, dir)
 	}
 	if id.Version < boltVersion {
 		return nil, fmt.Errorf("%s was written by an older lockerd, whose data has no checksums (format %d, this one needs %d): move %s away and let the node join as a new one", path, id.Version, boltVersion, dir)

@@ -74,6 +74,7 @@ type Config struct {
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
+	Related   func(a, b string) bool     // whether one of two clusters continues for the other, so that their nodes may meet; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when a process has ended; repeated calls do no harm
@@ -264,6 +265,20 @@ func (g *Gossip) Servers() []Member {
 	return g.pick(func(m Member) bool { return !m.Agent && m.Addr != "" })
 }
 
+// Foreign returns the live servers of other clusters, sorted by name.
+func (g *Gossip) Foreign() (list []Member) {
+	own := g.Cluster()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for id := range g.lastAddr { // it has only servers
+		if m := g.members[id]; own != "" && m.Cluster != "" && m.Cluster != own {
+			list = append(list, m)
+		}
+	}
+	slices.SortFunc(list, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
 func (g *Gossip) pick(wanted func(Member) bool) (list []Member) {
 	own := g.Cluster()
 	g.mu.Lock()
@@ -413,7 +428,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 		g.foreign[m.Cluster] = true
 	}
 	g.mu.Unlock()
-	if warnOfCluster {
+	if warnOfCluster && (g.Related == nil || !g.Related(own, m.Cluster)) {
 		g.log.Error("a node of another cluster has connected by gossip: correct --join, or start one of the two nodes with an empty --data-dir",
 			"name", m.Name, "addr", node.Address(), "cluster", m.Cluster, "own", own)
 	}

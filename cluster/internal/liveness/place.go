@@ -12,9 +12,10 @@ import (
 // is PROC_PID_INIT_INO, the same everywhere (include/linux/proc_ns.h).
 const InitialNamespace = "4026531836"
 
-// Place says which processes this node watches. They are the processes of its kernel's boot
-// and pid namespace, which clients name in their requests. Old clients name only the host, so
-// processes with this host's name count too. Host names must match exactly, since two hosts
+// Place says which processes this node watches. A client's request names the boot id and the
+// pid namespace of its process. The node watches the process if both are the node's own. Old
+// clients name only the host, so their processes count if they have this host's name.
+// Host names must match exactly, since two hosts
 // must never be taken for each other. Processes of past boots count too: the watcher finds at
 // once that they are dead. Processes in containers also count if the node runs in the host's
 // own pid namespace, because it sees them all from there.
@@ -40,7 +41,8 @@ func (p Place) Has(q fsm.Process) bool {
 	return p.Counts(q) || q.PID > 0 && p.Below && boot == own || p.Outlived(q)
 }
 
-// Counts reports whether a process is named by its pid in this node's pid namespace.
+// Counts reports whether q.PID is a pid of this node's pid namespace, in the current boot. If q
+// names no boot, its host name decides.
 func (p Place) Counts(q fsm.Process) bool {
 	if q.PID < 1 || q.Boot == "" {
 		return q.PID > 0 && slices.Contains(p.Hosts, q.Host)

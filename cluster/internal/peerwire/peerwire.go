@@ -15,24 +15,26 @@ import (
 // server sends answers and events. The first frames are hello and welcome.
 const (
 	// From the node that dialed.
-	FrameHello       = 'h' // Hello as JSON
-	FramePing        = 'i' // the incarnation and flags: see cluster/pings.go
-	FramePropose     = 'p' // proposals for the leader
-	FrameAsk         = 'a' // id, method, payload
-	FrameAnchorReply = 'n' // the answer to FrameAnchorQuery: id, []fsm.Fence as JSON
+	FrameHello      = 'h' // Hello as JSON
+	FramePing       = 'i' // the incarnation and flags: see cluster/pings.go
+	FramePropose    = 'p' // proposals for the leader
+	FrameAsk        = 'a' // id, method, payload
+	FrameQueryReply = 'n' // the answer to a query: id, JSON
 
 	// From the server.
-	FrameWelcome     = 'w' // Welcome as JSON
-	FrameLeader      = 'l' // Leader as JSON, whenever it changes
-	FramePong        = 'o' // the answer to FramePing
-	FrameResults     = 'r' // the answers to proposals: number of the request, result, and so on
-	FrameBounced     = 'b' // a proposal was refused, because the server does not lead
-	FrameEvents      = 'e' // events that concern the node's clients, or the processes of an agent's host
-	FrameReply       = 'y' // id, status, payload
-	FrameRemoved     = 'x' // the node was removed: id of the cluster
-	FrameGivenUp     = 'g' // the node's incarnation, which is no longer in the table
-	FrameOrders      = 'd' // events of orders in which the node has a part; without other nodes' parts
-	FrameAnchorQuery = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
+	FrameWelcome      = 'w' // Welcome as JSON
+	FrameLeader       = 'l' // Leader as JSON, whenever it changes
+	FramePong         = 'o' // the answer to FramePing: a health.Report
+	FrameResults      = 'r' // the answers to proposals: number of the request, result, and so on
+	FrameBounced      = 'b' // a proposal was refused, because the server does not lead
+	FrameEvents       = 'e' // events that concern the node's clients, or the processes of an agent's host
+	FrameReply        = 'y' // id, status, payload
+	FrameRemoved      = 'x' // the node was removed: id of the cluster
+	FrameGivenUp      = 'g' // the node's incarnation, which is no longer in the table
+	FrameOrders       = 'd' // events of orders in which the node has a part; without other nodes' parts
+	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
+	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
+	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
 )
 
 const (
@@ -93,7 +95,8 @@ const (
 	AskOwned       = 'c' // place -> []liveness.Hold: holds and waiters that end with its processes
 	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
 	AskInvite      = 'v' // invitation to form a new cluster
-	AskHealth      = 'h' // -> health
+	AskHealth      = 'h' // -> the state of the disk and of the log
+	AskReport      = 'p' // name of a node -> api.Status
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 

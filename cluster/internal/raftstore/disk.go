@@ -31,6 +31,9 @@ type Disk struct {
 	stable raft.StableStore
 	fail   func(error)
 
+	// Wrote is called after each write with the time of its start, if it is not nil.
+	Wrote func(began time.Time)
+
 	mu      sync.Mutex
 	writes  uint64         // number of writes begun so far; also the id of the latest
 	writing map[uint64]int // for each write in progress, by id: how many calls of Hung it has outlasted; Raft may delete log entries while it appends others
@@ -62,7 +65,11 @@ func (d *Disk) write(what string, f func() error) error {
 	id := d.writes
 	d.writing[id] = 0
 	d.mu.Unlock()
+	began := time.Now()
 	err := f()
+	if d.Wrote != nil {
+		d.Wrote(began)
+	}
 	d.mu.Lock()
 	delete(d.writing, id)
 	d.mu.Unlock()

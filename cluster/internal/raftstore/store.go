@@ -21,6 +21,9 @@ const (
 	snapshotsRetained = 3
 )
 
+// Owns reports whether a name in a data directory belongs to the stores.
+func Owns(name string) bool { return name == LogFile || name == SegmentDir || name == snapshotDir }
+
 // Stores are the places where Raft keeps its state.
 type Stores struct {
 	Log      raft.LogStore

@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+const (
+	// DefaultSettle is how long a new cluster grants nothing. It leaves the agents 15 s to find
+	// the cluster, and jobs that have lost their locks the rest to end.
+	DefaultSettle = time.Minute
+
+	// MaxSettle is the longest time to settle. No command ends that time early.
+	MaxSettle = time.Hour
+)
+
+// Restore prepares the data directory dir for a new cluster with this table. The directory must
+// be empty, or not exist. After its start, the cluster grants nothing for the time settle.
+func Restore(dir string, h Header, table *fsm.Snapshot, settle time.Duration) error {
+	if err := checkSettle(settle); err != nil {
+		return err
+	}
+	id, err := datadir.Open(dir)
+	if err != nil {
+		return err
+	}
+	unlock, err := id.Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if _, err := os.Stat(filepath.Join(dir, raftstore.LogFile)); id.Cluster != "" || !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s has the data of a server: give an empty or a new directory, or use lockctl recover to continue from that data", dir)
+	}
+	return seed(id, h, table, settle)
+}
+
+func checkSettle(settle time.Duration) error {
+	if settle < 0 || settle > MaxSettle {
+		return fmt.Errorf("the time to settle must be between 0 and %v", MaxSettle)
+	}
+	return nil
+}
+
+// seed stores a table in a data directory, and then marks the directory, so that lockerd
+// creates a cluster from the table.
+func seed(id *datadir.Identity, h Header, table *fsm.Snapshot, settle time.Duration) error {
+	if err := Save(id.SeedPath(), h, table); err != nil {
+		return fmt.Errorf("write the table to the data directory: %w", err)
+	}
+	return id.SetSeed(settle)
+}

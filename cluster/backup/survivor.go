@@ -1,0 +1,138 @@
+package backup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Survivor is the data of a stopped server whose cluster has lost its majority for good. No
+// lockerd can start with this data until Close is called.
+type Survivor struct {
+	Header Header       // Time is when a leader made the last entry of the log; zero if that is not known
+	Table  *fsm.Machine // with all entries of the log
+	Index  uint64       // of the last entry
+	Term   uint64       // of the last entry. Of several survivors, the one with the highest term, and then index, knows most
+	Others []string     // names of the other servers, or their addresses if the names are not known
+
+	id    *datadir.Identity
+	close func() error
+}
+
+// OpenSurvivor reads the data directory of a stopped server.
+func OpenSurvivor(dir string) (_ *Survivor, err error) {
+	if _, err := os.Stat(filepath.Join(dir, datadir.IdentityFile)); err != nil {
+		return nil, fmt.Errorf("cannot find the data of a server: %w (give the --data-dir of its lockerd)", err)
+	}
+	id, err := datadir.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	unlock, err := id.Lock()
+	if err != nil {
+		return nil, err
+	}
+	s := &Survivor{id: id, close: func() error { unlock(); return nil }}
+	defer func() {
+		if err != nil {
+			_ = s.Close()
+		}
+	}()
+	switch {
+	case id.Seed != nil:
+		return nil, fmt.Errorf("%s is prepared for a new cluster already: start lockerd", dir)
+	case id.Removed:
+		return nil, fmt.Errorf("the server of %s was removed from its cluster, so its data is old: use another server, or a backup", dir)
+	case id.Cluster == "":
+		return nil, fmt.Errorf("the server of %s has never belonged to a cluster: use another server, or a backup", dir)
+	}
+	stores, closeStores, err := raftstore.Open(raftstore.Options{
+		Dir: dir, ID: id.ID, Log: hclog.NewNullLogger(), Bolt: !id.Segments,
+		Moved: id.Segments, SetMoved: id.SetSegments, AllowSegments: id.AllowSegments,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.close = func() error { defer unlock(); return closeStores() }
+	servers, err := s.replay(stores)
+	if err != nil {
+		return nil, fmt.Errorf("read the data in %s: %w", dir, err)
+	}
+	names, _ := datadir.LoadNames(dir) // they are only for people to read
+	s.Header.Cluster, s.Header.Node, s.Header.Stale = id.Cluster, names[id.ID], true
+	for _, v := range servers.Servers {
+		if string(v.ID) != id.ID {
+			s.Others = append(s.Others, cmp.Or(names[string(v.ID)], string(v.Address)))
+		}
+	}
+	return s, nil
+}
+
+// replay makes the table from the newest snapshot and the log, and returns the latest list of
+// servers. It also applies the entries that this server does not know to be committed: the lost
+// servers may have committed them. raft.RecoverCluster does the same.
+func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration, err error) {
+	r := replica.New(replica.Hooks{})
+	snapshots, err := stores.Snapshot.List()
+	if err != nil {
+		return servers, err
+	}
+	for _, listed := range snapshots {
+		meta, content, err := stores.Snapshot.Open(listed.ID)
+		if err != nil {
+			continue // raftstore.Open has checked that the log follows the first undamaged one
+		}
+		if err := r.Restore(content); err != nil {
+			return servers, err
+		}
+		s.Index, s.Term, servers = meta.Index, meta.Term, meta.Configuration
+		break
+	}
+	last, err := stores.Log.LastIndex()
+	if err != nil {
+		return servers, err
+	}
+	for i := s.Index + 1; i <= last; i++ {
+		var l raft.Log
+		if err := stores.Log.GetLog(i, &l); err != nil {
+			return servers, fmt.Errorf("log entry %d: %w", i, err)
+		}
+		s.Index, s.Term, s.Header.Time = l.Index, l.Term, l.AppendedAt
+		switch l.Type {
+		case raft.LogConfiguration:
+			servers = raft.DecodeConfiguration(l.Data)
+		case raft.LogCommand:
+			if err, failed := r.Apply(&l).(error); failed {
+				return servers, err
+			}
+		}
+	}
+	if s.Index == 0 {
+		return servers, errors.New("the log is empty: use another server, or a backup")
+	}
+	r.View(func(m *fsm.Machine) { s.Table = m })
+	return servers, nil
+}
+
+// Recover prepares the data directory for a new cluster with the survivor's table. After its
+// start, the cluster grants nothing for the time settle.
+func (s *Survivor) Recover(settle time.Duration) error {
+	if err := checkSettle(settle); err != nil {
+		return err
+	}
+	return seed(s.id, s.Header, s.Table.Snapshot(), settle)
+}
+
+// Close closes the files of the data directory.
+func (s *Survivor) Close() error { return s.close() }

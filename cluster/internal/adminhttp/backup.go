@@ -1,0 +1,52 @@
+package adminhttp
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// backupNode is a node that can copy its table. Node cannot get this method, because other
+// programs implement that interface.
+type backupNode interface {
+	Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error)
+}
+
+// snapshot answers GET /v1/snapshot[?stale=1] with a backup.
+func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.admin(w, r)
+	if !ok {
+		return
+	}
+	stale, err := flag(r, "stale")
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	node, ok := p.node.(backupNode)
+	if !ok {
+		fail(w, http.StatusNotImplemented, errors.New("this node makes no backups"))
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	h, table, err := node.Backup(ctx, stale)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	err = backup.Write(steadyWriter{w}, h, table) // after an error, the reader finds no checksum
+	p.log.Info("backup", "stale", stale, "who", who.String(), "from", who.From, "error", err)
+}
+
+// steadyWriter gives each write a deadline of its own, so a long answer may take any time.
+type steadyWriter struct{ http.ResponseWriter }
+
+func (w steadyWriter) Write(b []byte) (int, error) {
+	_ = extendDeadline(http.NewResponseController(w.ResponseWriter)) // if it fails, so does the write
+	return w.ResponseWriter.Write(b)
+}

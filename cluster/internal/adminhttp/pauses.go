@@ -1,0 +1,108 @@
+package adminhttp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// pauses answers GET /v1/pauses.
+func (p *webPort) pauses(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.reader(w, r)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
+	answer(w, http.StatusOK, view.Pauses(p.access.Visible(who, t)))
+}
+
+// pause answers POST /v1/pause and POST /v1/resume.
+func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.admin(w, r)
+	if !ok {
+		return
+	}
+	var req api.PauseRequest
+	if code, err := readJSON(r, &req); err != nil {
+		fail(w, code, err)
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	c, err := p.readPause(ctx, req)
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	c.By = orderedBy(who)
+	verb := strings.TrimPrefix(r.URL.Path, "/v1/")
+	got, err := p.changePause(ctx, c, verb == "resume")
+	p.log.Info(verb, "scope", c.Scope.String(), "name", transport.Excerpt(c.Name), "reason", transport.Excerpt(c.Reason), "who", who.String(), "from", who.From, "error", err)
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	answer(w, http.StatusOK, got)
+}
+
+// readPause makes the command for a request. It replaces the name of a node by that of its host.
+func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
+	scope := slices.Index([]string{fsm.ScopePrefix: api.ScopePrefix, fsm.ScopeLock: api.ScopeLock, fsm.ScopeHost: api.ScopeHost}, req.Scope)
+	if scope < 0 {
+		return fsm.Pause{}, errors.New(`"scope" must be "lock", "prefix" or "host"`)
+	}
+	c := fsm.Pause{Scope: fsm.Scope(scope), Name: transport.FromUTF8(req.Name), Reason: transport.FromUTF8(req.Reason)}
+	if c.Scope == fsm.ScopeHost {
+		members, _ := p.node.Members(ctx) // without them, the name counts as that of a host
+		if i := slices.IndexFunc(members, func(m api.Member) bool { return m.Name == c.Name }); i >= 0 {
+			c.Name = cmp.Or(members[i].Host, c.Name)
+		}
+		c.Name = fsm.LowerHost(strings.TrimSuffix(c.Name, "."))
+	}
+	return c, fsm.Validate(c)
+}
+
+// changePause begins a pause, or ends it, and describes it.
+func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.Pause, error) {
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		return api.Pause{}, err
+	}
+	i := slices.IndexFunc(t.Pauses, func(v fsm.Paused) bool { return v.Scope == c.Scope && v.Name == c.Name })
+	var command fsm.Command = c
+	switch {
+	case end && i < 0:
+		return api.Pause{}, Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
+	case t.Format < fsm.FormatPauses:
+		return api.Pause{}, Refusal("grants can be paused once all nodes are upgraded and connected: lockctl status names the others")
+	case end:
+		command = fsm.Unpause{Scope: c.Scope, Name: c.Name}
+	}
+	res, err := p.node.Submit(ctx, command)
+	switch {
+	case err != nil:
+		return api.Pause{}, fmt.Errorf("the command may or may not have taken effect: %w", err)
+	case res.Code == fsm.Refused:
+		return api.Pause{}, Refusal(res.Reason)
+	case i >= 0:
+		t.Pauses = t.Pauses[i : i+1]
+	default:
+		t.Pauses = fsm.Pauses{{Pause: c, Since: t.Now}}
+	}
+	return view.Pauses(t).Pauses[0], nil
+}

@@ -1,0 +1,128 @@
+// Package autobackup saves the lock table at regular times, and removes old backups.
+//
+// The names of the files have the node's name and the end of its cluster's id. So several nodes
+// can share a directory, and a cluster that was started again without its data never removes the
+// backups that it could be restored from.
+package autobackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/atomicfile"
+)
+
+const (
+	timeFormat = "20060102T150405Z"
+	suffix     = ".backup"
+
+	// retryEvery is the longest pause after a failure.
+	retryEvery = 30 * time.Second
+)
+
+// Config says where backups go, and how often.
+type Config struct {
+	Dir   string        // it is created if it does not exist; "" means no automatic backups
+	Every time.Duration // default 1 h
+	Keep  int           // how many backups stay; default 48
+}
+
+// Schedule makes the automatic backups of a node.
+type Schedule struct {
+	Config
+	Log     hclog.Logger
+	Capture func(context.Context) (backup.Header, *fsm.Snapshot, error)
+
+	mu     sync.Mutex
+	last   time.Time
+	failed error
+}
+
+// State returns the time of the latest backup, and the error of the latest attempt.
+func (s *Schedule) State() (last time.Time, failed error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last, s.failed
+}
+
+// Run makes backups until ctx ends.
+func (s *Schedule) Run(ctx context.Context) {
+	for s.Dir != "" {
+		last, err := s.saveIfDue(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		wait := min(time.Until(last.Add(s.Every)), s.Every)
+		s.mu.Lock()
+		if err == nil {
+			s.last = last
+		} else if wait = min(s.Every, retryEvery); s.failed == nil {
+			s.Log.Error("the automatic backup failed; will retry", "error", err)
+		}
+		s.failed = err
+		s.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+	}
+}
+
+// saveIfDue makes a backup, unless the newest one in the directory is recent. So a node that
+// restarts again and again does not replace all old backups. It returns the time of the newest.
+func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
+	h, table, err := s.Capture(ctx)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("read the table: %w", err)
+	}
+	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+		return time.Time{}, err
+	}
+	prefix := fmt.Sprintf("%s-%s-", url.PathEscape(h.Node), h.Cluster[max(len(h.Cluster)-8, 0):])
+	path := func(t time.Time) string { return filepath.Join(s.Dir, prefix+t.UTC().Format(timeFormat)+suffix) }
+	times, err := s.list(prefix, h.Time)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if n := len(times); n == 0 || h.Time.Sub(times[n-1]) >= s.Every {
+		now := h.Time.Truncate(time.Second)
+		if err := backup.Save(path(now), h, table); err != nil {
+			return time.Time{}, err
+		}
+		s.Log.Debug("backup saved", "file", path(now))
+		times = append(times, now)
+	}
+	for _, t := range times[:max(len(times)-s.Keep, 0)] {
+		err = errors.Join(err, os.Remove(path(t)))
+	}
+	return times[len(times)-1], err
+}
+
+// list returns the times of this node's backups, the oldest first. It leaves out times after
+// now, which come from a wrong clock. It removes the unfinished files that a crash has left.
+func (s *Schedule) list(prefix string, now time.Time) (times []time.Time, err error) {
+	entries, err := os.ReadDir(s.Dir) // sorted by name
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), atomicfile.TempPrefix+prefix) {
+			_ = os.Remove(filepath.Join(s.Dir, e.Name())) // if this fails, the next call tries again
+		}
+		if rest, ok := strings.CutPrefix(e.Name(), prefix); ok {
+			if t, err := time.Parse(timeFormat+suffix, rest); err == nil && !t.After(now) {
+				times = append(times, t)
+			}
+		}
+	}
+	return times, err
+}

@@ -1,0 +1,66 @@
+package autobackup
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func TestScheduleKeepsOnlyItsOwnLatestBackups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "new")
+		// run runs a node for some time. The simulated clock begins at midnight.
+		run := func(node, cluster string, d time.Duration, failure error) (time.Time, error) {
+			s := &Schedule{Config: Config{Dir: dir, Every: time.Hour, Keep: 2}, Log: hclog.NewNullLogger()}
+			s.Capture = func(context.Context) (backup.Header, *fsm.Snapshot, error) {
+				return backup.Header{Node: node, Cluster: strings.Repeat(cluster, 32), Time: time.Now()}, fsm.New().Snapshot(), failure
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			defer cancel()
+			s.Run(ctx)
+			return s.State()
+		}
+		run("n1", "a", 150*time.Minute, nil)
+		for _, name := range []string{".tmp-n1-aaaaaaaa-x", ".tmp-other", "n1-aaaaaaaa-notes.backup"} {
+			if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for range 5 { // restarts make no further backups
+			if last, err := run("n1", "a", time.Minute, nil); err != nil || last.UTC().Format("15:04") != "02:00" {
+				t.Errorf("after a restart: got the last backup at %v, %v; want 02:00", last, err)
+			}
+		}
+		run("n1", "b", time.Minute, nil)
+		run("../n2", "a", time.Minute, nil)
+		if _, err := run("n1", "a", 3*time.Hour, errors.New("no leader")); err == nil {
+			t.Error("the failure is not reported")
+		}
+		entries, _ := os.ReadDir(dir)
+		var got []string
+		for _, e := range entries {
+			got = append(got, e.Name())
+		}
+		want := []string{
+			"..%2Fn2-aaaaaaaa-20000101T023600Z.backup", ".tmp-other", "n1-aaaaaaaa-20000101T010000Z.backup",
+			"n1-aaaaaaaa-20000101T020000Z.backup", "n1-aaaaaaaa-notes.backup", "n1-bbbbbbbb-20000101T023500Z.backup",
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("got the files %q, want %q", got, want)
+		}
+		if _, _, err := backup.Load(filepath.Join(dir, want[3])); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,92 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	// SeedFile has the table from which a restored or recovered cluster begins, as a backup.
+	SeedFile = "origin.backup"
+
+	// A cluster's id has 32 characters. The id of a successor keeps the first familyLength of
+	// them. A hyphen follows, and then the time of its creation: Unix milliseconds, in hex.
+	idLength     = 32
+	familyLength = 20
+)
+
+// Seed says that lockerd must replace all data of the directory by a new cluster, which begins
+// with the table in SeedFile.
+type Seed struct {
+	SettleMS int64 `json:"settle_ms"` // how long the new cluster grants nothing
+}
+
+// SeedPath returns the path of SeedFile.
+func (id *Identity) SeedPath() string { return filepath.Join(filepath.Dir(id.path), SeedFile) }
+
+// SetSeed marks the directory for a new cluster. Releases that do not know seeds refuse it.
+func (id *Identity) SetSeed(settle time.Duration) error {
+	id.Version, id.Seed = seedVersion, &Seed{SettleMS: settle.Milliseconds()}
+	return id.Save()
+}
+
+// Begin makes this the identity of a new server of a new cluster, whose log is in raft.db.
+func (id *Identity) Begin(server, cluster string) error {
+	id.Version, id.Seed, id.Segments = boltVersion, nil, false
+	id.ID, id.Cluster = server, cluster
+	return id.Save()
+}
+
+// Lock keeps other programs from replacing the data of the directory, until unlock is called. It
+// then reads the identity again, since another program may have changed it before.
+func (id *Identity) Lock() (unlock func(), err error) {
+	dir, err := os.Open(filepath.Dir(id.path))
+	if err != nil {
+		return nil, err
+	}
+	var fresh *Identity
+	switch err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {
+	case errors.Is(err, syscall.EWOULDBLOCK):
+		err = fmt.Errorf("%s is in use by another lockerd or lockctl: wait until that program has ended", dir.Name())
+	case err != nil:
+		err = fmt.Errorf("lock %s: %w", dir.Name(), err)
+	default:
+		fresh, err = Open(dir.Name())
+	}
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	*id = *fresh
+	return func() { _ = dir.Close() }, nil
+}
+
+// IsID reports whether text has the form of a cluster's id.
+func IsID(text string) bool {
+	return len(text) == idLength && strings.Trim(text, "0123456789abcdef-") == ""
+}
+
+// SuccessorID makes the id of a cluster that continues for a lost one.
+func SuccessorID(lost string, now time.Time) string {
+	return fmt.Sprintf("%s-%011x", lost[:familyLength], max(now.UnixMilli(), created(lost)+1))
+}
+
+// Related reports whether two clusters go back to the same first cluster.
+func Related(a, b string) bool { return IsID(a) && IsID(b) && a[:familyLength] == b[:familyLength] }
+
+// Succeeds reports whether cluster a is related to cluster b, and was created later.
+func Succeeds(a, b string) bool { return Related(a, b) && created(a) > created(b) }
+
+// created returns the time in the id of a successor, and 0 for other clusters.
+func created(id string) int64 {
+	if id[familyLength] != '-' {
+		return 0
+	}
+	ms, _ := strconv.ParseInt(id[familyLength+1:], 16, 64)
+	return ms
+}

@@ -1,0 +1,260 @@
+// Package health decides whether a node is healthy, and says what to do if it is not. The
+// status, /readyz, the metrics, the console and lockctl doctor all show its results. It only
+// judges the facts that the node passes to it.
+package health
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	slowDisk   = 100 * time.Millisecond // average time of a write to the log
+	clockApart = 2 * time.Second
+	longFreeze = 5 * time.Minute
+	maxListed  = 5 // names in one text
+)
+
+// Checks are the names of all checks.
+var Checks = []string{
+	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
+	"upgrade", "backup", "freeze", "wait", "settle", "pause",
+}
+
+// Local are the facts that decide whether a node is ready.
+type Local struct {
+	Stopped    error    // why the node stops
+	NoLeader   error    // set while the node is not connected to a leader
+	ClosedPort net.Addr // a client port that is not open
+	DataDir    string
+	DiskLow    bool
+	DiskFree   int64 // bytes
+}
+
+// Facts are all that the checks look at.
+type Facts struct {
+	Local
+	Name      string
+	Bootstrap string   // why this new server has no cluster yet
+	Join      []string // addresses at which the node looks for others
+	Servers   []api.ServerStatus
+	Reports   map[string]Report // by the id of the server, for this node and for connected servers
+	Members   []api.Member
+	Foreign   []string // names of live servers of other clusters
+	Outdated  []string // nodes that keep the cluster from using the latest format
+	Backup    error    // why the latest automatic backup failed
+	LongWait  time.Duration
+	Table     Table
+}
+
+// Table is what the checks need of the lock table. An agent has the zero value.
+type Table struct {
+	Now     fsm.Millis
+	Oldest  *fsm.Wait
+	Orders  []*fsm.Order
+	Pauses  fsm.Pauses
+	Settled fsm.Millis
+}
+
+// TableOf reads a table. The parameter now is the replicated time.
+func TableOf(m *fsm.Machine, now fsm.Millis) Table {
+	open, _ := m.Orders()
+	return Table{Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled()}
+}
+
+// LongestWait returns how long the oldest waiter has waited.
+func (t Table) LongestWait() time.Duration {
+	if t.Oldest == nil {
+		return 0
+	}
+	return t.since(t.Oldest.Since)
+}
+
+func (t Table) since(then fsm.Millis) time.Duration {
+	return time.Duration(t.Now-then) * time.Millisecond
+}
+
+// Ready returns nil if the node can serve clients, and otherwise the first reason why not.
+func (l Local) Ready() error {
+	switch {
+	case l.Stopped != nil:
+		return l.Stopped
+	case l.NoLeader != nil:
+		return l.NoLeader
+	case l.DiskLow:
+		return fmt.Errorf("%s: %s", l.fullDisk(), makeRoom)
+	case l.ClosedPort != nil:
+		return errors.New(l.closedPort())
+	}
+	return nil
+}
+
+const makeRoom = "make room, because a leader with a full disk refuses new locks"
+
+func (l Local) fullDisk() string {
+	return fmt.Sprintf("the disk of %s is nearly full, with %d MB free", l.DataDir, l.DiskFree>>20)
+}
+
+func (l Local) closedPort() string {
+	return fmt.Sprintf("the client port %s is not open yet", l.ClosedPort)
+}
+
+// findings collects problems.
+type findings []api.Problem
+
+func (p *findings) add(severity, check, do, format string, args ...any) {
+	*p = append(*p, api.Problem{Check: check, Severity: severity, Text: fmt.Sprintf(format, args...), Do: do})
+}
+
+// Problems runs all checks. The worst problem comes first. There is a critical one if and only if
+// [Local.Ready] returns an error.
+func (f *Facts) Problems() []api.Problem {
+	var p findings
+	f.checkNode(&p)
+	f.checkServers(&p)
+	f.checkMembers(&p)
+	f.checkTable(&p)
+	order := []string{api.Critical, api.Warning, api.Notice}
+	slices.SortStableFunc(p, func(a, b api.Problem) int { return slices.Index(order, a.Severity) - slices.Index(order, b.Severity) })
+	return p
+}
+
+func (f *Facts) checkNode(p *findings) {
+	switch {
+	case f.Stopped != nil:
+		p.add(api.Critical, "stopped", "see the log of lockerd", "%v", f.Stopped)
+	case f.NoLeader != nil && f.Bootstrap != "":
+		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
+			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(true)))
+	case f.NoLeader != nil && len(f.servers(false)) == 0:
+		p.add(api.Critical, "majority", "wait for the election; if this lasts, check --join, the keys and the firewall", "%v", f.NoLeader)
+	case f.NoLeader != nil:
+		p.add(api.Critical, "majority", "start the missing servers, or mend the network; if a majority is lost for good, see lockctl recover --help",
+			"%v; missing: %s", f.NoLeader, listed(f.servers(false)))
+	case f.ClosedPort != nil:
+		p.add(api.Critical, "client-port", "wait a second; if this lasts, another program has taken the port", "%s", f.closedPort())
+	}
+	if f.DiskLow {
+		p.add(api.Critical, "disk", makeRoom, "%s", f.fullDisk())
+	}
+	if f.Backup != nil && f.NoLeader == nil {
+		p.add(api.Warning, "backup", "check --backup-dir", "the automatic backup failed: %v", f.Backup)
+	}
+}
+
+func (f *Facts) joinText() string {
+	if len(f.Join) == 0 {
+		return ""
+	}
+	return " (--join names " + listed(f.Join) + ")"
+}
+
+// servers returns the names of the servers that are reachable, or of those that are not.
+func (f *Facts) servers(reachable bool) (names []string) {
+	for _, s := range f.Servers {
+		if s.Reachable == reachable {
+			names = append(names, cmp.Or(s.Name, s.Addr))
+		}
+	}
+	return names
+}
+
+func (f *Facts) checkServers(p *findings) {
+	for _, s := range f.Servers {
+		name, r := cmp.Or(s.Name, s.ID), f.Reports[s.ID]
+		if !s.Reachable && f.NoLeader == nil {
+			p.add(api.Warning, "server", "start it; if it is lost for good, run lockctl remove "+name, "server %s is not reachable", name)
+		}
+		if r.DiskLow && name != f.Name {
+			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
+		}
+		if r.DiskWrite >= slowDisk {
+			p.add(api.Warning, "slow-disk", "give its data directory a disk that other programs do not keep busy",
+				"server %s needs %v on average to write to its disk", name, r.DiskWrite.Round(time.Millisecond))
+		}
+		if r.Ahead.Abs() >= clockApart {
+			p.add(api.Warning, "clock", "run NTP on both hosts; locks do not depend on clocks, but tokens, logs and restores do",
+				"the clock of server %s is %v %s that of %s", name, r.Ahead.Abs().Round(time.Second), map[bool]string{true: "ahead of", false: "behind"}[r.Ahead > 0], f.Name)
+		}
+	}
+}
+
+func (f *Facts) checkMembers(p *findings) {
+	versions, names := make(map[string][]string), make(map[string]int)
+	var insecure, twice []string
+	for _, m := range f.Members {
+		if m.Note != "" {
+			p.add(api.Warning, "members", "see lockctl members", "%s %s", m.Name, m.Note)
+			continue
+		}
+		if m.Version != "" {
+			versions[m.Version] = append(versions[m.Version], m.Name)
+		}
+		if names[m.Name]++; names[m.Name] == 2 && !m.Unreachable {
+			twice = append(twice, m.Name)
+		}
+		if m.Insecure {
+			insecure = append(insecure, m.Name)
+		}
+	}
+	if len(f.Foreign) > 0 {
+		p.add(api.Warning, "clusters", "two clusters could both grant a lock: stop those servers, or correct their --join",
+			"servers of another cluster are in the gossip: %s", listed(f.Foreign))
+	}
+	if len(twice) > 0 {
+		p.add(api.Notice, "members", "give each node its own --name; after a restart, this ends by itself", "several nodes have the same name: %s", listed(twice))
+	}
+	if len(insecure) > 0 {
+		p.add(api.Notice, "members", "remove --insecure when all nodes have the key", "these nodes accept nodes without a key: %s", listed(insecure))
+	}
+	switch {
+	case len(f.Outdated) > 0 && f.NoLeader == nil && f.Bootstrap == "":
+		p.add(api.Notice, "upgrade", "upgrade or start these nodes, or remove them", "the upgrade is not complete: the cluster waits for %s", listed(f.Outdated))
+	case len(versions) > 1:
+		var parts []string
+		for _, v := range slices.Sorted(maps.Keys(versions)) {
+			parts = append(parts, v+" on "+listed(versions[v]))
+		}
+		p.add(api.Notice, "upgrade", "upgrade the older nodes", "the nodes run different versions: %s", strings.Join(parts[:min(len(parts), maxListed)], "; "))
+	}
+}
+
+// checkTable names no lock and no owner, because lock rules may hide them from the reader.
+func (f *Facts) checkTable(p *findings) {
+	t := f.Table
+	for _, o := range t.Orders {
+		if freezes := o.Action == "freeze" || o.Action == "fsfreeze"; freezes && o.State == fsm.OrderFrozen && t.since(o.Frozen) >= longFreeze {
+			p.add(api.Warning, "freeze", fmt.Sprintf("see lockctl orders; lockctl %s %d ends it", strings.Replace(o.Action, "freeze", "thaw", 1), o.ID),
+				"order %d of %s has been frozen for %v", o.ID, transport.Excerpt(o.By), t.since(o.Frozen).Round(time.Second))
+		}
+	}
+	if f.LongWait > 0 && t.LongestWait() >= f.LongWait {
+		p.add(api.Warning, "wait", "see lockctl locks; if such waits are usual here, raise --long-wait of lockerd",
+			"a request has waited for %v", t.LongestWait().Round(time.Second))
+	}
+	if t.Settled != 0 {
+		left := time.Duration(max(t.Settled, t.Now)-t.Now) * time.Millisecond
+		p.add(api.Notice, "settle", "wait", "the cluster was restored or recovered, and grants nothing for %v more", left.Round(time.Second))
+	}
+	if len(t.Pauses) > 0 {
+		p.add(api.Notice, "pause", "see lockctl pauses; lockctl resume ends a pause", "some grants are paused (pauses and drained hosts: %d)", len(t.Pauses))
+	}
+}
+
+// listed joins the first few names.
+func listed(names []string) string {
+	if len(names) > maxListed {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListed], ", "), len(names)-maxListed)
+	}
+	return strings.Join(names, ", ")
+}

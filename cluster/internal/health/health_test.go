@@ -1,0 +1,126 @@
+package health
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func healthy() *Facts {
+	return &Facts{
+		Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
+		Servers: []api.ServerStatus{{Name: "n1", ID: "1", Reachable: true}, {Name: "n2", ID: "2", Reachable: true}},
+		Members: []api.Member{{Name: "n1", Version: "1.0.0"}, {Name: "n2", Version: "1.0.0"}},
+		Table: Table{Now: 4_000_000, Oldest: &fsm.Wait{Since: 400_001}, Orders: []*fsm.Order{
+			{Action: "freeze", State: fsm.OrderFrozen, Frozen: 3_700_001}, {Action: "checkpoint", State: fsm.OrderFrozen},
+		}},
+	}
+}
+
+func TestEachTroubleIsFoundAndExplained(t *testing.T) {
+	if f := healthy(); len(f.Problems()) > 0 || f.Ready() != nil {
+		t.Fatalf("just below all limits: got %+v, want no problem", f.Problems())
+	}
+	noLeader := errors.New("no leader")
+	missing := slices.Clone(Checks)
+	for _, c := range []struct {
+		check, severity, says string
+		spoil                 func(*Facts)
+	}{
+		{"stopped", api.Critical, "disk: EIO", func(f *Facts) { f.Stopped = errors.New("disk: EIO") }},
+		{"bootstrap", api.Critical, "found so far: n1, n2 / start lockerd on all servers (--join names n3:1754)", func(f *Facts) {
+			f.NoLeader, f.Bootstrap, f.Join, f.Outdated = noLeader, "2 servers found", []string{"n3:1754"}, []string{"x"}
+		}},
+		{"majority", api.Critical, "missing: n2 / start the missing", func(f *Facts) { f.NoLeader, f.Servers[1].Reachable = noLeader, false }},
+		{"majority", api.Critical, "wait for the election", func(f *Facts) { f.NoLeader, f.Backup = noLeader, noLeader }},
+		{"disk", api.Critical, "with 3 MB free / make room", func(f *Facts) { f.DiskLow, f.DiskFree, f.Reports["1"] = true, 3<<20, Report{DiskLow: true} }},
+		{"disk", api.Warning, "server n2 is nearly full", func(f *Facts) { f.Reports["2"] = Report{DiskLow: true} }},
+		{"client-port", api.Critical, ":1751 is not open", func(f *Facts) { f.ClosedPort = &net.TCPAddr{Port: 1751} }},
+		{"server", api.Warning, "lockctl remove n2", func(f *Facts) { f.Servers[1].Reachable = false }},
+		{"slow-disk", api.Warning, "n2 needs 100ms", func(f *Facts) { f.Reports["2"] = Report{DiskWrite: slowDisk} }},
+		{"clock", api.Warning, "n2 is 1m0s behind that of n1", func(f *Facts) { f.Reports["2"] = Report{Ahead: -time.Minute} }},
+		{"members", api.Warning, "n2 has come back", func(f *Facts) { f.Members[1].Note = "has come back" }},
+		{"members", api.Notice, "same name: n1", func(f *Facts) { f.Members[1].Name = "n1" }},
+		{"members", api.Notice, "without a key: n2", func(f *Facts) { f.Members[1].Insecure = true }},
+		{"clusters", api.Warning, "a, b, c, d, e and 2 more", func(f *Facts) { f.Foreign = strings.Fields("a b c d e f g") }},
+		{"upgrade", api.Notice, "waits for n2 (2.0)", func(f *Facts) { f.Outdated = []string{"n2 (2.0)"} }},
+		{"upgrade", api.Notice, "1.0.0 on n1; 1.1.0 on n2", func(f *Facts) { f.Members[1].Version = "1.1.0" }},
+		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
+		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},
+		{"wait", api.Warning, "waited for 1h0m0s", func(f *Facts) { f.Table.Oldest.Since-- }},
+		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
+		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},
+	} {
+		f := healthy()
+		c.spoil(f)
+		got := f.Problems()
+		if len(got) != 1 || got[0].Check != c.check || got[0].Severity != c.severity || !strings.Contains(got[0].Text+" / "+got[0].Do, c.says) {
+			t.Errorf("got %+v, want only %s, %s, with %q", got, c.check, c.severity, c.says)
+		}
+		if ready := f.Ready() == nil; ready == (c.severity == api.Critical) {
+			t.Errorf("%s, %s: got ready %v", c.check, c.severity, ready)
+		}
+		missing = slices.DeleteFunc(missing, func(check string) bool { return check == c.check })
+	}
+	if len(missing) > 0 {
+		t.Errorf("the checks %q have no test", missing)
+	}
+}
+
+func TestWorstProblemComesFirst(t *testing.T) {
+	f := healthy()
+	f.Members[0].Insecure, f.Table.Oldest.Since, f.Backup, f.DiskLow = true, 0, errors.New("no space"), true
+	var got []string
+	for _, p := range f.Problems() {
+		got = append(got, p.Check)
+	}
+	if want := []string{"disk", "backup", "wait", "members"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSlowReportsAreNoClockDifference(t *testing.T) {
+	now := time.UnixMilli(1_800_000_000_000)
+	for _, ahead := range []time.Duration{0, time.Minute, -time.Minute} {
+		var h Heard
+		sent := Report{DiskLow: true, DiskWrite: 7 * time.Millisecond}
+		for i, delay := range []time.Duration{4 * time.Second, 0, 3 * time.Second} {
+			h.Note(sent.Append(nil, now.Add(ahead)), now.Add(delay))
+			if i == 0 && h.Report().Ahead != 0 {
+				t.Error("one slow report counts as a difference of the clocks")
+			}
+		}
+		h.Note(nil, now) // from an older release
+		if sent.Ahead = ahead; h.Report() != sent {
+			t.Errorf("got %+v, want %+v", h.Report(), sent)
+		}
+		for range clockSamples { // the clock was set
+			h.Note(sent.Append(nil, now), now)
+		}
+		if got := h.Report().Ahead; got != 0 {
+			t.Errorf("after the clock was set, it is %v ahead", got)
+		}
+	}
+}
+
+func TestMeanForgetsAfterTwoMinutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m Mean
+		m.Since(time.Now().Add(-3 * time.Second))
+		time.Sleep(90 * time.Second)
+		m.Since(time.Now().Add(-time.Second))
+		for _, want := range []time.Duration{2 * time.Second, time.Second, 0} {
+			if got := m.Value(); got != want {
+				t.Errorf("got %v, want %v", got, want)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}

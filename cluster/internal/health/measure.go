@@ -1,0 +1,102 @@
+package health
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Report is what a server tells other nodes about itself, in each answer to a ping.
+type Report struct {
+	DiskLow   bool
+	DiskWrite time.Duration // recent average
+	Ahead     time.Duration // how far its clock is ahead of this node's
+}
+
+// Append encodes a report: the byte 1 if the disk is nearly full and else 0, and then the
+// varints DiskWrite and Unix time, both in milliseconds.
+func (r Report) Append(b []byte, now time.Time) []byte {
+	if b = append(b, 0); r.DiskLow {
+		b[len(b)-1] = 1
+	}
+	return binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
+}
+
+// Heard keeps the latest reports of a server. The zero value is ready for use.
+type Heard struct {
+	mu     sync.Mutex
+	latest Report
+	ahead  []time.Duration
+}
+
+// clockSamples is the number of reports from which the difference of two clocks is taken.
+const clockSamples = 8
+
+// Note reads a report that has just arrived. It ignores a report that it cannot read: older
+// releases send none.
+func (h *Heard) Note(b []byte, now time.Time) {
+	if len(b) == 0 {
+		return
+	}
+	write, n := binary.Varint(b[1:])
+	if n <= 0 {
+		return
+	}
+	clock, k := binary.Varint(b[1+n:])
+	if k <= 0 {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.latest = Report{DiskLow: b[0]&1 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
+	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
+}
+
+// Report returns the latest report. A report that was slow to arrive makes the server's clock
+// look behind. So the fastest of the last reports counts, and one report alone says nothing.
+func (h *Heard) Report() Report {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r := h.latest
+	if len(h.ahead) > 1 {
+		r.Ahead = slices.Max(h.ahead)
+	}
+	return r
+}
+
+// Mean is the average of the durations of the last one to two minutes. The zero value is ready
+// for use.
+type Mean struct {
+	mu    sync.Mutex
+	began time.Time // of the present minute
+	sum   [2]time.Duration
+	count [2]int64
+}
+
+// Since adds the time that has passed since a start.
+func (m *Mean) Since(start time.Time) {
+	now := time.Now()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.age(now)
+	m.sum[0] += now.Sub(start)
+	m.count[0]++
+}
+
+// Value returns the average, or 0 if nothing was added lately.
+func (m *Mean) Value() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.age(time.Now())
+	return (m.sum[0] + m.sum[1]) / time.Duration(max(m.count[0]+m.count[1], 1))
+}
+
+func (m *Mean) age(now time.Time) {
+	switch passed := now.Sub(m.began); {
+	case passed >= 2*time.Minute:
+		m.began, m.sum, m.count = now, [2]time.Duration{}, [2]int64{}
+	case passed >= time.Minute:
+		m.began, m.sum, m.count = m.began.Add(time.Minute), [2]time.Duration{0, m.sum[0]}, [2]int64{0, m.count[0]}
+	}
+}

@@ -1,0 +1,103 @@
+// Package successor starts a cluster that continues for a lost one, and tells the nodes of the
+// lost cluster when to give way to it. Package backup prepares the data directory.
+//
+// # What must hold
+//
+//   - A successor has a new cluster id, and its server has a new Raft id. So the servers of the
+//     lost cluster cannot exchange log entries with it.
+//   - Create can be repeated after a crash at any step. The server serves only after the last one.
+//   - A cluster that goes on working never gives way: see [Watch].
+package successor
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/atomicfile"
+)
+
+// Create replaces the data of a directory by that of a new cluster, if its identity has a seed.
+// The cluster has one server, whose peer port is at addr.
+func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
+	if id.Seed == nil {
+		return nil
+	}
+	unlock, err := id.Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if id.Seed == nil { // another lockerd was faster
+		return nil
+	}
+	from, table, err := backup.Load(id.SeedPath())
+	if err != nil {
+		return fmt.Errorf("create the restored cluster: %w (empty the data directory, and run lockctl snapshot restore again)", err)
+	}
+	now := time.Now()
+	if now.Before(from.Time) {
+		log.Warn("the clock of this host is behind the time of the restored table: fences are only certain to grow if the clock is right", "table", from.Time)
+		now = from.Time.Add(time.Second)
+	}
+	settle := time.Duration(id.Seed.SettleMS) * time.Millisecond
+	table.Recover(uint32(now.Unix()), fsm.Millis(id.Seed.SettleMS))
+	dir, server, cluster := filepath.Dir(id.SeedPath()), datadir.NewID(), datadir.SuccessorID(from.Cluster, now)
+	if err := wipe(dir); err != nil {
+		return fmt.Errorf("remove the data of the lost cluster: %w", err)
+	}
+	// Agents ignore the leaders of earlier terms, so the term must be above all of the lost
+	// cluster. It has had less than one election a second.
+	if err := store(dir, raft.Server{ID: raft.ServerID(server), Address: raft.ServerAddress(addr)}, uint64(now.Unix()), table); err != nil {
+		return fmt.Errorf("create the restored cluster: %w", err)
+	}
+	if err := id.Begin(server, cluster); err != nil {
+		return err
+	}
+	log.Warn("a new cluster continues for a lost one", "cluster", cluster, "lost", from.Cluster,
+		"holds", table.Counts().Holds, "fences_above", table.Counts().Fence, "no_grants_for", settle)
+	return nil
+}
+
+// wipe removes Raft's data, the names of the other servers, and unfinished files.
+func wipe(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if name := e.Name(); raftstore.Owns(name) || name == datadir.NamesFile || strings.HasPrefix(name, atomicfile.TempPrefix) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+		}
+	}
+	return err
+}
+
+// store writes Raft's first state: a term, and a snapshot with the table and the only server.
+// The log has no first entry, so Raft sends the snapshot to every server that joins.
+func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err error) {
+	ignore := func(bool) error { return nil } // the identity changes in one step, afterwards
+	stores, closeStores, err := raftstore.Open(raftstore.Options{Dir: dir, Log: hclog.NewNullLogger(), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, closeStores(), atomicfile.SyncDir(dir)) }()
+	if err := stores.Stable.SetUint64([]byte("CurrentTerm"), term); err != nil { // keyCurrentTerm in raft's raft.go
+		return err
+	}
+	const index = 1
+	_, addresses := raft.NewInmemTransport(server.Address) // Create uses it only to encode the address
+	sink, err := stores.Snapshot.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{Servers: []raft.Server{server}}, index, addresses)
+	if err != nil {
+		return err
+	}
+	return replica.Persist(sink, index, table.Snapshot())
+}

@@ -1,0 +1,50 @@
+package successor
+
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+)
+
+const (
+	// lostAfter is longer than an election.
+	lostAfter = 3 * time.Second
+
+	// worksAfter is longer than an agent can take a lost server for the leader.
+	worksAfter = 30 * time.Second
+)
+
+// Watch decides whether a node gives way to a successor that it sees in gossip. A user may
+// restore a backup only to test it, and start that server with the --join of the real cluster.
+// So a node gives way only if its own cluster looks lost: the node has no leader when it first
+// sees the successor, or loses its leader soon after that. The zero value is ready for use.
+type Watch struct {
+	seen    map[string]time.Time // when the node first saw each successor
+	ignored map[string]bool      // the node's cluster has gone on working beside these
+}
+
+// Yield returns the id of the successor that the node must give way to, or "". The parameter
+// others has the clusters of the live servers that do not belong to own. leaderless says how
+// long the node has had no leader.
+func (w *Watch) Yield(own string, others []string, leaderless time.Duration) (to string) {
+	for _, id := range others {
+		if !datadir.Succeeds(id, own) || w.ignored[id] {
+			continue
+		}
+		if w.seen == nil {
+			w.seen, w.ignored = make(map[string]time.Time), make(map[string]bool)
+		}
+		since, known := w.seen[id]
+		switch {
+		case !known && leaderless > 0, leaderless >= lostAfter:
+			if to == "" || datadir.Succeeds(id, to) {
+				to = id
+			}
+		case !known:
+			w.seen[id] = time.Now()
+		case leaderless == 0 && time.Since(since) >= worksAfter:
+			w.ignored[id] = true
+		}
+	}
+	return to
+}

@@ -1,0 +1,40 @@
+package successor
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+)
+
+func TestOnlyALostClusterGivesWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := datadir.NewID()
+		second := datadir.SuccessorID(first, time.Now())
+		third := datadir.SuccessorID(second, time.Now().Add(-time.Hour)) // on a host with a wrong clock
+		yields := func(w *Watch, own string, leaderless time.Duration, want string, others ...string) {
+			t.Helper()
+			if got := w.Yield(own, others, leaderless); got != want {
+				t.Errorf("%s beside %q, %v without a leader: gives way to %q, want %q", own, others, leaderless, got, want)
+			}
+		}
+		yields(&Watch{}, first, time.Millisecond, third, second, third, second)
+		yields(&Watch{}, second, time.Hour, "", first, datadir.SuccessorID(datadir.NewID(), time.Now()), "", "short")
+		yields(&Watch{}, "", time.Hour, "", second)
+
+		// An agent still takes a lost server for the leader when it sees the successor.
+		var late Watch
+		yields(&late, first, 0, "", second)
+		yields(&late, first, time.Second, "", second) // this may be only an election
+		yields(&late, first, lostAfter, second, second)
+
+		// A test of a backup has joined the gossip of a working cluster.
+		var working Watch
+		yields(&working, first, 0, "", second)
+		time.Sleep(worksAfter)
+		yields(&working, first, 0, "", second)
+		yields(&working, first, time.Hour, "", second)
+		yields(&working, first, time.Hour, third, second, third)
+	})
+}

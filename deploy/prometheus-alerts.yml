@@ -1,0 +1,84 @@
+# Alert rules for Prometheus: add this file to rule_files. See docs/monitoring.md.
+groups:
+  - name: lockerd
+    rules:
+      - alert: LockerdDown
+        expr: up{job=~".*lockerd.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Start lockerd there, or check its HTTP port."
+      - alert: LockerdNoLeader
+        expr: sum by (job) (lockerd_is_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no leader, and grants no locks"
+          description: "Run lockctl status on a server, and start the missing servers."
+      - alert: LockerdNotReady
+        expr: lockerd_health == 3
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve: check {{ $labels.check }}"
+          description: "Run lockctl status on that host: it says what to do."
+      - alert: LockerdWarning
+        expr: max by (job, check) (lockerd_health == 2)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster {{ $labels.job }} needs attention: check {{ $labels.check }}"
+          description: "Run lockctl status on each server: it says what to do."
+      - alert: LockerdStillPaused
+        expr: max by (job, check) (lockerd_health{check="pause"}) > 0
+        for: 12h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Grants of {{ $labels.job }} have been paused for 12 hours"
+          description: "See lockctl pauses."
+      - alert: LockerdUpgradeUnfinished
+        expr: max by (job, check) (lockerd_health{check="upgrade"}) > 0
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: "An upgrade of {{ $labels.job }} has been unfinished for a day"
+          description: "lockctl status names the nodes."
+      - alert: LockerdDiskFills
+        expr: lockerd_disk_free_bytes >= 0 and predict_linear(lockerd_disk_free_bytes[1h], 6 * 3600) < 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within six hours"
+          description: "Make room: a leader with a full disk refuses new locks."
+      - alert: LockerdElections
+        expr: max by (job) (changes(lockerd_raft_term[1h])) > 3
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster {{ $labels.job }} has had more than three elections in an hour"
+          description: "Look for restarts, slow disks and a bad network."
+      - alert: LockerdSlowCommits
+        expr: lockerd_commit_latency_seconds > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A grant of {{ $labels.job }} takes more than 250 ms"
+          description: "Compare lockerd_disk_write_seconds of the servers."
+      - alert: LockerdRefusals
+        expr: increase(lockerd_refusals_total[10m]) > 0
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has refused a request: {{ $labels.reason }}"
+          description: "The log of that node names the sender."
