@@ -98,7 +98,7 @@ func (p *program) open(ctx context.Context, path string, query url.Values, body 
 	var f api.Failure
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	if json.Unmarshal(b, &f) != nil || f.Error == "" {
-		return nil, fmt.Errorf("%w from %s: it answers %q, so it is not a lockerd: give the HTTP port of a node", errNoAnswer, p.where(), resp.Status)
+		return nil, fmt.Errorf("%w from %s: it answers %q, so it is not a lockerd, or one of an older release: give the HTTP port of a node%s", errNoAnswer, p.where(), resp.Status, p.portHint())
 	}
 	if resp.StatusCode == http.StatusServiceUnavailable {
 		return nil, fmt.Errorf("%w from the cluster: %s says: %s", errNoAnswer, p.where(), f.Error)
@@ -112,6 +112,16 @@ func (p *program) where() string {
 		return p.socket
 	}
 	return p.addr
+}
+
+// portHint returns the end of a message, if the address has one of the other ports of lockerd.
+func (p *program) portHint() string {
+	_, port, _ := net.SplitHostPort(p.where())
+	use := map[string]string{"1751": "clients", "1752": "pidstat", "1753": "other nodes", "1754": "gossip"}[port]
+	if use == "" {
+		return ""
+	}
+	return fmt.Sprintf("; port %s is for %s, and the HTTP port is usually %s", port, use, defaultPort)
 }
 
 // unsent is the error of a request that was not sent, because no connection could be made.
@@ -135,7 +145,7 @@ func (p *program) noAnswer(ctx context.Context, err error) error {
 	}
 	switch {
 	case p.socket == "":
-		return fmt.Errorf("%w from %s: %w (give another node's HTTP port with --addr)", errNoAnswer, p.addr, err)
+		return fmt.Errorf("%w from %s: %w (give another node's HTTP port with --addr%s)", errNoAnswer, p.addr, err, p.portHint())
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%w: %s is for root and for the user that lockerd runs as", errRefused, p.socket)
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):

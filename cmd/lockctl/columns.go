@@ -2,18 +2,56 @@ package main
 
 import (
 	"io"
+	"os"
+	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
 )
 
-// maxColumn is the maximum width of a column, in characters. A longer cell is shown in full,
-// and shifts only the rest of its own line.
-const maxColumn = 60
+const (
+	// maxColumn is the maximum width of a column, in characters. A longer cell shifts only the
+	// rest of its own line.
+	maxColumn = 60
+
+	// A table for a terminal is as wide as the terminal at most, or minScreen if that is more.
+	// Its cells are shortened to minColumn at most.
+	minScreen = 80
+	minColumn = 5
+
+	gap = 2 // between columns
+)
 
 // columns aligns lines of cells that end in tabs.
 type columns struct {
-	out  io.Writer
-	text strings.Builder
+	out   io.Writer
+	width int // of the whole table; 0 means that no cell is shortened
+	text  strings.Builder
+}
+
+// columns returns a table. It fits the terminal, unless the user has given --wide.
+func (p *program) columns() *columns {
+	if p.wide {
+		return p.rows()
+	}
+	return &columns{out: p.out, width: terminalWidth(p.out.Writer)}
+}
+
+// rows returns a table that is never shortened, for lines that end in sentences.
+func (p *program) rows() *columns { return &columns{out: p.out} }
+
+// terminalWidth returns how wide a table may be, or 0 if w is not a terminal.
+func terminalWidth(w io.Writer) int {
+	f, ok := w.(*os.File)
+	if !ok {
+		return 0
+	}
+	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	if err != nil {
+		return 0
+	}
+	return max(int(size.Col), minScreen)
 }
 
 func (c *columns) Write(p []byte) (int, error) { return c.text.Write(p) }
@@ -21,30 +59,77 @@ func (c *columns) Write(p []byte) (int, error) { return c.text.Write(p) }
 // Flush prints the lines.
 func (c *columns) Flush() error {
 	var rows [][]string
-	var widths []int
 	for line := range strings.Lines(c.text.String()) {
-		row := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
-		for i, cell := range row[:len(row)-1] {
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			if n := utf8.RuneCountInString(cell); n <= maxColumn {
-				widths[i] = max(widths[i], n)
-			}
-		}
-		rows = append(rows, row)
+		rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
 	}
 	c.text.Reset()
+	if c.width > 0 {
+		fit(rows, c.width)
+	}
+	widths := measure(rows, func(n int) bool { return c.width > 0 || n <= maxColumn })
 	var b strings.Builder
 	for _, row := range rows {
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", max(widths[i]-utf8.RuneCountInString(cell), 0)+2))
+				b.WriteString(strings.Repeat(" ", max(widths[i]-utf8.RuneCountInString(cell), 0)+gap))
 			}
 		}
 		b.WriteByte('\n')
 	}
 	_, err := io.WriteString(c.out, b.String())
 	return err
+}
+
+// measure returns the width of the widest cell in each column, of those whose widths count.
+func measure(rows [][]string, counts func(width int) bool) (widths []int) {
+	for _, row := range rows {
+		for i, cell := range row {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			if n := utf8.RuneCountInString(cell); counts(n) {
+				widths[i] = max(widths[i], n)
+			}
+		}
+	}
+	return widths
+}
+
+// fit shortens the cells of the widest columns until the table has the given width. Headings
+// stay whole, and so do numbers: a part of a fence would look like another fence.
+func fit(rows [][]string, width int) {
+	widths := measure(rows, func(int) bool { return true })
+	least := make([]int, len(widths))
+	for r, row := range rows {
+		for i, cell := range row {
+			if least[i] = max(least[i], minColumn); r == 0 || strings.Trim(cell, "0123456789") == "" {
+				least[i] = max(least[i], len(cell))
+			}
+		}
+	}
+	over := gap*(len(widths)-1) - width
+	for _, w := range widths {
+		over += w
+	}
+	for ; over > 0; over-- {
+		widest := -1
+		for i, w := range widths {
+			if w > least[i] && (widest < 0 || w > widths[widest]) {
+				widest = i
+			}
+		}
+		if widest < 0 {
+			break
+		}
+		widths[widest]--
+	}
+	for _, row := range rows {
+		for i, cell := range row {
+			if r := []rune(cell); len(r) > widths[i] { // names often differ only at their ends, so leave out the middle
+				tail := (widths[i] - 1) / 2
+				row[i] = string(slices.Concat(r[:widths[i]-1-tail], []rune("…"), r[len(r)-tail:]))
+			}
+		}
+	}
 }

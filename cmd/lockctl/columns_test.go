@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 func TestLongCellDoesNotWidenItsColumn(t *testing.T) {
@@ -17,5 +18,24 @@ func TestLongCellDoesNotWidenItsColumn(t *testing.T) {
 	want := "LOCK   OWNER     HELD\n" + long + "  me        1s\ncafé   somebody  \nbuild  me        20s\n"
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
+	}
+}
+
+func TestTableFitsATerminalAndKeepsItsNumbers(t *testing.T) {
+	var out strings.Builder
+	c := &columns{out: &out, width: minScreen}
+	const fence = "1887436800000001"
+	fmt.Fprintln(c, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE")
+	for _, end := range []string{"1", "2"} {
+		fmt.Fprintf(c, "%s\thost.example_4711_ann\t%s\texclusive\thost.example:4711\t1m1s\t-\t3\n", strings.Repeat("é", 500)+end, fence)
+	}
+	if err := c.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.Split(out.String(), "\n")
+	for i, line := range lines[1:3] {
+		if utf8.RuneCountInString(line) > minScreen || !strings.Contains(line, fence) || !strings.Contains(line, fmt.Sprint("é", i+1, " ")) {
+			t.Errorf("got %q, want at most 80 columns, the end of the name and the whole fence", line)
+		}
 	}
 }

@@ -77,7 +77,7 @@ func (p *program) route() (route, error) {
 		return r, nil
 	}
 	if _, _, err := net.SplitHostPort(p.addr); err != nil {
-		return route{}, fmt.Errorf("--addr %s: must be host:port", p.addr)
+		return route{}, fmt.Errorf("--addr %s: must be HOST or HOST:PORT", p.addr)
 	}
 	var creds *keys.Credentials
 	switch files := p.files(); {

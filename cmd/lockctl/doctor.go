@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -59,23 +60,44 @@ func (c *check) limited(do, format string, args ...any) {
 
 func (p *program) doctorCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "doctor [PURPOSE]...",
-		Short: "Check what this host lacks for freezes, checkpoints and orders",
+		Use:   "doctor [PURPOSE]... | doctor NODE",
+		Short: "Check what this host lacks for freezes, checkpoints and orders, or the health of a node",
 		Long: `doctor checks what this host needs, and says what to do if something is missing. It changes
 nothing. To test checkpoints, it starts a small process of its own, and checkpoints and
 restarts it.
 
 PURPOSE is freeze, fsfreeze, checkpoint or orders. Without it, doctor checks for all of them.
 
+With the name of a node, doctor shows that node's health checks, as lockctl status would on its
+host. The exit status is then 1 if the node has a warning or a worse problem.
+
 The state "limited" means that something works, but not in all cases.
 
 Exit status: 0 if nothing is missing, 1 if something is, 64 for a wrong option or purpose.`,
 		Example: `  lockctl doctor
   lockctl doctor checkpoint
+  lockctl doctor n7
   lockctl doctor --json | jq -r '.checks[] | select(.state == "missing") | .do'`,
 		ValidArgs: purposes,
-		Args:      cobra.OnlyValidArgs,
-		RunE:      func(cmd *cobra.Command, args []string) error { return p.doctor(cmd.Context(), args) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			wrong := cobra.OnlyValidArgs(cmd, args)
+			if wrong == nil {
+				return p.doctor(cmd.Context(), args)
+			}
+			if len(args) > 1 {
+				return wrong
+			}
+			var members []api.Member
+			_ = p.get(cmd.Context(), "/v1/members", &members) // without an answer, no name is that of a node
+			if nodes := memberNames(members); !slices.Contains(nodes, args[0]) {
+				return fmt.Errorf("%q is neither a purpose nor a live node that %s knows%s", args[0], p.where(), suggest(args[0], append(nodes, purposes...)))
+			}
+			s, err := show(cmd, p, "/v1/status", url.Values{"node": args}, nil, p.printStatus)
+			if err == nil && !healthy(s) {
+				err = exitStatus(exitRefused)
+			}
+			return err
+		},
 	}
 }
 
@@ -105,7 +127,7 @@ func (p *program) doctor(ctx context.Context, wanted []string) error {
 			return err
 		}
 	} else {
-		w := p.columns()
+		w := p.rows()
 		fmt.Fprintln(w, "CHECK\tFOR\tSTATE\tFOUND")
 		for _, c := range all.Checks {
 			text := plain(c.Found)

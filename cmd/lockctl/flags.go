@@ -74,7 +74,13 @@ func (t *workTime) milliseconds() int64 {
 }
 
 // flagError returns the error for a wrong flag. For a bad number it uses plain words.
-func flagError(_ *cobra.Command, err error) error {
+func flagError(cmd *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {
+		var known []string
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
+		return fmt.Errorf("%w%s", err, suggest("--"+unknown.GetSpecifiedName(), known))
+	}
 	var bad *pflag.InvalidValueError
 	var number *strconv.NumError
 	if errors.As(err, &bad) && errors.As(err, &number) && number.Func != "ParseBool" {

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"os/user"
+	"strings"
 	"syscall"
 	"time"
 
@@ -117,11 +119,31 @@ type program struct {
 	socket  string // if set, used instead of addr
 	timeout time.Duration
 	json    bool
+	wide    bool
 	credentials
 }
 
-// defaultAddr is the HTTP port of a node on this host.
-const defaultAddr = "127.0.0.1:1755"
+// The default address is the HTTP port of a node on this host.
+const (
+	defaultPort = "1755"
+	defaultAddr = "127.0.0.1:" + defaultPort
+)
+
+// withDefaultPort adds the port to an address that has only a host. It also accepts the URL of
+// the console.
+func withDefaultPort(addr string) string {
+	addr = strings.TrimSpace(addr)
+	for _, scheme := range []string{"http://", "https://"} {
+		if rest, ok := strings.CutPrefix(addr, scheme); ok {
+			addr = strings.TrimSuffix(rest, "/")
+		}
+	}
+	host := strings.Trim(addr, "[]")
+	if net.ParseIP(host) != nil || strings.Trim(host, "0123456789") != "" && !strings.ContainsAny(host, ":/ ") {
+		return net.JoinHostPort(host, defaultPort)
+	}
+	return addr
+}
 
 func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
 	p := &program{out: stdout, errs: stderr}
@@ -130,9 +152,9 @@ func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
 		Short: "Show and administer a lock cluster",
 		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any node.
 
-Only administrators can transfer, remove, freeze, checkpoint and restart. On a node's host, these
-are root and the user that lockerd runs as: lockctl uses the node's admin socket. On other hosts,
-give the server key with --key-file, or a token with --token-file.
+Only administrators can change the cluster, pause, save a backup, freeze, checkpoint and restart.
+On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
+socket. On other hosts, give the server key with --key-file, or a token with --token-file.
 
 Exit status: if freeze or fsfreeze ran a command, the command's exit status, or 128+n if
 signal n ended the command. Otherwise:
@@ -147,11 +169,13 @@ signal n ended the command. Otherwise:
  127  there is no such command
  128+n  signal n ended lockctl while it waited for an answer`,
 		Example: `  lockctl status
-  lockctl locks --lock build
+  lockctl locks build
   lockctl break build --fence 4711
   lockctl watch --json | jq .
   lockctl transfer lock2
   lockctl remove lock3
+  lockctl drain n7 --wait
+  lockctl snapshot save locks.backup
   lockctl fsfreeze --node db1,db2,db3 /data -- ssh array snapshot vol7
   lockctl freeze --node n3 --tree 4711 -- ssh n3 gcore 4711
   lockctl checkpoint --node n1 --lock render --suspend --file /shared/render.ckpt
@@ -163,7 +187,7 @@ signal n ended the command. Otherwise:
 		Version:           product.Version,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
-		Args:              cobra.NoArgs,
+		Args:              knownCommand,
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: true},
 		RunE: func(*cobra.Command, []string) error {
 			return errors.New("no command was given; see lockctl --help")
@@ -176,14 +200,16 @@ signal n ended the command. Otherwise:
 		addr = defaultAddr
 	}
 	f := root.PersistentFlags()
-	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node; $LOCKERD_HTTP sets the default")
+	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node, HOST or HOST:PORT; $LOCKERD_HTTP sets the default")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
 	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
+	f.BoolVar(&p.wide, "wide", false, "do not shorten names to make tables fit the terminal")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		given := cmd.Flags().Changed
+		p.addr = withDefaultPort(p.addr)
 		if given("admin") {
 			p.socket = p.admin
 		}
@@ -195,7 +221,8 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.checkpointCommand(), p.restartCommand())
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
-	root.AddCommand(p.keygenCommand(), p.tokenCommand())
+	root.AddCommand(p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
+	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	return root
 }
 

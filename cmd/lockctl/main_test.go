@@ -71,19 +71,24 @@ func TestAnswersAreShownAsText(t *testing.T) {
 			"Ready    no: no leader: 1 of 3 servers reachable\n", "Leader   none\n",
 		}, "Table"},
 		{"status --digest", `{"ready":true,"digest":"abc","digest_index":5}`, "/v1/status?digest=1", []string{"Digest   abc at 5\n"}, ""},
-		{"members", `[{"name":"n1","kind":"server","host":"h","peer":"h:1753","client":"h:1751","version":"2.0","voter":true},{"name":"x","kind":"agent"}]`, "/v1/members", []string{
-			"n1    voter  h     h:1753  h:1751   2.0\n", "x     agent  -     -       -        -\n",
+		{"members", `[{"name":"n1","kind":"server","host":"h","peer":"h:1753","client":"h:1751","version":"2.0","voter":true},{"name":"x","kind":"agent","unreachable":true}]`, "/v1/members", []string{
+			"n1    voter  h     h:1753  h:1751   2.0      yes\n", "x     agent  -     -       -        -        no\n",
 		}, ""},
 		{"members", `[{"name":"n3","kind":"server","peer":"h:1753","note":"has come back without its data: run lockctl remove 6f0c to let it join again"}]`, "/v1/members", []string{
 			"\nn3 at h:1753 has come back without its data: run lockctl remove 6f0c to let it join again.\n",
 		}, ""},
 		{"locks", holdsJSON, "/v1/locks", []string{
-			"a b   alice  7      slots 3  h:42     1.5s  1m1s     1\n", "any of a c", `"bob\x1b[31m"`,
+			"a b                     alice          7      slots 3    h:42     1.5s  1m1s  1\n  waits for any of a c  ", `"bob\x1b[31m"`,
 		}, "\x1b"},
-		{"locks", `{"holds":[],"waiters":[{"locks":["a"],"owner":"bob","place":2,"away":true}]}`, "/v1/locks", []string{"2, passed over"}, ""},
+		{"locks", `{"holds":[],"waiters":[{"locks":["a"],"owner":"bob","place":2,"away":true}]}`, "/v1/locks", []string{"a              (not held)\n  passed over  bob ", " #2\n"}, ""},
 		{"locks", `{"holds":[{"locks":["a"],"owner":"bob","fence":7,"mode":"exclusive","suspended":{"by":"root@h1","ms_ago":61000,"context":"/c/a.7"}}]}`, "/v1/locks", []string{
 			"exclusive, suspended", "SUSPENDED  FENCE  BY       SINCE  JOB\na          7      root@h1  1m1s   /c/a.7\n",
 		}, ""},
+		{"status", `{"ready":true,"problems":[{"severity":"warning","text":"n2 is down","do":"start it"}]}`, "/v1/status", []string{
+			"NOT HEALTHY: this node serves, but something needs your attention.\n  warning: n2 is down\n    do: start it\n\nNode ",
+		}, ""},
+		{"status", `{"ready":true,"problems":[{"severity":"notice","text":"paused","do":"resume"}]}`, "/v1/status", []string{"Healthy.\n  notice: paused\n"}, "NOT"},
+		{"locks a", holdsJSON, "/v1/locks?lock=a", []string{"alice"}, ""},
 		{"locks --lock a --stale", `{"holds":[],"waiters":[]}`, "/v1/locks?lock=a&stale=1", []string{"Nothing is held.\n"}, ""},
 		{"locks --json", `{"holds":[],"waiters":[]}`, "/v1/locks", []string{"{\n  \"holds\": [],\n  \"waiters\": []\n}\n"}, "Nothing"},
 	} {
@@ -175,7 +180,17 @@ func TestExitCodes(t *testing.T) {
 		{other, "status", 69, "so it is not a lockerd"},
 		{garbage, "status", 69, "understands"},
 		{garbage, "watch", 69, "understands"},
-		{"nonsense", "status", 64, "must be host:port"},
+		{"non:sen:se", "status", 64, "must be HOST or HOST:PORT"},
+		{"1755", "status", 64, "must be HOST or HOST:PORT"},
+		{other, "stauts", 64, `unknown command "stauts" for "lockctl"; did you mean status?`},
+		{other, "snapshot safe x", 64, "did you mean save?"},
+		{other, "status --digets", 64, "did you mean --digest?"},
+		{other, "resume", 64, "resume needs either"},
+		{other, "drain n*", 64, "cannot end in *"},
+		{other, "recover", 64, "--data-dir is missing"},
+		{other, "recover --data-dir x --settle 2h", 64, "at most 1h"},
+		{other, "snapshot save x", 69, "older release"},
+		{garbage, "snapshot save x", 69, "not a backup"},
 		{other, "frobnicate", 64, "unknown command"},
 		{other, "status stray", 64, "stray"},
 		{other, "status --bogus", 64, "unknown flag"},
@@ -272,5 +287,28 @@ func TestWatchEndsByInterruptOrError(t *testing.T) {
 	close(release)
 	if c := <-code; c != 69 || !strings.Contains(errs.String(), "events were lost") {
 		t.Errorf("ended by the node: exit code %d, %q; want 69 and the node's error", c, errs)
+	}
+}
+
+func TestAddressesAsPeopleTypeThem(t *testing.T) {
+	for typed, want := range map[string]string{
+		"lock1": "lock1:1755", " lock1.example ": "lock1.example:1755", "192.0.2.1": "192.0.2.1:1755", "::1": "[::1]:1755", "[::1]": "[::1]:1755",
+		"lock1:80": "lock1:80", "[::1]:80": "[::1]:80", "http://lock1:80/": "lock1:80", "https://lock1": "lock1:1755",
+	} {
+		if got := withDefaultPort(typed); got != want {
+			t.Errorf("%q: got %q, want %q", typed, got, want)
+		}
+	}
+	if hint := (&program{addr: "lock1:1751"}).portHint(); !strings.Contains(hint, "1751 is for clients") {
+		t.Errorf("the hint for the client port is %q", hint)
+	}
+}
+
+func TestOnlySimilarWordsAreSuggested(t *testing.T) {
+	for typed, want := range map[string]string{"biuld": "build", "Build": "build", "buil": "build", "deplyo-": "deploy", "ab": "", "test": "", "": ""} {
+		got := strings.TrimSuffix(strings.TrimPrefix(suggest(typed, []string{"xy", "deploy", "build"}), "; did you mean "), "?")
+		if got != want {
+			t.Errorf("%q: got %q, want %q", typed, got, want)
+		}
 	}
 }

@@ -20,7 +20,7 @@ func (p *program) statusCommand() *cobra.Command {
 	var digest bool
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show a node, and what it knows of the cluster; exit status 1 if the node is not ready",
+		Short: "Say whether the cluster is healthy, and what to do; exit status 1 if the node is not ready",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q := url.Values{}
@@ -38,8 +38,29 @@ func (p *program) statusCommand() *cobra.Command {
 	return c
 }
 
+func healthy(s api.Status) bool {
+	return s.Ready && !slices.ContainsFunc(s.Problems, func(v api.Problem) bool { return v.Severity != api.Notice })
+}
+
+// printHealth says whether the node is healthy, and what to do if it is not.
+func (p *program) printHealth(s api.Status) {
+	switch {
+	case !s.Ready:
+		fmt.Fprintln(p.out, "NOT HEALTHY: this node is not ready.")
+	case !healthy(s):
+		fmt.Fprintln(p.out, "NOT HEALTHY: this node serves, but something needs your attention.")
+	default:
+		fmt.Fprintln(p.out, "Healthy.")
+	}
+	for _, v := range s.Problems {
+		fmt.Fprintf(p.out, "  %s: %s\n    do: %s\n", plain(v.Severity), plain(v.Text), plain(v.Do))
+	}
+	fmt.Fprintln(p.out)
+}
+
 func (p *program) printStatus(s api.Status) {
-	w := p.columns()
+	p.printHealth(s)
+	w := p.rows()
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	row("Node", "%s (%s)", plain(s.Name), s.Role)
 	if s.Ready {
@@ -61,6 +82,9 @@ func (p *program) printStatus(s api.Status) {
 		row("Digest", "%s at %d", plain(s.Digest), s.Index)
 	}
 	row("Version", "%s, up %v", plain(s.Version), time.Since(s.Started).Round(time.Second))
+	if !s.LastBackup.IsZero() {
+		row("Backup", "%s", when(s.LastBackup))
+	}
 	if len(s.Outdated) > 0 {
 		row("Upgrade", "not complete: %s", plain(strings.Join(s.Outdated, ", ")))
 	}
@@ -98,14 +122,14 @@ func (p *program) printMembers(list []api.Member) {
 		}
 		fmt.Fprintln(w)
 	}
-	fmt.Fprint(w, "NAME\tROLE\tHOST\tPEERS\tCLIENTS\tVERSION")
+	fmt.Fprint(w, "NAME\tROLE\tHOST\tPEERS\tCLIENTS\tVERSION\tREACHABLE")
 	end("KEYS")
 	for _, m := range list {
 		r := "agent"
 		if m.Kind != "agent" {
 			r = role(m.Leader, m.Voter)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, dash(m.Host), dash(m.Peer), dash(m.Client), dash(m.Version))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, dash(m.Host), dash(m.Peer), dash(m.Client), dash(m.Version), yes(!m.Unreachable))
 		if m.Insecure {
 			end(dash(strings.Join(m.Keys, ",")) + " (insecure)")
 		} else {
@@ -139,86 +163,6 @@ func (p *program) printRotation(list []api.Member) {
 		fmt.Fprintf(p.out, "Key %s: %d of %d nodes have it; used by %s\n", plain(id), having[id], len(list), cmp.Or(names(using[id]), "none"))
 	}
 }
-
-func (p *program) locksCommand() *cobra.Command {
-	var lock string
-	var stale bool
-	c := &cobra.Command{
-		Use:   "locks",
-		Short: "List the locks that are held, and their waiters",
-		Args:  cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			q := url.Values{}
-			if lock != "" {
-				q.Set("lock", lock)
-			}
-			if stale {
-				q.Set("stale", "1")
-			}
-			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
-			_, err := show(cmd, p, "/v1/locks", q, nil, p.printTable)
-			return err
-		},
-	}
-	c.Flags().StringVar(&lock, "lock", "", "show only the lock `name`")
-	c.Flags().BoolVar(&stale, "stale", false, "show what this node knows, even if that is old because there is no leader")
-	return c
-}
-
-func (p *program) printTable(t api.Locks) {
-	if len(t.Holds) == 0 && len(t.Waiters) == 0 {
-		fmt.Fprintln(p.out, "Nothing is held.")
-		return
-	}
-	w := p.columns()
-	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tHELD\tENDS IN\tWAITING")
-	var suspended []api.Hold
-	for _, h := range t.Holds {
-		mode := h.Mode
-		if h.Mode == "slots" {
-			mode += " " + strconv.Itoa(int(h.Slots))
-		}
-		if h.Suspended != nil {
-			mode += ", suspended"
-			if h.Suspended.Ending {
-				mode += " (job ending)"
-			}
-			suspended = append(suspended, h)
-		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d\n",
-			names(h.Locks), plain(h.Owner), h.Fence, plain(mode), process(h.Host, h.PID), duration(h.GrantedAgo), left(h.Left), h.Waiters)
-	}
-	w.Flush()
-	if len(suspended) > 0 {
-		fmt.Fprintln(p.out)
-		w = p.columns()
-		fmt.Fprintln(w, "SUSPENDED\tFENCE\tBY\tSINCE\tJOB")
-		for _, h := range suspended {
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", names(h.Locks), h.Fence, plain(h.Suspended.By), duration(h.Suspended.Ago), dash(h.Suspended.Context))
-		}
-		w.Flush()
-	}
-	if len(t.Waiters) == 0 {
-		return
-	}
-	fmt.Fprintln(p.out)
-	w = p.columns()
-	fmt.Fprintln(w, "WAITS FOR\tOWNER\tPLACE\tMODE\tPROCESS\tWAITED")
-	for _, v := range t.Waiters {
-		what := names(v.Locks)
-		if len(v.Locks) > 1 {
-			what = plain(v.Choice) + " of " + what
-		}
-		place := strconv.Itoa(v.Place)
-		if v.Away {
-			place += ", passed over" // its node is disconnected
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", what, plain(v.Owner), place, plain(v.Mode), process(v.Host, v.PID), duration(v.Waited))
-	}
-	w.Flush()
-}
-
-func (p *program) columns() *columns { return &columns{out: p.out} }
 
 // plain makes text from a node's JSON safe for a terminal. Any user may have written that
 // text.

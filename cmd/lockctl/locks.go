@@ -1,0 +1,150 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+// maxCompared is the size of the largest table in which lockctl looks for a similar name.
+const maxCompared = 10_000
+
+func (p *program) locksCommand() *cobra.Command {
+	var lock string
+	var stale bool
+	c := &cobra.Command{
+		Use:   "locks [NAME]",
+		Short: "List the locks that are held, and their waiters",
+		Args:  cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				if lock != "" || args[0] == "" {
+					return errors.New("locks takes the name of one lock, or none")
+				}
+				lock = args[0]
+			}
+			q := url.Values{}
+			if lock != "" {
+				q.Set("lock", lock)
+			}
+			if stale {
+				q.Set("stale", "1")
+			}
+			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			t, err := show(cmd, p, "/v1/locks", q, nil, p.printTable)
+			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
+				p.suggestLock(cmd.Context(), lock)
+			}
+			return err
+		},
+	}
+	c.Flags().StringVar(&lock, "lock", "", "show only the lock `name`, like the argument NAME")
+	c.Flags().BoolVar(&stale, "stale", false, "show what this node knows, even if that is old because there is no leader")
+	return c
+}
+
+// suggestLock names a held lock whose name is like the typed one, if the table is small.
+func (p *program) suggestLock(ctx context.Context, typed string) {
+	var s api.Status
+	var all api.Locks
+	if p.get(ctx, "/v1/status", &s) != nil || s.Counts == nil || s.Counts.Holds+s.Counts.Waits > maxCompared || p.get(ctx, "/v1/locks", &all) != nil {
+		return
+	}
+	var held []string
+	for _, h := range all.Holds {
+		held = append(held, h.Locks...)
+	}
+	if hint := suggest(typed, held); hint != "" {
+		fmt.Fprintf(p.errs, "lockctl: %s is not in use%s\n", plain(typed), hint)
+	}
+}
+
+// printTable lists the holds. The waiters of a lock follow its last hold.
+func (p *program) printTable(t api.Locks) {
+	if len(t.Holds) == 0 && len(t.Waiters) == 0 {
+		fmt.Fprintln(p.out, "Nothing is held.")
+		return
+	}
+	lastHold := make(map[string]int)
+	for i, h := range t.Holds {
+		for _, name := range h.Locks {
+			lastHold[name] = i
+		}
+	}
+	after := make(map[int][]api.Waiter)
+	var unheld []api.Waiter
+	for _, v := range t.Waiters {
+		if at := slices.IndexFunc(v.Locks, func(name string) bool { _, held := lastHold[name]; return held }); at >= 0 {
+			after[lastHold[v.Locks[at]]] = append(after[lastHold[v.Locks[at]]], v)
+		} else {
+			unheld = append(unheld, v)
+		}
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE")
+	for i, h := range t.Holds {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d\n",
+			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), left(h.Left), h.Waiters)
+		for _, v := range after[i] {
+			printWaiter(w, v)
+		}
+	}
+	slices.SortStableFunc(unheld, func(a, b api.Waiter) int { return cmp.Compare(names(a.Locks), names(b.Locks)) })
+	for i, v := range unheld {
+		if i == 0 || !slices.Equal(v.Locks, unheld[i-1].Locks) {
+			fmt.Fprintf(w, "%s\t(not held)\n", names(v.Locks))
+		}
+		printWaiter(w, v)
+	}
+	w.Flush()
+	p.printSuspended(t.Holds)
+}
+
+func holdMode(h api.Hold) string {
+	mode := h.Mode
+	if h.Mode == "slots" {
+		mode += " " + strconv.Itoa(int(h.Slots))
+	}
+	if h.Suspended != nil {
+		mode += ", suspended"
+		if h.Suspended.Ending {
+			mode += " (job ending)"
+		}
+	}
+	return plain(mode)
+}
+
+func printWaiter(w io.Writer, v api.Waiter) {
+	what := "waits"
+	if v.Away {
+		what = "passed over"
+	}
+	if len(v.Locks) > 1 {
+		what += " for " + plain(v.Choice) + " of " + names(v.Locks)
+	}
+	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d\n", what, plain(v.Owner), plain(v.Mode), process(v.Host, v.PID), duration(v.Waited), v.Place)
+}
+
+func (p *program) printSuspended(holds []api.Hold) {
+	if !slices.ContainsFunc(holds, func(h api.Hold) bool { return h.Suspended != nil }) {
+		return
+	}
+	fmt.Fprintln(p.out)
+	w := p.columns()
+	fmt.Fprintln(w, "SUSPENDED\tFENCE\tBY\tSINCE\tJOB")
+	for _, h := range holds {
+		if s := h.Suspended; s != nil {
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", names(h.Locks), h.Fence, plain(s.By), duration(s.Ago), dash(s.Context))
+		}
+	}
+	w.Flush()
+}

@@ -1,0 +1,195 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// waitEvery is the time between two looks whether the holds of a pause have ended.
+const waitEvery = 500 * time.Millisecond
+
+func (p *program) pauseCommand() *cobra.Command {
+	return p.beginsPause(false, &cobra.Command{
+		Use:   "pause NAME|'PREFIX*'",
+		Short: "Stop new grants of locks, while running jobs finish",
+		Long: `pause stops new grants of one lock. If the argument ends in *, it stops those of all locks whose
+names begin with the rest; '*' alone means all locks. Holds go on. Requests wait as for a busy
+lock, and keep their places. The pause lasts until lockctl resume, also over restarts.`,
+		Example: `  lockctl pause deploy --reason "release freeze"
+  lockctl pause 'db/*' --wait && ./maintain-database
+  lockctl resume 'db/*'`,
+	})
+}
+
+func (p *program) drainCommand() *cobra.Command {
+	return p.beginsPause(true, &cobra.Command{
+		Use:   "drain NODE",
+		Short: "Stop new grants to the jobs of a host, while its running jobs finish",
+		Long: `drain stops new grants to all processes on a host. NODE is the name of a node, or of a host. The
+waiters of that host keep their places, but the waiters of other hosts pass them. The node itself
+goes on serving. The host stays drained until lockctl resume --node NODE.`,
+		Example: `  lockctl drain n7 --wait && ssh n7 reboot
+  lockctl resume --node n7`,
+	})
+}
+
+// beginsPause completes the command pause or drain.
+func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
+	var reason string
+	var wait bool
+	c.Args = cobra.ExactArgs(1)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		req, err := pauseRequest(args[0], host)
+		if err != nil {
+			return err
+		}
+		req.Reason = transport.ToUTF8(reason)
+		p.findAdminSocket(cmd, sameCluster)
+		got, err := show(cmd, p, "/v1/pause", nil, req, func(v api.Pause) {
+			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
+		})
+		if err != nil {
+			return err
+		}
+		if host && got.Holds+got.Waiters == 0 {
+			p.warnOfUnknownHost(cmd.Context(), args[0], got.Name)
+		}
+		if wait {
+			return p.awaitHolds(cmd.Context(), got)
+		}
+		return nil
+	}
+	c.Flags().StringVar(&reason, "reason", "", "`text` for other operators, which lockctl pauses shows")
+	c.Flags().BoolVar(&wait, "wait", false, "return only when the present holds have ended")
+	return c
+}
+
+func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
+	prefix, isPrefix := strings.CutSuffix(arg, "*")
+	switch {
+	case arg == "":
+		return api.PauseRequest{}, errors.New("the name is empty")
+	case host && isPrefix:
+		return api.PauseRequest{}, errors.New("the name of a node cannot end in *: give one node or host")
+	case host:
+		return api.PauseRequest{Scope: api.ScopeHost, Name: transport.ToUTF8(arg)}, nil
+	case isPrefix:
+		return api.PauseRequest{Scope: api.ScopePrefix, Name: transport.ToUTF8(prefix)}, nil
+	}
+	return api.PauseRequest{Scope: api.ScopeLock, Name: transport.ToUTF8(arg)}, nil
+}
+
+// warnOfUnknownHost tells the user if no live node is on a host that was just drained. A host
+// needs no node, so this is no error.
+func (p *program) warnOfUnknownHost(ctx context.Context, typed, host string) {
+	var members []api.Member
+	short := func(name string) string { s, _, _ := strings.Cut(strings.ToLower(name), "."); return s }
+	if p.get(ctx, "/v1/members", &members) != nil || slices.ContainsFunc(members, func(m api.Member) bool { return m.Name == typed || short(m.Host) == short(host) }) {
+		return
+	}
+	fmt.Fprintf(p.errs, "lockctl: no live node is called %s or runs there%s\n", plain(typed), suggest(typed, memberNames(members)))
+}
+
+func memberNames(members []api.Member) (list []string) {
+	for _, m := range members {
+		list = append(list, m.Name)
+	}
+	return list
+}
+
+// awaitHolds waits until a pause covers no hold.
+func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
+	for {
+		var all api.Pauses
+		if err := p.get(ctx, "/v1/pauses", &all); err != nil {
+			return err
+		}
+		i := slices.IndexFunc(all.Pauses, func(v api.Pause) bool { return v.Scope == pause.Scope && v.Name == pause.Name })
+		switch {
+		case i < 0:
+			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
+		case all.Pauses[i].Holds == 0:
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(waitEvery):
+		}
+	}
+}
+
+func (p *program) resumeCommand() *cobra.Command {
+	var node string
+	c := &cobra.Command{
+		Use:   "resume NAME|'PREFIX*'|--node NODE",
+		Short: "End a pause, or the drain of a host",
+		Args:  cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			host := cmd.Flags().Changed("node")
+			if host == (len(args) == 1) {
+				return errors.New("resume needs either the argument that pause got, or --node")
+			}
+			req, err := pauseRequest(append(args, node)[0], host)
+			if err != nil {
+				return err
+			}
+			p.findAdminSocket(cmd, sameCluster)
+			_, err = show(cmd, p, "/v1/resume", nil, req, func(v api.Pause) { fmt.Fprintf(p.out, "Resumed: %s.\n", pauseText(v)) })
+			return err
+		},
+	}
+	c.Flags().StringVar(&node, "node", "", "`name` of the drained node or host")
+	return c
+}
+
+func (p *program) pausesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "pauses",
+		Short: "List the paused locks and the drained hosts",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			_, err := show(cmd, p, "/v1/pauses", nil, nil, p.printPauses)
+			return err
+		},
+	}
+}
+
+func (p *program) printPauses(all api.Pauses) {
+	if all.SettleMS > 0 {
+		fmt.Fprintf(p.out, "The cluster was restored or recovered, and grants nothing for %s more.\n", duration(all.SettleMS))
+	}
+	if len(all.Pauses) == 0 {
+		if all.SettleMS == 0 {
+			fmt.Fprintln(p.out, "Nothing is paused.")
+		}
+		return
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "PAUSED\tBY\tSINCE\tHELD\tWAITING\tREASON")
+	for _, v := range all.Pauses {
+		reason := "-"
+		if v.Reason != "" {
+			reason = plain(v.Reason)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", pauseText(v), dash(v.By), duration(v.Ago), v.Holds, v.Waiters, reason)
+	}
+	w.Flush()
+}
+
+func pauseText(v api.Pause) string {
+	if v.Scope == api.ScopePrefix {
+		return "locks " + plain(v.Name+"*")
+	}
+	return plain(v.Scope) + " " + plain(v.Name)
+}

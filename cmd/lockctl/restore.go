@@ -1,0 +1,180 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/getopt"
+)
+
+// newCluster has the options of the commands that prepare a data directory for a new cluster.
+type newCluster struct {
+	dir    string
+	settle getopt.Seconds
+}
+
+func (n *newCluster) addFlags(c *cobra.Command, dirHelp string) {
+	n.settle = getopt.Seconds(backup.DefaultSettle)
+	c.Flags().StringVar(&n.dir, "data-dir", "", dirHelp)
+	c.Flags().Var(&n.settle, "settle", "how long the new cluster grants nothing, so that jobs can learn that their locks are lost")
+	c.PreRunE = func(*cobra.Command, []string) error {
+		switch {
+		case n.dir == "":
+			return errors.New("--data-dir is missing: give the data directory of lockerd")
+		case time.Duration(n.settle) > backup.MaxSettle:
+			return fmt.Errorf("--settle can be at most %v", backup.MaxSettle)
+		}
+		return nil
+	}
+}
+
+// becomeOwner makes root act as the owner of the directory. Otherwise lockerd, which runs as that
+// user, could not read the new files. That user could also make root follow a symbolic link.
+func (n *newCluster) becomeOwner() error {
+	var st syscall.Stat_t
+	if os.Geteuid() != 0 || syscall.Stat(n.dir, &st) != nil || st.Uid == 0 {
+		return nil
+	}
+	if err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(st.Gid)), syscall.Setuid(int(st.Uid))); err != nil {
+		return fmt.Errorf("become user %d, who owns %s: %w", st.Uid, n.dir, err)
+	}
+	return nil
+}
+
+func (n *newCluster) next() string {
+	return fmt.Sprintf(`Now start lockerd with --data-dir %s. It creates a new cluster of one server,
+which grants nothing for %v. Then start the other servers with empty data directories.
+`, plain(n.dir), time.Duration(n.settle))
+}
+
+func refusal(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", errRefused, err)
+}
+
+func (p *program) restoreCommand() *cobra.Command {
+	var n newCluster
+	c := &cobra.Command{
+		Use:   "restore FILE --data-dir DIRECTORY",
+		Short: "Prepare a new cluster that begins with a backup",
+		Long: `restore puts a backup into an empty data directory. At its next start, lockerd creates a new
+cluster from it, which other servers can join. Stop all servers of the old cluster first.
+
+The new cluster has the holds of the backup. It lacks those that were granted later, so it grants
+nothing at first (--settle). Meanwhile their jobs learn of the loss, and end. Its fences are
+higher than all that the old cluster has granted.
+
+If a server still has its data, lockctl recover loses less.`,
+		Example: `  lockctl snapshot restore /backup/locks.backup --data-dir /var/lib/lockerd`,
+		Args:    oneFile,
+		RunE: func(_ *cobra.Command, args []string) error {
+			h, table, err := load(args[0])
+			if err != nil {
+				return err
+			}
+			if err = n.becomeOwner(); err == nil {
+				err = backup.Restore(n.dir, h, table.Snapshot(), time.Duration(n.settle))
+			}
+			if err != nil {
+				return refusal(err)
+			}
+			err = p.printBackup(h, table)
+			p.say("\nRestored. %s", n.next())
+			return err
+		},
+	}
+	n.addFlags(c, "empty or new data `directory` for the first server of the new cluster")
+	return c
+}
+
+func (p *program) recoverCommand() *cobra.Command {
+	var n newCluster
+	var yes bool
+	c := &cobra.Command{
+		Use:   "recover --data-dir DIRECTORY",
+		Short: "Continue with one server after the majority is lost for good",
+		Long: `recover turns the data of one stopped server into a new cluster, which other servers can join.
+Use it only if a majority of the servers will never come back with their data. Stop all servers
+that still run first. If several have their data, run recover on each, answer no, and choose the
+one with the highest term, and then the highest entry.
+
+The new cluster may lack the last grants before the loss, so it grants nothing at first
+(--settle). Meanwhile their jobs learn of the loss, and end. Its fences are higher than all that
+the old cluster has granted. Agents join it by themselves.`,
+		Example: `  lockctl recover --data-dir /var/lib/lockerd`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := n.becomeOwner(); err != nil {
+				return refusal(err)
+			}
+			s, err := backup.OpenSurvivor(n.dir)
+			if err != nil {
+				return refusal(err)
+			}
+			defer s.Close()
+			p.say(recoverWarning, dash(s.Header.Node), s.Term, s.Index, when(s.Header.Time), s.Table.Counts().Holds, dash(strings.Join(s.Others, ", ")))
+			if !yes {
+				if err := p.confirm(cmd.Context(), cmd.InOrStdin()); err != nil {
+					return err
+				}
+			}
+			if err := s.Recover(time.Duration(n.settle)); err != nil {
+				return refusal(err)
+			}
+			p.say("Recovered. %s", n.next())
+			if p.json {
+				return p.printBackup(s.Header, s.Table)
+			}
+			return nil
+		},
+	}
+	n.addFlags(c, "data `directory` of the stopped server")
+	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return c
+}
+
+const recoverWarning = `Server  %s
+Log     term %d, entry %d, made %s
+Table   %d holds
+Others  %s
+
+The other servers may have gone on after that entry. Locks that they granted then are
+lost, and locks that they released then are held again. Waiters must ask again.
+None of the other servers may ever start with its old data: two clusters would grant
+the same locks.
+
+`
+
+// confirm asks the user, and returns an error unless the answer is yes.
+func (p *program) confirm(ctx context.Context, in io.Reader) error {
+	fmt.Fprint(p.errs, "Continue with this server alone? Type yes: ")
+	answer := make(chan string, 1)
+	go func() { // it ends with the program if a signal comes first
+		line, _ := bufio.NewReader(io.LimitReader(in, 1024)).ReadString('\n')
+		answer <- line
+	}()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case line := <-answer:
+		if !strings.HasSuffix(line, "\n") {
+			fmt.Fprintln(p.errs)
+		}
+		if !strings.EqualFold(strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")), "yes") {
+			return fmt.Errorf("%w: the answer was not yes, so nothing was changed (scripts can give --yes)", errRefused)
+		}
+		return nil
+	}
+}

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/getopt"
+)
+
+func (p *program) snapshotCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "snapshot",
+		Short: "Save a backup of the lock table, look at one, or restore one",
+		Args:  knownCommand,
+		RunE: func(*cobra.Command, []string) error {
+			return errors.New("snapshot needs a command: save, inspect or restore")
+		},
+	}
+	c.AddCommand(p.saveCommand(), p.inspectCommand(), p.restoreCommand())
+	return c
+}
+
+func (p *program) saveCommand() *cobra.Command {
+	var stale bool
+	c := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Write a backup of the lock table to a file",
+		Long: `save asks any node for the whole lock table of one moment, checks it, and writes it to FILE.
+FILE is replaced only by a complete backup. With - for FILE, the backup goes to the standard
+output. The cluster works on meanwhile. Only administrators can save.`,
+		Example: `  lockctl snapshot save /backup/locks.backup`,
+		Args:    oneFile,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] == "-" && terminalWidth(p.out.Writer) > 0 {
+				return errors.New("a backup is not text: give a file, or redirect the output")
+			}
+			p.findAdminSocket(cmd, scope(!stale))
+			h, table, err := p.download(cmd.Context(), stale)
+			if err != nil {
+				return err
+			}
+			if args[0] == "-" {
+				return backup.Write(p.out, h, table.Snapshot())
+			}
+			if err := backup.Save(args[0], h, table.Snapshot()); err != nil {
+				return fmt.Errorf("%w: %w", getopt.ErrOutput, err)
+			}
+			return p.printBackup(h, table)
+		},
+	}
+	c.Flags().BoolVar(&stale, "stale", false, "save what this server knows, even if that is old because there is no leader")
+	return c
+}
+
+func oneFile(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || args[0] == "" {
+		return fmt.Errorf("%s needs the name of one file", cmd.Name())
+	}
+	return nil
+}
+
+// download gets a backup from the node. It may take any time, as long as bytes keep coming.
+func (p *program) download(ctx context.Context, stale bool) (backup.Header, *fsm.Machine, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(p.timeout, func() { cancel(fmt.Errorf("timeout after %v", p.timeout)) })
+	defer silence.Stop()
+	q := url.Values{}
+	if stale {
+		q.Set("stale", "1")
+	}
+	resp, err := p.open(ctx, "/v1/snapshot", q, nil)
+	if err != nil {
+		return backup.Header{}, nil, err
+	}
+	defer resp.Body.Close()
+	h, table, err := backup.Read(readerFunc(func(b []byte) (int, error) {
+		silence.Reset(p.timeout)
+		defer silence.Stop()
+		return resp.Body.Read(b)
+	}))
+	if err != nil {
+		err = p.noAnswer(ctx, err)
+	}
+	return h, table, err
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// load reads a backup from a file, or from the standard input.
+func load(path string) (h backup.Header, table *fsm.Machine, err error) {
+	if path == "-" {
+		h, table, err = backup.Read(os.Stdin)
+	} else {
+		h, table, err = backup.Load(path)
+	}
+	return h, table, refusal(err)
+}
+
+func (p *program) inspectCommand() *cobra.Command {
+	var holds bool
+	c := &cobra.Command{
+		Use:   "inspect FILE",
+		Short: "Check a backup, and show what it has",
+		Long: `inspect checks the checksum of a backup and the table in it, and shows what it has. It needs
+no node. The exit status is 1 if the backup cannot be restored.`,
+		Args: oneFile,
+		RunE: func(_ *cobra.Command, args []string) error {
+			h, table, err := load(args[0])
+			switch {
+			case err != nil:
+				return err
+			case !holds:
+				return p.printBackup(h, table)
+			case p.json:
+				return p.printJSON(backup.Locks(table))
+			}
+			p.printTable(backup.Locks(table))
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&holds, "locks", false, "list the holds and waiters, like lockctl locks")
+	return c
+}
+
+// printBackup says what a backup has.
+func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
+	c := table.Counts()
+	digest := fmt.Sprintf("%016x", table.Snapshot().HoldsDigest())
+	if p.json {
+		return p.printJSON(struct {
+			backup.Header
+			Holds  int       `json:"holds"`
+			Waits  int       `json:"waits"`
+			Pauses int       `json:"pauses"`
+			Fence  fsm.Fence `json:"fence"`
+			Digest string    `json:"holds_digest"`
+		}{h, c.Holds, c.Waits, len(table.Pauses()), c.Fence, digest})
+	}
+	w := p.rows()
+	fmt.Fprintf(w, "Cluster\t%s\n", plain(h.Cluster))
+	fmt.Fprintf(w, "Saved\t%s, by %s (%s)\n", when(h.Time), dash(h.Node), dash(h.Version))
+	if h.Stale {
+		fmt.Fprintln(w, "Stale\tyes: the table may be older than that")
+	}
+	fmt.Fprintf(w, "Table\t%d holds, %d waiting, %d pauses; last fence %d\n", c.Holds, c.Waits, len(table.Pauses()), c.Fence)
+	fmt.Fprintf(w, "Digest\t%s of the holds\n", digest)
+	return w.Flush()
+}
+
+func when(t time.Time) string {
+	if t.IsZero() {
+		return "at an unknown time"
+	}
+	return fmt.Sprintf("%s (%v ago)", t.Local().Format("2006-01-02 15:04:05 MST"), time.Since(t).Round(time.Second))
+}
+
+// say prints text for people, unless the output is JSON.
+func (p *program) say(format string, args ...any) {
+	var to io.Writer = p.out
+	if p.json {
+		to = p.errs
+	}
+	fmt.Fprintf(to, format, args...)
+}

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// knownCommand checks the arguments of a command that has only subcommands.
+func knownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	var known []string
+	for _, c := range cmd.Commands() {
+		known = append(known, c.Name())
+	}
+	return fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), suggest(args[0], known))
+}
+
+// suggest returns the end of a message, which names the known word that is closest to a typed
+// one. It returns "" if no word is close.
+func suggest(typed string, known []string) string {
+	best, least := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
+	for _, word := range known {
+		if n := len(word) - len(typed); n > -least && n < least {
+			if d := distance(strings.ToLower(typed), strings.ToLower(word)); d < least {
+				best, least = word, d
+			}
+		}
+	}
+	if best == "" {
+		return ""
+	}
+	return "; did you mean " + plain(best) + "?"
+}
+
+// distance counts the typing errors between two words: a byte is added, left out, replaced, or
+// swapped with the next one (the optimal string alignment distance).
+func distance(a, b string) int {
+	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		before, last, row = last, row, before
+		row[0] = i + 1
+		for j := range len(b) {
+			row[j+1] = min(last[j+1], row[j], last[j]) + 1
+			if a[i] == b[j] {
+				row[j+1] = min(row[j+1], last[j])
+			} else if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
+				row[j+1] = min(row[j+1], before[j-1]+1)
+			}
+		}
+	}
+	return row[len(b)]
+}
