@@ -47,12 +47,15 @@ type jobs struct {
 	dir  string
 }
 
-func newJobs(t *testing.T) *jobs {
+func newJobs(t *testing.T) *jobs { return newJobsOf(t, farm.Options{}, "checkpoint") }
+
+func newJobsOf(t *testing.T, o farm.Options, executors string) *jobs {
 	ownProc(t)
 	// Inherited descriptors may belong to mounts that CRIU cannot find.
 	must(t, unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC))
 	j := &jobs{t: t, dir: t.TempDir()}
-	j.farm = start(t, farm.Options{Servers: 3, Agents: 1, Hosts: true, Args: []string{"--executors", "checkpoint"}})
+	o.Servers, o.Agents, o.Hosts, o.Args = 3, 1, true, []string{"--executors", executors}
+	j.farm = start(t, o)
 	ready(t, j.farm)
 	must(t, os.WriteFile(j.file("job"), []byte(counting), 0o644))
 	return j

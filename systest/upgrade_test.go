@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -186,6 +188,74 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 		}
 	}
 	clients.Wait()
+}
+
+// TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly upgrades a released cluster that has a suspended
+// job and a frozen process. The cluster gets its first key in the same round.
+func TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly(t *testing.T) {
+	needCRIU(t)
+	if os.Getenv(insideEnv) == "" {
+		releasedPrograms(t) // the run inside finds them beside today's programs
+	}
+	if !inside(t, syscall.CLONE_NEWPID|syscall.CLONE_NEWNS|syscall.CLONE_NEWNET|syscall.CLONE_NEWUTS) {
+		return
+	}
+	d := newDesk(t)
+	j := newJobsOf(t, farm.Options{Binary: filepath.Join(filepath.Dir(lockerd), "released/bin/lockerd"), Run: inMemory(t)}, "procs,checkpoint")
+	first := leader(t, j.farm)
+	agent, file := j.farm.Nodes[3], j.file("job.ckpt")
+	job := j.startJob(first, "sh", "job")
+	j.awaitProgress()
+	j.mustRun(first, lockersh, "--lock", "job1", "--for", fmt.Sprint(job.Process.Pid))
+	j.mustRun(first, lockctl, "checkpoint", "--node", first.Name, "--lock", "job1", "--suspend", "--file", file)
+	waitEnded(job)
+	saved := j.hold(first)
+	victim := sleeper(t, agent).Process.Pid
+	j.mustRun(first, lockctl, "freeze", "--node", agent.Name, "--timeout", "-1", "--pid", fmt.Sprint(victim))
+
+	// agree waits until the table and the kernel say the same about the freeze. An election may
+	// end it early, but the process must never stay frozen without an order.
+	agree := func(n *farm.Node) (frozen bool) {
+		await(t, time.Minute, "the table and the kernel to agree", func() error {
+			var list api.OrderList
+			err := fetch(n, "/v1/orders", &list)
+			frozen = strings.Contains(string(must1(os.ReadFile(fmt.Sprintf("/proc/%d/stat", victim)))(t)), ") T ")
+			if err != nil || frozen != (len(list.Orders) > 0) {
+				return fmt.Errorf("got frozen %v, and the orders %+v, %v", frozen, list.Orders, err)
+			}
+			return nil
+		})
+		return frozen
+	}
+	term := must1(first.Status(t.Context()))(t).Term
+	followers := slices.DeleteFunc(slices.Clone(j.farm.Nodes[:3]), func(n *farm.Node) bool { return n == first })
+	for _, n := range append(followers, first, agent) {
+		if n == first && !agree(n) && must1(first.Status(t.Context()))(t).Term == term {
+			t.Error("the upgrade of the followers has ended the freeze")
+		}
+		if n == agent {
+			d.use(first)
+			d.awaitOutput(`notice: the upgrade is not complete: the cluster waits for a1 \(2\.0`, "lockctl status")
+			j.wantRefused(first, "once all nodes are upgraded", lockctl, "pause", "job2")
+		}
+		must1(n.Terminate(limited(t, time.Minute)))(t)
+		n.SetBinary(lockerd)
+		n.SetAccess("--insecure", "--key-file", d.path(map[bool]string{true: "agent.key", false: "server.key"}[n == agent]))
+		must(t, n.Start())
+		ready(t, j.farm)
+		agree(n)
+		if h := j.hold(n); h == nil || h.Fence != saved.Fence || h.Suspended == nil {
+			t.Fatalf("after the upgrade of %s, the lock of the saved job is %+v", n.Name, h)
+		}
+	}
+	if agree(first) {
+		t.Error("the process is still frozen after the restart of its node")
+	}
+	awaitMembers(t, j.farm, func(m api.Member) bool { return len(m.Keys) == 1 && !m.Unreachable })
+	d.awaitOutput("^Paused", "lockctl pause job2")
+	j.mustRun(first, lockctl, "restart", "--node", agent.Name, "--file", file)
+	j.awaitProgress()
+	wantNoGaps(t, j.file("out"))
 }
 
 // contenders take one lock in turn, and check that only one of them has it at a time.
