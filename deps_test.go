@@ -143,7 +143,7 @@ var layers = map[string]layer{
 		why:     "it only stores bytes for Raft",
 	},
 	"cluster/internal/adminhttp": {
-		ours:    []string{"cluster/api", "cluster/backup", "cluster/internal/access", "cluster/internal/health", "cluster/internal/view", "fsm", "internal/keys", "transport"},
+		ours:    []string{"cluster/api", "cluster/backup", "cluster/internal/access", "cluster/internal/console", "cluster/internal/health", "cluster/internal/view", "fsm", "internal/keys", "transport"},
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/prometheus/client_golang"},
 		why:     "it calls the node by an interface",
 	},
@@ -152,6 +152,18 @@ var layers = map[string]layer{
 		modules: []string{"github.com/hashicorp/go-hclog", "golang.org/x/sys"},
 		why:     "it calls the node by an interface",
 	},
+	"cluster/internal/console": {
+		ours: []string{"cluster/api", "cluster/internal/access", "cluster/internal/view", "fsm", "transport"},
+		why:  "it only reads, and calls the node by an interface",
+	},
+	"cluster/internal/console/consoletest": {
+		ours: []string{
+			"cluster/api", "cluster/internal/access", "cluster/internal/adminhttp", "cluster/internal/feed", "fsm", "internal/keys", "internal/keys/keystest",
+		},
+		modules: []string{"github.com/hashicorp/go-hclog"},
+		why:     "only tests use it",
+	},
+	"cluster/internal/console/browsertest": {why: "it has only tests; it is a module of its own, so that no other package needs chromedp"},
 	"cluster/internal/datadir": {
 		ours:    []string{"cluster/internal/liveness", "internal/atomicfile", "pidprobe"},
 		modules: []string{"github.com/hashicorp/go-hclog"},

@@ -1,4 +1,4 @@
-// Package adminhttp serves the HTTP port of a node: the status page, metrics, and the JSON API
+// Package adminhttp serves the HTTP port of a node: the console, metrics, and the JSON API
 // whose types are in package api.
 package adminhttp
 
@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -69,6 +70,7 @@ type Node interface {
 type webPort struct {
 	node    Node
 	access  *access.Control
+	console *console.Console
 	log     hclog.Logger
 	hosts   hostNames
 	origin  *http.CrossOriginProtection
@@ -78,7 +80,7 @@ type webPort struct {
 	orderStreams chan struct{} // holds one token for each request that waits for an order
 }
 
-// New makes the server of the HTTP port: a status page, /healthz, /readyz, /metrics and the
+// New makes the server of the HTTP port: the console, /healthz, /readyz, /metrics and the
 // JSON API under /v1/. Closing it ends event streams too. The caller must serve the UNIX
 // socket of [Listen] with this server too. There the kernel says which user connects, so
 // administrators need no key. Lock data is served only if the Host header is an IP
@@ -97,7 +99,8 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 
 		orderStreams: make(chan struct{}, maxOrderStreams),
 	}
-	return &http.Server{
+	p.console = console.New(node, control, p.identify)
+	return p.attachConsole(&http.Server{
 		Handler:           p.routes(),
 		BaseContext:       p.noteSocket,
 		ConnContext:       withConn,
@@ -107,12 +110,12 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
-	}
+	})
 }
 
 func (p *webPort) routes() http.Handler {
 	m := http.NewServeMux()
-	m.HandleFunc("GET /{$}", p.page)
+	p.console.Register(m)
 	m.HandleFunc("GET /healthz", p.health)
 	m.HandleFunc("GET /readyz", p.ready)
 	m.Handle("GET /metrics", p.metrics())
@@ -134,7 +137,7 @@ func (p *webPort) routes() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")
+		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
 		h.Set("Cache-Control", "no-store")
 		if err := p.checkOrigin(r); err != nil {
 			failNode(w, p.access.Refuse(connected(r), access.Origin, describe(r), "%v", err))

@@ -156,8 +156,8 @@ func TestHTTPPage(t *testing.T) {
 		}
 	}
 	n.role = "agent"
-	if code, body := nodetest.Get(t, s.URL+"/"); code != 200 || strings.Contains(body, "alice") {
-		t.Errorf("an agent's page: got %d %s, want 200 and no holds", code, body)
+	if code, body := nodetest.Get(t, s.URL+"/"); code != 200 || !strings.Contains(body, "is an agent") {
+		t.Errorf("an agent's page: got %d %s, want 200 and a note that it is an agent", code, body)
 	}
 }
 

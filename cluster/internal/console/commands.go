@@ -1,0 +1,92 @@
+package console
+
+import (
+	"context"
+	"path"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// commandWait is short, so that a silent host delays a page only a little.
+	commandWait = 400 * time.Millisecond
+
+	commandsKept = 10 * time.Second
+	maxCommands  = 1024 // in the cache
+	maxCommand   = 512  // bytes that are kept of a command line
+)
+
+// commands caches command lines. A page may be fetched several times a second, and each command
+// line is a question to another host.
+type commands struct {
+	mu    sync.Mutex
+	lines map[fsm.Process]string
+	since time.Time // when lines was last emptied
+}
+
+// fill sets the Command of the rows. Only an administrator gets the arguments.
+func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin bool) {
+	commander, ok := node.(Commander)
+	if !ok {
+		return
+	}
+	lines, missing := c.known(rows)
+	if len(missing) > 0 {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commandWait)
+		defer cancel()
+		got := commander.Commands(ctx, missing)
+		c.mu.Lock()
+		for i, p := range missing {
+			if i < len(got) {
+				lines[p] = strings.Clone(shorten(got[i], maxCommand))
+			}
+			if len(c.lines) < maxCommands {
+				c.lines[p] = lines[p]
+			}
+		}
+		c.mu.Unlock()
+	}
+	for _, r := range rows {
+		line := lines[r.Process]
+		if !admin {
+			line = program(line)
+		}
+		r.Command = transport.Printable(line)
+	}
+}
+
+// known returns the cached command lines of the rows, and the processes that are not cached.
+func (c *commands) known(rows []*party) (lines map[fsm.Process]string, missing []fsm.Process) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.lines == nil || time.Since(c.since) > commandsKept {
+		c.lines, c.since = make(map[fsm.Process]string), time.Now()
+	}
+	lines = make(map[fsm.Process]string)
+	for _, r := range rows {
+		if _, seen := lines[r.Process]; seen || r.Process.PID == 0 {
+			continue
+		}
+		line, ok := c.lines[r.Process]
+		if lines[r.Process] = line; !ok {
+			missing = append(missing, r.Process)
+		}
+	}
+	return lines, missing
+}
+
+// program returns the name of the program in a command line, without directory and arguments.
+func program(line string) string {
+	if end := strings.IndexFunc(line, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }); end >= 0 {
+		line = line[:end]
+	}
+	if line == "" {
+		return ""
+	}
+	return path.Base(line)
+}

@@ -1,0 +1,209 @@
+// Package console serves the web pages that show an operator the state of the cluster.
+//
+// The node renders every page, so a page works without script. The script only listens to a
+// stream that says "something has changed", and then fetches its page again. So the browser's
+// work depends on the size of a page, and not on the number of locks or events.
+//
+// # Invariants
+//
+//   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.
+//   - A page is built only from the holds, waiters, pauses and events that the reader may list.
+//     The charts and the stream reveal only totals, which the status shows to everybody.
+//   - Only an administrator sees the arguments of a command.
+//   - Users' text reaches a page only through html/template.
+//   - Every list on a page, and the memory for history, has a fixed limit.
+//   - A page waits only a short time for the leader. Then it shows what this node knows.
+package console
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+const (
+	// clusterWait is how long a page waits for one answer that needs another node.
+	clusterWait = 2 * time.Second
+
+	// maxQuery leaves room for the longest name of a lock, with every byte escaped.
+	maxQuery = 4 * fsm.MaxName
+
+	policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
+		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// Node is what the console needs of a node. The methods are those of adminhttp.Node. A node may
+// also be a [Commander] and a [Stopper].
+type Node interface {
+	Report(ctx context.Context, digest bool) (api.Status, error)
+	Members(ctx context.Context) ([]api.Member, error)
+	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
+	Subscribe(buffer int) (<-chan fsm.Event, func())
+}
+
+// Commander is a node that can find out what processes run.
+type Commander interface {
+	// Commands returns the command line of each process, with blanks between the arguments,
+	// or "" if it is not known. It returns when ctx ends.
+	Commands(ctx context.Context, list []fsm.Process) []string
+}
+
+// Stopper is a node that says when it has stopped. Only such a node gets history, charts and
+// live updates, because a closed subscription alone does not tell the recorder when to end.
+type Stopper interface {
+	Done() <-chan struct{}
+}
+
+// Identify returns who has sent a request. With an error, it returns the caller without the
+// rights of its token.
+type Identify func(*http.Request) (access.Caller, error)
+
+// Console serves the pages of one node. Any goroutine may call its methods.
+type Console struct {
+	node     Node
+	access   *access.Control
+	identify Identify
+
+	states   states
+	commands commands
+	history  history
+	totals   totals
+	changes  changes
+	attached sync.Once
+}
+
+// New returns a console. It starts no goroutine: see [Console.Attach].
+func New(node Node, control *access.Control, identify Identify) *Console {
+	return &Console{node: node, access: control, identify: identify, states: states{node: node, turn: make(chan struct{}, 1)}}
+}
+
+//go:embed web
+var files embed.FS
+
+var templates = template.Must(template.New("").Funcs(helpers).ParseFS(files, "web/*.html"))
+
+// Register adds the routes: / and those under /console/.
+func (c *Console) Register(m *http.ServeMux) {
+	m.HandleFunc("GET /{$}", c.serve("overview", "", c.overview))
+	m.HandleFunc("GET /console/lock", c.serve("lock", "name", c.lock))
+	m.HandleFunc("GET /console/search", c.serve("search", "q", c.search))
+	m.HandleFunc("GET /console/graph", c.serve("graph", "", func(_ context.Context, p *page) any { return graphOf(p.table) }))
+	m.HandleFunc("GET /console/changes", c.changes.stream)
+	for name, kind := range map[string]string{"style.css": "text/css", "script.js": "text/javascript"} {
+		m.HandleFunc("GET /console/"+name, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", kind+"; charset=utf-8")
+			http.ServeFileFS(w, r, files, "web/"+name)
+		})
+	}
+}
+
+// page has what all pages show, and what one page is built from.
+type page struct {
+	Kind      string // name of the template
+	Query     string // the lock's name, or the text to search for
+	Status    api.Status
+	Verdict   verdict
+	Who       access.Caller
+	Notes     []string // what the page lacks, and why
+	HasTable  bool
+	Recording bool
+	Hides     bool // lock rules may hide locks from this reader
+	Body      any
+
+	state *state
+	table fsm.Table // only what Who may list
+}
+
+// serve returns the handler of a page. The parameter param names the page's query parameter.
+func (c *Console) serve(kind, param string, body func(context.Context, *page) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		query, err := readQuery(r.URL.RawQuery, param)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		s, err := c.states.get(r.Context())
+		if err != nil {
+			http.Error(w, "cannot get the status of this node: "+err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		p := &page{
+			Kind: kind, Query: query, Status: s.status, Verdict: verdictOf(s.status), Notes: append([]string(nil), s.notes...),
+			HasTable: s.hasTable, Recording: c.changes.running(), state: s,
+		}
+		code := c.signIn(r, p)
+		p.Hides = c.access.HidesLocks() && !p.Who.IsAdmin()
+		p.table = c.access.Visible(p.Who, s.table)
+		p.Body = body(r.Context(), p)
+
+		var b bytes.Buffer
+		if err := templates.ExecuteTemplate(&b, "page", p); err != nil {
+			http.Error(w, "cannot render the page: "+err.Error(), http.StatusInternalServerError)
+			return
+		}
+		h := w.Header()
+		h.Set("Content-Type", "text/html; charset=utf-8")
+		h.Set("Content-Security-Policy", policy)
+		h.Set("Referrer-Policy", "same-origin")
+		if code == http.StatusUnauthorized {
+			h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
+		}
+		w.WriteHeader(code)
+		_, _ = w.Write(b.Bytes()) // if this fails, the client has gone
+	}
+}
+
+// signIn sets p.Who, and returns the HTTP status. If the token fails, the reader still gets the
+// page that everybody gets: checking a token needs a leader, and people look most when there is
+// none.
+func (c *Console) signIn(r *http.Request, p *page) (code int) {
+	ctx, cancel := context.WithTimeout(r.Context(), clusterWait)
+	defer cancel()
+	var err error
+	if p.Who, err = c.identify(r.WithContext(ctx)); err == nil {
+		return http.StatusOK
+	}
+	p.Notes = append(p.Notes, "You are not signed in: "+err.Error())
+	if denied := new(access.Denied); errors.As(err, &denied) {
+		return http.StatusUnauthorized
+	}
+	return http.StatusOK
+}
+
+// readQuery returns the value of a query parameter. The value may have any bytes, as the name of
+// a lock may.
+func readQuery(raw, param string) (string, error) {
+	if param == "" {
+		return "", nil
+	}
+	if len(raw) > maxQuery {
+		return "", fmt.Errorf("the query is longer than %d bytes", maxQuery)
+	}
+	values, err := url.ParseQuery(raw)
+	if err != nil {
+		return "", fmt.Errorf("cannot read the query: %w", err)
+	}
+	v := values.Get(param)
+	switch {
+	case len(v) > fsm.MaxName:
+		return "", fmt.Errorf("%q is longer than %d bytes", param, fsm.MaxName)
+	case param == "q":
+		return strings.TrimSpace(v), nil
+	case v == "":
+		return "", fmt.Errorf("%q is missing: give the name of a lock", param)
+	}
+	return v, nil
+}

@@ -1,0 +1,178 @@
+// Package consoletest has a fake node behind a real HTTP port, for the tests of the console.
+package consoletest
+
+import (
+	"context"
+	"errors"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/keys/keystest"
+)
+
+var errNoLeader = errors.New("no leader")
+
+// Facts are what a fake node says about itself.
+type Facts struct {
+	Status   api.Status
+	Members  []api.Member
+	Orders   []api.OrderInfo
+	Commands map[int32]string // by pid
+	Asked    []fsm.Process    // all processes for which Commands was called
+}
+
+// Node is a lock table with events and without Raft. Its time moves only in Advance.
+type Node struct {
+	adminhttp.Node // nil: the console does not call the other methods
+
+	Events  *feed.Feed
+	Access  *access.Control
+	Stopped chan struct{}
+
+	t   testing.TB
+	key keys.Key
+
+	mu    sync.Mutex
+	facts Facts
+	m     *fsm.Machine
+	now   fsm.Millis
+	ask   fsm.Ask
+}
+
+// New returns a healthy leader with a key and with lock rules.
+func New(t testing.TB, rules ...access.Rule) *Node {
+	n := &Node{Events: feed.New(), Stopped: make(chan struct{}), t: t, key: keys.New(), m: fsm.New()}
+	n.facts.Status = api.Status{
+		Name: "lock1", ID: "1", Role: "leader", Version: "1.0.0", Started: time.Now(), Ready: true, Term: 2,
+		Leader: "lock1", LeaderID: "1", LeaderAddr: "192.0.2.1:1753",
+		Servers: []api.ServerStatus{{Name: "lock1", ID: "1", Voter: true, Leader: true, Reachable: true}},
+	}
+	n.ask.Node = n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "lock1", Nonce: [16]byte{1}}}}}).Results[0].Node
+	n.Apply(fsm.UseFormat{Format: fsm.LatestFormat})
+	cluster := access.Cluster{Submit: n.Submit, Token: func(context.Context, access.TokenQuery) (bool, error) { return false, n.leader() }}
+	config := access.Config{KeyFile: keystest.File(t, keys.Server, n.key), Rules: rules}
+	var err error
+	if n.Access, err = access.New(t.Context(), config, keys.Identity{}, cluster, hclog.NewNullLogger()); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// Server returns the node's HTTP port. The caller starts it.
+func (n *Node) Server() *httptest.Server {
+	s := httptest.NewUnstartedServer(nil)
+	s.Config = adminhttp.New(n, n.Access, hclog.NewNullLogger())
+	n.t.Cleanup(func() { s.Config.Close(); s.Close() })
+	return s
+}
+
+// Token returns a token of the user ann.
+func (n *Node) Token(role string) string {
+	token, err := n.key.Sign(role, "ann", time.Now().Add(24*time.Hour))
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return token.Text()
+}
+
+// With lets a test read and change the facts.
+func (n *Node) With(f func(*Facts)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f(&n.facts)
+}
+
+// Apply applies a command, and publishes its events.
+func (n *Node) Apply(c fsm.Command) fsm.Result {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.ask.Seq++
+	out := n.m.Apply(fsm.Entry{Now: n.now, Proposals: []fsm.Proposal{{Ask: n.ask, Floor: n.ask.Seq, Command: c}}})
+	n.Events.Publish(out.Events)
+	if out.Results[0].Code == fsm.Refused {
+		n.t.Errorf("the table refuses %+v: %s", c, out.Results[0].Reason)
+	}
+	return out.Results[0]
+}
+
+// Take takes all of the locks, or queues a request for them.
+func (n *Node) Take(owner, host string, pid int32, locks ...string) {
+	n.Apply(fsm.Acquire{Owner: owner, Locks: locks, Choice: fsm.All, Block: true, Process: fsm.Process{Host: host, PID: pid}})
+}
+
+// Advance moves the table's time.
+func (n *Node) Advance(d time.Duration) {
+	n.With(func(*Facts) { n.now += fsm.Millis(d.Milliseconds()) })
+	n.Apply(fsm.Tick{})
+}
+
+func (n *Node) leader() (err error) {
+	n.With(func(f *Facts) {
+		if f.Status.LeaderID == "" {
+			err = errNoLeader
+		}
+	})
+	return err
+}
+
+func (n *Node) Name() string                                    { return "lock1" }
+func (n *Node) Done() <-chan struct{}                           { return n.Stopped }
+func (n *Node) Subscribe(buffer int) (<-chan fsm.Event, func()) { return n.Events.Subscribe(buffer) }
+
+func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) { return n.Apply(c), nil }
+
+func (n *Node) Report(context.Context, bool) (s api.Status, err error) {
+	n.With(func(f *Facts) {
+		if s = f.Status; s.Role != "agent" {
+			c := n.m.Counts()
+			s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Orders: len(f.Orders)}
+		}
+	})
+	return s, nil
+}
+
+func (n *Node) Members(context.Context) (list []api.Member, err error) {
+	n.With(func(f *Facts) { list = f.Members })
+	return list, nil
+}
+
+func (n *Node) Orders(context.Context, bool) (list []api.OrderInfo, err error) {
+	n.With(func(f *Facts) { list = f.Orders })
+	return list, n.leader()
+}
+
+func (n *Node) Thaw(_ context.Context, req api.ThawRequest, _ string) ([]api.OrderInfo, error) {
+	n.With(func(f *Facts) { f.Orders = slices.DeleteFunc(slices.Clone(f.Orders), req.Matches) })
+	return nil, nil
+}
+
+func (n *Node) Table(_ context.Context, stale bool) (fsm.Table, error) {
+	if err := n.leader(); err != nil && !stale {
+		return fsm.Table{}, err
+	}
+	n.mu.Lock()
+	s := n.m.Snapshot()
+	n.mu.Unlock()
+	return s.Table(s.Now()), nil
+}
+
+func (n *Node) Commands(_ context.Context, list []fsm.Process) (lines []string) {
+	n.With(func(f *Facts) {
+		f.Asked = append(f.Asked, list...)
+		for _, p := range list {
+			lines = append(lines, f.Commands[p.PID])
+		}
+	})
+	return lines
+}

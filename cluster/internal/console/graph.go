@@ -1,0 +1,157 @@
+package console
+
+import (
+	"fmt"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	graphLocks = 30
+	graphFan   = 4 // holders of one lock, and likewise its waiters
+
+	// Sizes in pixels. The template has the size of a box too.
+	boxWidth, boxHeight = 180, 42
+	columnStep, rowStep = 224, 62
+	labelBytes          = 21
+)
+
+// graph shows who waits for whom. An arrow leads from a waiter to a lock, and from a lock to its
+// holder. An owner is one box, however many locks it holds or waits for.
+type graph struct {
+	Width, Height int
+	Boxes         []*box
+	Arrows        []arrow
+	Cycle         bool
+	More          int // locks with waiters that are left out
+}
+
+type box struct {
+	Lock                    bool
+	Name, Label, Under, URL string
+	X, Y                    int
+
+	to, from []*box
+	placed   bool
+}
+
+type arrow struct {
+	Path  string
+	Cycle bool
+}
+
+func graphOf(t fsm.Table) graph {
+	queues := queuesOf(t)
+	holding, waiting := make(map[string]bool), make(map[string]bool)
+	for _, q := range queues {
+		for _, h := range q.holds {
+			holding[h.Owner] = true
+		}
+		for _, w := range q.waits {
+			waiting[w.Request.Owner] = true
+		}
+	}
+	// Chains and cycles consist of owners that both hold and wait. So these owners come first
+	// when the graph must leave something out.
+	holderWaits := func(h *fsm.Hold) bool { return waiting[h.Owner] }
+	waiterHolds := func(w *fsm.Wait) bool { return holding[w.Request.Owner] }
+	queues = prefer(queues, func(q *queue) bool {
+		return slices.ContainsFunc(q.holds, holderWaits) || slices.ContainsFunc(q.waits, waiterHolds)
+	})
+
+	shown := first(queues, graphLocks)
+	g := graph{More: shown.More}
+	owners := make(map[string]*box)
+	owner := func(name string, p fsm.Process) *box {
+		if owners[name] == nil {
+			where, _, _ := strings.Cut(p.Host, ".")
+			if _, err := netip.ParseAddr(p.Host); err == nil {
+				where = p.Host
+			}
+			if p.PID != 0 {
+				where = fmt.Sprintf("%s pid %d", where, p.PID)
+			}
+			owners[name] = g.add(name, userOf(name), label(where), "/console/search?q="+url.QueryEscape(name))
+		}
+		return owners[name]
+	}
+	for _, q := range shown.Rows {
+		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), between(q.waits[0].Since, t.Now)), lockURL(q.name))
+		lock.Lock = true
+		for _, h := range first(prefer(q.holds, holderWaits), graphFan).Rows {
+			connect(lock, owner(h.Owner, h.Process))
+		}
+		for _, w := range first(prefer(q.waits, waiterHolds), graphFan).Rows {
+			connect(owner(w.Request.Owner, w.Request.Process), lock)
+		}
+	}
+	g.layOut()
+	return g
+}
+
+// prefer returns a list with the matching elements first.
+func prefer[T any](list []T, match func(T) bool) []T {
+	return append(keep(list, match), keep(list, func(v T) bool { return !match(v) })...)
+}
+
+func label(s string) string { return shorten(transport.Printable(s), labelBytes) }
+
+func (g *graph) add(name, title, under, link string) *box {
+	b := &box{Name: name, Label: label(title), Under: under, URL: link}
+	g.Boxes = append(g.Boxes, b)
+	return b
+}
+
+func connect(from, to *box) {
+	if !slices.Contains(from.to, to) {
+		from.to, to.from = append(from.to, to), append(to.from, from)
+	}
+}
+
+// layOut draws trees. The root of a tree is on the left, and waits for nothing or is in a cycle.
+func (g *graph) layOut() {
+	var place func(b *box, x int)
+	place = func(b *box, x int) {
+		b.placed, b.X, b.Y = true, x, g.Height+2
+		g.Width = max(g.Width, x+boxWidth+2)
+		for _, child := range b.from {
+			if !child.placed {
+				place(child, x+columnStep)
+			}
+		}
+		g.Height = max(g.Height, b.Y-2+rowStep)
+	}
+	for _, b := range g.Boxes {
+		if !b.placed && (len(b.to) == 0 || !b.Lock && b.reaches(b, map[*box]bool{})) {
+			place(b, 2)
+		}
+	}
+	for _, b := range g.Boxes {
+		for _, to := range b.to {
+			a := arrow{Path: curve(b, to), Cycle: to.reaches(b, map[*box]bool{})}
+			g.Arrows, g.Cycle = append(g.Arrows, a), g.Cycle || a.Cycle
+		}
+	}
+}
+
+// reaches reports whether one or more arrows lead from b to the goal.
+func (b *box) reaches(goal *box, seen map[*box]bool) bool {
+	seen[b] = true
+	return slices.ContainsFunc(b.to, func(next *box) bool { return next == goal || !seen[next] && next.reaches(goal, seen) })
+}
+
+// curve returns the SVG path of an arrow. An arrow that does not lead to the left runs through
+// the gap below the boxes.
+func curve(from, to *box) string {
+	if to.X < from.X {
+		x, y, endX, endY := from.X, from.Y+boxHeight/2, to.X+boxWidth, to.Y+boxHeight/2
+		return fmt.Sprintf("M%d %dC%d %d %d %d %d %d", x, y, x-24, y, endX+30, endY, endX, endY)
+	}
+	bottom := to.Y + boxHeight
+	return fmt.Sprintf("M%d %dV%dH%dV%d", from.X+boxWidth/3, from.Y+boxHeight, bottom+14, to.X+2*boxWidth/3, bottom)
+}

@@ -1,0 +1,222 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	maxRows  = 50 // of a list
+	maxNames = 4  // of the locks of one hold or waiter
+)
+
+// party is a hold or a waiter.
+type party struct {
+	Locks   some[string]
+	Owner   string
+	Process fsm.Process
+	Command string // printable
+	For     span
+	Fence   fsm.Fence
+	Note    string // printable
+	Break   *action
+}
+
+func (p *page) holder(h *fsm.Hold) *party {
+	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, Process: h.Process, For: between(h.Granted, p.table.Now), Fence: h.Fence}
+	switch {
+	case h.Suspended != nil:
+		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
+	case h.Mode != fsm.Exclusive:
+		r.Note = h.Mode.String()
+	}
+	r.Break = p.action("Break",
+		fmt.Sprintf("Break the hold of %s on %s? Its process may go on running.", transport.Excerpt(h.Owner), transport.ExcerptList(h.Locks)),
+		"/v1/break", api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
+	return r
+}
+
+func (p *page) waiter(w *fsm.Wait) *party {
+	q := w.Request
+	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, Process: q.Process, For: between(w.Since, p.table.Now)}
+	switch {
+	case p.table.Away[w.Ticket]:
+		r.Note = "passed over: its node is disconnected, or its host is drained"
+	case len(q.Locks) > 1 && q.Choice == fsm.All:
+		r.Note = "needs all of its locks"
+	case len(q.Locks) > 1:
+		r.Note = "needs one of its locks"
+	case q.Mode != fsm.Exclusive:
+		r.Note = q.Mode.String()
+	}
+	return r
+}
+
+// queue is a lock that has waiters.
+type queue struct {
+	name  string
+	waits []*fsm.Wait // the oldest first
+	holds []*fsm.Hold
+}
+
+// queuesOf returns the locks that have waiters, the longest wait first.
+func queuesOf(t fsm.Table) (list []*queue) {
+	byName := make(map[string]*queue)
+	for _, w := range t.Waits {
+		for _, name := range w.Request.Locks {
+			q := byName[name]
+			if q == nil {
+				q = &queue{name: name}
+				byName[name], list = q, append(list, q)
+			}
+			q.waits = append(q.waits, w)
+		}
+	}
+	for _, h := range t.Holds {
+		for _, name := range h.Locks {
+			if q := byName[name]; q != nil {
+				q.holds = append(q.holds, h)
+			}
+		}
+	}
+	return list
+}
+
+// blocked says what keeps a lock from being granted, apart from its holders. It does not name
+// the pause, which a lock rule may hide.
+func (p *page) blocked(name string) string {
+	switch {
+	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != fsm.ScopeHost }):
+		return "paused"
+	case p.table.Settled > p.table.Now:
+		return "no grants after a restore"
+	}
+	return ""
+}
+
+// lockPage is the body of a lock's page.
+type lockPage struct {
+	Hidden           bool
+	Blocked          string
+	Holders, Waiters some[*party]
+	History          []past
+	Gap              time.Time
+}
+
+// past is a line of a lock's history.
+type past struct {
+	record
+	Ago  span
+	What string
+}
+
+func (c *Console) lock(ctx context.Context, p *page) any {
+	name := p.Query
+	if !c.access.Sees(p.Who, []string{name}) {
+		return lockPage{Hidden: true}
+	}
+	b := lockPage{
+		Blocked: p.blocked(name),
+		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), maxRows, p.holder),
+		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), maxRows, p.waiter),
+	}
+	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
+	b.History, b.Gap = c.past(p, name)
+	return b
+}
+
+// past returns the events of a lock that the reader may see.
+func (c *Console) past(p *page, name string) (list []past, gap time.Time) {
+	records, latest, gap := c.history.of(name)
+	for _, r := range records {
+		if c.access.Sees(p.Who, r.Locks) {
+			list = append(list, past{record: r, Ago: between(r.At, max(latest, p.table.Now)), What: r.what()})
+		}
+	}
+	return list, gap
+}
+
+var causes = map[fsm.Cause]string{
+	fsm.CauseLimit:       "the hold limit passed",
+	fsm.CauseLease:       "the lease ran out",
+	fsm.CauseProcessGone: "the process ended",
+}
+
+func (r *record) what() string {
+	s := r.Kind.String()
+	switch {
+	case r.Kind == fsm.EventAway:
+		s = "passed over"
+	case r.Kind == fsm.EventBack:
+		s = "no longer passed over"
+	case r.Cause == fsm.CauseBroken:
+		s = "broken"
+	case r.Cause != fsm.CauseNone && r.Cause != fsm.CauseOwner:
+		s += ": " + cmp.Or(causes[r.Cause], r.Cause.String())
+	}
+	if r.By != "" {
+		s += " by " + transport.Excerpt(r.By)
+	}
+	return s
+}
+
+// searchPage is the body of the page with search results.
+type searchPage struct {
+	Holders, Waiters some[*party]
+	Past             some[string] // matching locks that have only history
+	Nodes            some[nodeRow]
+}
+
+// search does not look at commands. Otherwise a reader could guess their arguments.
+func (c *Console) search(_ context.Context, p *page) any {
+	text := strings.ToLower(p.Query)
+	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number
+	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
+	listed := make(map[string]bool)
+	matches := func(locks []string, owner string, proc fsm.Process) bool {
+		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
+			return false
+		}
+		for _, name := range locks {
+			listed[name] = true
+		}
+		return true
+	}
+	b := searchPage{
+		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return matches(h.Locks, h.Owner, h.Process) }), maxRows, p.holder),
+		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return matches(w.Request.Locks, w.Request.Owner, w.Request.Process) }), maxRows, p.waiter),
+	}
+	if text == "" {
+		return b
+	}
+	names := keep(c.history.names(), func(name string) bool {
+		if listed[name] || !has(name) {
+			return false
+		}
+		records, _, _ := c.history.of(name)
+		return slices.ContainsFunc(records, func(r record) bool { return c.access.Sees(p.Who, r.Locks) })
+	})
+	slices.Sort(names)
+	b.Past = first(names, maxRows)
+	b.Nodes = first(keep(nodesOf(p.state), func(n nodeRow) bool { return has(n.Name) || has(n.Host) }), maxRows)
+	return b
+}
+
+// keep returns a new list with the elements that match.
+func keep[T any](list []T, match func(T) bool) (out []T) {
+	for _, v := range list {
+		if match(v) {
+			out = append(out, v)
+		}
+	}
+	return out
+}

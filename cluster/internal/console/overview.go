@@ -1,0 +1,203 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Limits of the lists on the first page.
+const (
+	topWaits   = 15
+	topHolders = 3 // of one lock
+	topHolds   = 10
+	topNodes   = 20
+	topParts   = 8 // nodes of one order
+)
+
+// verdict is the line at the top of every page.
+type verdict struct {
+	Red    bool
+	Line   api.Problem // the worst problem, or the good news
+	Others some[api.Problem]
+}
+
+func verdictOf(s api.Status) verdict {
+	list := s.Problems
+	worst := slices.IndexFunc(list, func(p api.Problem) bool { return p.Severity == api.Critical })
+	if worst < 0 && !s.Ready {
+		return verdict{Red: true, Line: api.Problem{Text: "Not ready: " + cmp.Or(s.Reason, "the node gives no reason")}, Others: first(list, maxRows)}
+	}
+	if worst < 0 {
+		worst = slices.IndexFunc(list, func(p api.Problem) bool { return p.Severity != api.Notice })
+	}
+	if worst < 0 {
+		return verdict{Line: api.Problem{Text: "The cluster is healthy."}, Others: first(list, maxRows)}
+	}
+	return verdict{Red: true, Line: list[worst], Others: first(slices.Concat(list[:worst], list[worst+1:]), maxRows)}
+}
+
+// overviewPage is the body of the first page.
+type overviewPage struct {
+	Waits  some[waitRow]
+	Orders []orderRow
+	Pauses some[pauseRow]
+	Settle span
+	Nodes  some[nodeRow]
+	Charts []chart
+	Holds  some[*party]
+}
+
+type waitRow struct {
+	Lock    string
+	Longest span
+	Waiters int
+	Next    *party // the oldest waiter
+	Holders some[*party]
+	Blocked string
+}
+
+func (c *Console) overview(ctx context.Context, p *page) any {
+	var holders []*party
+	b := overviewPage{
+		Waits: describe(queuesOf(p.table), topWaits, func(q *queue) waitRow {
+			r := waitRow{Lock: q.name, Waiters: len(q.waits), Next: p.waiter(q.waits[0]), Holders: describe(q.holds, topHolders, p.holder), Blocked: p.blocked(q.name)}
+			r.Longest, holders = r.Next.For, append(holders, r.Holders.Rows...)
+			return r
+		}),
+		Orders: describe(p.state.orders, fsm.MaxOpenOrders, p.order).Rows,
+		Nodes:  first(nodesOf(p.state), topNodes),
+		Holds:  describe(newest(p.table.Holds, topHolds), topHolds, p.holder),
+	}
+	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)
+	c.commands.fill(ctx, c.node, holders, p.Who.IsAdmin())
+
+	pauses := view.Pauses(p.table)
+	b.Settle = span(pauses.SettleMS)
+	b.Pauses = describe(keep(pauses.Pauses, func(v api.Pause) bool {
+		return v.Scope == api.ScopeHost || c.access.Sees(p.Who, []string{transport.FromUTF8(v.Name)})
+	}), maxRows, p.pause)
+	if p.Recording {
+		b.Charts = c.totals.charts(time.Now())
+	}
+	return b
+}
+
+// newest returns the n holds with the largest fences, without sorting all holds.
+func newest(holds []*fsm.Hold, n int) (top []*fsm.Hold) {
+	for _, h := range holds {
+		i, _ := slices.BinarySearchFunc(top, h, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) })
+		if i < n {
+			top = slices.Insert(top[:min(len(top), n-1)], i, h)
+		}
+	}
+	return top
+}
+
+type orderRow struct {
+	api.OrderInfo
+	Parts some[api.OrderNode]
+	Why   string
+	Left  string
+	Thaw  *action
+}
+
+func (p *page) order(o api.OrderInfo) orderRow {
+	r := orderRow{OrderInfo: o, Parts: first(o.Nodes, topParts), Left: "no limit"}
+	switch {
+	case o.ReasonText != "":
+		r.Why, r.Left = "ends: "+o.ReasonText, "ending"
+	case o.Fence != 0:
+		r.Why = fmt.Sprintf("lasts while the hold with fence %d lasts", o.Fence)
+	case o.Attached:
+		r.Why = "lasts while its client is connected"
+	}
+	if o.LeftMS != nil {
+		r.Left = span(*o.LeftMS).String()
+	}
+	r.Thaw = p.action("Thaw", fmt.Sprintf("End order %d (%s by %s)?", o.ID, transport.Excerpt(o.Action), transport.Excerpt(o.By)),
+		"/v1/orders/thaw", api.ThawRequest{ID: o.ID})
+	return r
+}
+
+type pauseRow struct {
+	What, By, Reason string
+	For              span
+	Holds, Waiters   int
+	Resume           *action
+}
+
+func (p *page) pause(v api.Pause) pauseRow {
+	name := transport.Excerpt(transport.FromUTF8(v.Name))
+	r := pauseRow{By: transport.FromUTF8(v.By), Reason: transport.FromUTF8(v.Reason), For: span(v.Ago), Holds: v.Holds, Waiters: v.Waiters}
+	switch {
+	case v.Scope == api.ScopeHost:
+		r.What = "host " + name
+	case v.Scope == api.ScopeLock:
+		r.What = "lock " + name
+	case name == "":
+		r.What = "all locks"
+	default:
+		r.What = "locks that begin with " + name
+	}
+	r.Resume = p.action("Resume", "Resume grants for "+r.What+"?", "/v1/resume", api.PauseRequest{Scope: v.Scope, Name: v.Name})
+	return r
+}
+
+type nodeRow struct {
+	Name, Role, Host, Version, Note string
+	Unreachable                     bool
+}
+
+// nodesOf lists the nodes: those with a problem first, then servers, then agents. A dead server
+// is no member, so the list also has the servers of the status.
+func nodesOf(st *state) []nodeRow {
+	members := make(map[string]api.Member, len(st.members))
+	for _, m := range st.members {
+		members[m.ID] = m
+	}
+	var list []nodeRow
+	add := func(m api.Member) {
+		r := nodeRow{Name: cmp.Or(m.Name, m.ID), Role: "learner", Host: cmp.Or(m.Host, m.Peer), Version: m.Version, Note: m.Note, Unreachable: m.Unreachable}
+		switch {
+		case m.Kind == "agent":
+			r.Role = "agent"
+		case m.Leader:
+			r.Role = "leader"
+		case m.Voter:
+			r.Role = "voter"
+		}
+		list = append(list, r)
+	}
+	for _, s := range st.status.Servers {
+		m, alive := members[s.ID]
+		delete(members, s.ID)
+		m.ID, m.Name, m.Peer, m.Voter, m.Leader = s.ID, cmp.Or(m.Name, s.Name), s.Addr, s.Voter || m.Voter, s.Leader
+		// An agent need not be connected to every server.
+		m.Unreachable = m.Unreachable || !s.Reachable && (!alive || st.status.Role != "agent")
+		add(m)
+	}
+	for _, m := range st.members {
+		if _, left := members[m.ID]; left {
+			add(m)
+		}
+	}
+	rank := func(r nodeRow) int {
+		switch {
+		case r.Unreachable || r.Note != "":
+			return 0
+		case r.Role != "agent":
+			return 1
+		}
+		return 2
+	}
+	slices.SortStableFunc(list, func(a, b nodeRow) int { return cmp.Compare(rank(a), rank(b)) })
+	return list
+}

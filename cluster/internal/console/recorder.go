@@ -1,0 +1,181 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+const (
+	// After each batch of events, the recorder sleeps for batchRest. A sleeping recorder does
+	// not wait on the channel, so the node only copies an event and wakes no goroutine.
+	batchRest = 20 * time.Millisecond
+
+	// eventsAhead is enough for 160 ms at 50,000 events a second.
+	eventsAhead = 8192
+
+	resubscribeAfter = 100 * time.Millisecond
+	sampleEvery      = 10 * time.Second
+
+	maxStreams  = 64
+	streamRest  = 250 * time.Millisecond // the least time between two lines of a stream
+	streamPulse = 10 * time.Second       // an idle stream gets an empty line, to detect a dead connection
+	streamWrite = 10 * time.Second       // the longest time for one write
+)
+
+// Attach starts the recorder, and makes the server its owner: closing the server ends the
+// recorder, and waits for it. The recorder also ends when the node stops. Call Attach when the
+// server's fields are final, for example in its BaseContext. Further calls do nothing.
+func (c *Console) Attach(s *http.Server) {
+	node, ok := c.node.(Stopper)
+	if !ok {
+		return
+	}
+	c.attached.Do(func() {
+		ctx, cancel := context.WithCancel(context.Background())
+		t := task{run: func() { c.record(ctx, node.Done()) }, stop: cancel}
+		go func() { _ = s.Serve(t) }() // the error only says that the task has ended
+	})
+}
+
+// task is a listener that runs a function instead of accepting connections. Server.Close calls
+// no hooks, but it closes its listeners and waits for their Accept to return.
+type task struct{ run, stop func() }
+
+func (t task) Accept() (net.Conn, error) { t.run(); return nil, http.ErrServerClosed }
+func (t task) Close() error              { t.stop(); return nil }
+func (t task) Addr() net.Addr            { return &net.IPAddr{} }
+
+// record keeps the history and the totals, and tells the streams of changes. On an agent it
+// returns at once.
+func (c *Console) record(ctx context.Context, stopped <-chan struct{}) {
+	if !c.sample(ctx) {
+		return
+	}
+	events, cancel := c.node.Subscribe(eventsAhead)
+	defer func() { cancel() }()
+	c.changes.start()
+	defer c.changes.stop()
+	samples := time.NewTicker(sampleEvery)
+	defer samples.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-stopped:
+			return
+		case <-samples.C:
+			c.sample(ctx)
+		case e, ok := <-events:
+			if !ok {
+				cancel()
+				sleep(ctx, resubscribeAfter)
+				events, cancel = c.node.Subscribe(eventsAhead)
+				c.history.noteGap(time.Now())
+				c.changes.tell()
+				continue
+			}
+			if c.history.addBatch(e, events) {
+				c.changes.tell()
+			}
+			sleep(ctx, batchRest)
+		}
+	}
+}
+
+// sample adds the present totals to the charts. It returns false on an agent.
+func (c *Console) sample(ctx context.Context) (server bool) {
+	s, err := ask(ctx, c.node.Report, false)
+	if err == nil {
+		c.Sample(time.Now(), s)
+	}
+	return s.Role != "agent"
+}
+
+// changes tells the open pages that the table has changed.
+type changes struct {
+	mu      sync.Mutex
+	next    chan struct{} // closed at the next change; nil while the recorder does not run
+	streams int
+}
+
+func (c *changes) start() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.next = make(chan struct{})
+}
+
+func (c *changes) tell() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.next)
+	c.next = make(chan struct{})
+}
+
+func (c *changes) stop() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.next)
+	c.next = nil
+}
+
+func (c *changes) upcoming() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.next
+}
+
+func (c *changes) running() bool { return c.upcoming() != nil }
+
+// count changes the number of streams, unless that would exceed the limit.
+func (c *changes) count(by int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.streams+by > maxStreams {
+		return false
+	}
+	c.streams += by
+	return true
+}
+
+// stream answers GET /console/changes. It writes the line "changed" at once, because the page
+// is older than the stream. It writes the line again after each change.
+func (c *changes) stream(w http.ResponseWriter, r *http.Request) {
+	next := c.upcoming()
+	if next == nil {
+		http.Error(w, "this node has no events: ask a server", http.StatusNotImplemented)
+		return
+	}
+	if !c.count(1) {
+		http.Error(w, fmt.Sprintf("this node already updates %d pages: try another node", maxStreams), http.StatusServiceUnavailable)
+		return
+	}
+	defer c.count(-1)
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	if r.Method == http.MethodHead {
+		return
+	}
+	out := http.NewResponseController(w)
+	pulse := time.NewTicker(streamPulse)
+	defer pulse.Stop()
+	for line := "changed\n"; next != nil; {
+		if out.SetWriteDeadline(time.Now().Add(streamWrite)) != nil {
+			return
+		}
+		if _, err := io.WriteString(w, line); err != nil || out.Flush() != nil || !sleep(r.Context(), streamRest) {
+			return
+		}
+		select {
+		case <-r.Context().Done():
+			return
+		case <-pulse.C:
+			line = "\n"
+		case <-next:
+			line, next = "changed\n", c.upcoming()
+		}
+	}
+}

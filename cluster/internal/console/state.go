@@ -1,0 +1,170 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+const (
+	// maxTable is the largest number of holds and waiters for which the console reads the table.
+	maxTable = 100_000
+
+	// After a read of the state, the next read waits three times as long as that read took, but
+	// within these limits. So many open pages cannot keep the node busy with copies of the table.
+	minRest, maxRest = 50 * time.Millisecond, time.Second
+
+	// agentRetry is how long an agent waits before it asks again for a table that was too large
+	// or too slow. An agent learns the size only from the table itself.
+	agentRetry = time.Minute
+)
+
+// state is what the node knew at one moment. Pages share it, and never change it.
+type state struct {
+	status   api.Status
+	members  []api.Member
+	orders   []api.OrderInfo
+	table    fsm.Table
+	hasTable bool
+	notes    []string
+}
+
+// states reads the node's state for all pages, one read at a time.
+type states struct {
+	node Node
+	turn chan struct{} // holds a token during a read; guards the fields below
+
+	last       *state
+	began      time.Time // of the last read
+	next       time.Time // the earliest start of the next read
+	agentNote  string    // why an agent has no table
+	agentUntil time.Time
+}
+
+// get returns a state that was read after the call began. An older state could lack the change
+// that made the browser ask.
+func (s *states) get(ctx context.Context) (*state, error) {
+	asked := time.Now()
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if s.began.After(asked) {
+		return s.last, nil
+	}
+	if !sleep(ctx, time.Until(s.next)) {
+		return nil, context.Cause(ctx)
+	}
+	began := time.Now()
+	st, err := s.read(context.WithoutCancel(ctx)) // other pages use the result too
+	s.next = time.Now().Add(min(max(3*time.Since(began), minRest), maxRest))
+	if err == nil {
+		s.last, s.began = st, began
+	}
+	return st, err
+}
+
+func (s *states) read(ctx context.Context) (*state, error) {
+	status, err := ask(ctx, s.node.Report, false)
+	if err != nil {
+		return nil, err
+	}
+	st := &state{status: status}
+	members := func(ctx context.Context, _ bool) ([]api.Member, error) { return s.node.Members(ctx) }
+	if st.members, err = ask(ctx, members, false); err != nil {
+		st.note("The list of nodes is incomplete: %v.", err)
+	}
+	if status.Counts == nil {
+		s.readAgentTable(ctx, st)
+	} else {
+		s.readServerTable(ctx, st)
+	}
+	switch c := status.Counts; {
+	case c != nil && c.Orders == 0:
+	case status.LeaderID == "" && c != nil:
+		st.note("Open orders: %d. Listing them needs a leader.", c.Orders)
+	case status.LeaderID != "":
+		if st.orders, err = ask(ctx, s.node.Orders, false); err != nil {
+			st.note("Cannot list the frozen items: %v.", err)
+		}
+	}
+	return st, nil
+}
+
+// readServerTable prefers a linearizable read, because only that read has the leader's time.
+// The time in the server's own copy stands still between log entries.
+func (s *states) readServerTable(ctx context.Context, st *state) {
+	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
+		st.note("%s", tooLarge(n))
+		return
+	}
+	if st.status.LeaderID != "" {
+		if t, err := ask(ctx, s.node.Table, false); err == nil {
+			st.table, st.hasTable = t, true
+			return
+		}
+	}
+	t, err := ask(ctx, s.node.Table, true)
+	if err != nil {
+		st.note("Cannot read the lock table: %v.", err)
+		return
+	}
+	st.table, st.hasTable = t, true
+	st.note("No leader answers. The locks are from this server's own copy, which may be old. Durations end at its last change.")
+}
+
+func (s *states) readAgentTable(ctx context.Context, st *state) {
+	st.note("This node is an agent, so durations end at the last change of the lock table. The console of a server also has history, charts and live updates.")
+	switch {
+	case st.status.LeaderID == "":
+		st.note("An agent needs a leader to list locks. A server shows its own copy of them.")
+		return
+	case time.Now().Before(s.agentUntil):
+		st.note("%s", s.agentNote)
+		return
+	}
+	t, err := ask(ctx, s.node.Table, false)
+	switch n := len(t.Holds) + len(t.Waits); {
+	case err != nil:
+		s.agentNote = fmt.Sprintf("Cannot get the lock table from a server: %v. The agent retries within a minute.", err)
+	case n > maxTable:
+		s.agentNote = tooLarge(n)
+	default:
+		st.table, st.hasTable = t, true
+		return
+	}
+	s.agentUntil = time.Now().Add(agentRetry)
+	st.note("%s", s.agentNote)
+}
+
+func tooLarge(n int) string {
+	return fmt.Sprintf("The table has %d holds and waiters, and the console reads at most %d. Use lockctl locks.", n, maxTable)
+}
+
+func (st *state) note(format string, args ...any) {
+	st.notes = append(st.notes, fmt.Sprintf(format, args...))
+}
+
+// ask calls a method of the node, and gives it clusterWait to answer.
+func ask[T any](ctx context.Context, method func(context.Context, bool) (T, error), arg bool) (T, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	defer cancel()
+	return method(ctx, arg)
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,93 @@
+package console
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"net/url"
+	"time"
+	"unicode/utf8"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// helpers are the functions of the templates.
+var helpers = template.FuncMap{
+	"text":    transport.Excerpt,
+	"whole":   transport.Printable,
+	"user":    func(owner string) string { return transport.Excerpt(userOf(owner)) },
+	"lockURL": lockURL,
+	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
+}
+
+// userOf returns the user of an owner, or the whole owner if the client did not know its user.
+func userOf(owner string) string { return cmp.Or(access.UserOf(owner), owner) }
+
+func lockURL(name string) string { return "/console/lock?name=" + url.QueryEscape(name) }
+
+// span is a duration in milliseconds. It prints its two largest units.
+type span int64
+
+func between(from, to fsm.Millis) span { return span(to - min(from, to)) }
+
+func (d span) String() string {
+	switch s := max(d, 0) / 1000; {
+	case s < 60:
+		return fmt.Sprintf("%d s", s)
+	case s < 3600:
+		return fmt.Sprintf("%d min %d s", s/60, s%60)
+	case s < 86400:
+		return fmt.Sprintf("%d h %d min", s/3600, s%3600/60)
+	default:
+		return fmt.Sprintf("%d d %d h", s/86400, s%86400/3600)
+	}
+}
+
+// shorten cuts a text after at most n bytes, between two characters.
+func shorten(s string, n int) string {
+	if len(s) <= n {
+		return s
+	}
+	end := n
+	for end > n-utf8.UTFMax && end > 0 && !utf8.RuneStart(s[end]) {
+		end--
+	}
+	return s[:end] + "…"
+}
+
+// action is a button that sends a request to the HTTP API. The node writes the body, because
+// JavaScript's numbers cannot hold every fence.
+type action struct{ Label, Question, Path, Body string }
+
+// action returns nil unless the reader is an administrator.
+func (p *page) action(label, question, path string, request any) *action {
+	if !p.Who.IsAdmin() {
+		return nil
+	}
+	body, _ := json.Marshal(request) // the API's requests have only strings and numbers
+	return &action{Label: label, Question: question, Path: path, Body: string(body)}
+}
+
+// some is the beginning of a list.
+type some[T any] struct {
+	Rows []T
+	More int // how many are left out
+}
+
+func first[T any](list []T, n int) some[T] {
+	n = min(n, len(list))
+	return some[T]{Rows: list[:n], More: len(list) - n}
+}
+
+// describe converts only the first n elements of a list.
+func describe[A, B any](list []A, n int, convert func(A) B) some[B] {
+	head := first(list, n)
+	out := some[B]{More: head.More}
+	for _, v := range head.Rows {
+		out.Rows = append(out.Rows, convert(v))
+	}
+	return out
+}

@@ -1,0 +1,128 @@
+// Keeps the page up to date, and sends an administrator's actions. The node renders all HTML.
+"use strict";
+
+const $ = (id) => document.getElementById(id);
+const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+
+// The token is in sessionStorage and not in a cookie: a browser would send a cookie to every
+// port of this host.
+const token = () => sessionStorage.getItem("token");
+const credentials = () => (token() ? { Authorization: "Bearer " + token() } : {});
+
+function say(text) {
+	$("message").textContent = text;
+	$("message").hidden = !text;
+}
+
+function setToken(text) {
+	if (text) sessionStorage.setItem("token", text);
+	else sessionStorage.removeItem("token");
+	$("session").textContent = text ? "Sign out" : "Sign in";
+}
+
+// morph changes only what differs, so that focus, selection and scrolling stay.
+function morph(old, fresh) {
+	if (old.isEqualNode(fresh)) return;
+	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
+	for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+	for (const a of fresh.attributes) if (old.getAttribute(a.name) !== a.value) old.setAttribute(a.name, a.value);
+	const olds = [...old.childNodes], news = [...fresh.childNodes];
+	news.forEach((child, i) => (olds[i] ? morph(olds[i], child) : old.append(child)));
+	olds.slice(news.length).forEach((child) => child.remove());
+}
+
+async function load() {
+	const sent = token();
+	const answer = await fetch(location.href, { headers: credentials(), signal: AbortSignal.timeout(20000) });
+	const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+	if (sent !== token()) return; // the user has signed in or out, and another load follows
+	if (answer.status === 401) {
+		setToken("");
+		say([...page.querySelectorAll("main > .note")].pop().textContent);
+		return refresh();
+	}
+	if (!answer.ok) throw new Error(answer.statusText);
+	document.title = page.title;
+	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
+}
+
+// One load runs at a time. Health and durations change without events, so a timer loads too.
+let loading = false, wanted = false, timer;
+function refresh() {
+	wanted = true;
+	if (loading || document.hidden) return;
+	clearTimeout(timer);
+	loading = true;
+	wanted = false;
+	load().then(() => true, () => false).then((ok) => {
+		$("lost").hidden = ok;
+		loading = false;
+		if (wanted) refresh();
+		else timer = setTimeout(refresh, 5000);
+	});
+}
+
+// A hidden tab closes its stream, because a browser opens only six connections to a host.
+let stream;
+async function listen() {
+	stream?.abort();
+	const { signal } = (stream = new AbortController());
+	while (!signal.aborted && !document.hidden) {
+		if ($("main").hasAttribute("data-live")) {
+			try {
+				const answer = await fetch("/console/changes", { signal });
+				const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+				for (let part; !(part = await reader.read()).done; ) if (answer.ok && part.value.trim()) refresh();
+			} catch {
+				if (!signal.aborted) refresh(); // finds out whether the node is gone
+			}
+		}
+		await sleep(3000);
+	}
+}
+
+async function act({ path, body, question }) {
+	if (!confirm(question)) return;
+	try {
+		const answer = await fetch(path, { method: "POST", body, headers: { ...credentials(), "Content-Type": "application/json" } });
+		say(answer.ok ? "Done." : "The request failed: " + (await answer.json()).error);
+	} catch {
+		say("The node gave no valid answer. The request may or may not have been carried out.");
+	}
+	refresh();
+}
+
+document.addEventListener("click", (e) => e.target.matches("button.action") && act({ ...e.target.dataset }));
+document.addEventListener("visibilitychange", () => (listen(), refresh()));
+
+$("session").addEventListener("click", () => {
+	say("");
+	if (token()) {
+		setToken("");
+		refresh();
+	} else if (!isSecureContext) {
+		say("A token must not cross the network without TLS. Use https, or an SSH tunnel to localhost.");
+	} else {
+		$("sign-in").hidden = !$("sign-in").hidden;
+		$("token").focus();
+	}
+});
+
+$("sign-in").addEventListener("submit", (e) => {
+	e.preventDefault();
+	const text = $("token").value.trim();
+	if (!/^[!-~]+$/.test(text)) return say("This is not a token. Paste the output of lockctl token.");
+	say("");
+	setToken(text);
+	$("token").value = "";
+	$("sign-in").hidden = true;
+	refresh();
+});
+
+document.documentElement.classList.add("scripted");
+$("lost").textContent = "This node does not answer. The page below is old. Try the console of another node.";
+$("session").hidden = false;
+setToken(token());
+if (token()) refresh();
+else timer = setTimeout(refresh, 5000);
+listen();
