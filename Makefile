@@ -11,16 +11,17 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 FUZZTIME    ?= 3s
+BROWSERTEST := cluster/internal/console/browsertest
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test lint race sim fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build test lint race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build:
 	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o bin/ ./cmd/...
 
-test: lint race sim fuzz
+test: lint race sim browser fuzz
 
-# The folder bench is a module of its own, which ./... leaves out.
+# The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:
 	go mod tidy -diff
 	go vet ./...
@@ -28,6 +29,7 @@ lint:
 		echo "not formatted; run: go run $(GOFUMPT) -w ."; echo "$$unformatted"; exit 1; fi
 	go run $(STATICCHECK) ./...
 	cd bench && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./... && go test ./...
+	cd $(BROWSERTEST) && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./...
 
 # Some tests run programs, and the test cache does not notice when these change, so
 # -count=1 turns it off. The race detector makes each program sleep for a second before it
@@ -41,6 +43,10 @@ race:
 sim:
 	go test -count=1 -run 'Simulated|Cost' ./cluster
 	go test -count=1 -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
+
+# The console in a real Chromium. With -v, the test says so if it is skipped.
+browser:
+	cd $(BROWSERTEST) && go test -count=1 -v .
 
 fuzz:
 	scripts/fuzz $(FUZZTIME)

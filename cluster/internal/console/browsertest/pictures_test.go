@@ -1,0 +1,133 @@
+package browsertest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"flag"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"maps"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/console"
+	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+var pictures = flag.String("pictures", "", "write the pictures for the docs into this `directory`")
+
+// takePictures shows an invented farm to an administrator.
+func takePictures(t *testing.T, browser context.Context) {
+	n := consoletest.New(t)
+	c := console.New(n, n.Access, func(*http.Request) (access.Caller, error) { return access.Caller{Role: keys.Admin, User: "ann"}, nil })
+	var counts api.TableCounts
+	for i := range 60 {
+		busy := 1.2 + math.Sin(float64(i)/7) + float64(i*37%11)/20
+		counts.Fence += uint64(300 * busy)
+		counts.Ticket += uint64(12 * busy * busy)
+		counts.Waits = int(3 * busy)
+		sample := counts
+		c.Sample(time.Now().Add(time.Duration(i-59)*time.Minute), api.Status{LeaderID: "1", Counts: &sample})
+	}
+	m := http.NewServeMux()
+	c.Register(m)
+	s := httptest.NewServer(m)
+	defer s.Close()
+	defer s.Config.Close()
+	c.Attach(s.Config)
+	b := &tab{Node: n, t: t, ctx: browser, url: s.URL}
+	b.until("the recorder runs", n.Events.Watched)
+	inventFarm(n)
+
+	b.picture("console.png", "/", "light", 1000, 925)
+	b.picture("console-phone.png", "/", "dark", 375, 700)
+	b.picture("console-lock.png", "/console/lock?name=nightly-build", "dark", 1000, 720)
+	b.picture("console-graph.png", "/console/graph", "light", 1000, 390)
+}
+
+func inventFarm(n *consoletest.Node) {
+	n.Take("farm2_977_ci", "farm2", 977, "nightly-build")
+	n.Advance(time.Minute)
+	n.Take("farm7_4711_alice", "farm7", 4711, "nightly-build")
+	n.Advance(9 * time.Minute)
+	n.Apply(fsm.Break{Locks: []string{"nightly-build"}, By: "ann@lock1"})
+	n.Advance(4 * time.Minute)
+	n.Take("farm3_812_bob", "farm3", 812, "nightly-build")
+	n.Take("db1_2301_carol", "db1", 2301, "db/orders")
+	n.Take("db2_1188_dan", "db2", 1188, "db/stock")
+	n.Advance(31 * time.Minute)
+	n.Take("farm4_90_ci", "farm4", 90, "nightly-build")
+	n.Take("db1_2301_carol", "db1", 2301, "db/stock")
+	n.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "farm9", By: "ann@lock1", Reason: "new disk"})
+	n.Advance(47 * time.Second)
+	n.Take("db2_1188_dan", "db2", 1188, "db/orders")
+	n.Advance(140 * time.Second)
+	left := uint64(42_000)
+	n.With(func(f *consoletest.Facts) {
+		f.Status.Started = time.Now().Add(-77 * time.Hour)
+		f.Status.Problems = []api.Problem{{Severity: api.Warning, Text: "Server lock3 is unreachable.", Do: "Start lockerd on lock3, or check the network."}}
+		f.Status.Servers = []api.ServerStatus{
+			{Name: "lock1", ID: "1", Addr: "192.0.2.1:1753", Voter: true, Leader: true, Reachable: true},
+			{Name: "lock2", ID: "2", Addr: "192.0.2.2:1753", Voter: true, Reachable: true},
+			{Name: "lock3", ID: "3", Addr: "192.0.2.3:1753", Voter: true},
+		}
+		f.Members = []api.Member{{ID: "1", Host: "lock1.example.com", Version: "1.0.0"}, {ID: "2", Host: "lock2.example.com", Version: "1.0.0"}}
+		f.Orders = []api.OrderInfo{{
+			ID: 12, Action: "fsfreeze", By: "root@db3", State: api.OrderFrozen, LeftMS: &left, Attached: true,
+			Nodes: []api.OrderNode{{Node: "db3", Text: "/srv/postgres"}},
+		}}
+		f.Commands = map[int32]string{4711: "make -j16 nightly", 812: "make nightly", 2301: "migrate --to 42", 1188: "restock --all"}
+	})
+}
+
+func (b *tab) picture(name, path, theme string, width, height int64) {
+	media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}}
+	if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
+		b.t.Fatal(err)
+	}
+	b.do(chromedp.EmulateViewport(width, height))
+	b.open(path)
+	b.await("Signed in")
+	eval[bool](b, `document.getElementById("session").textContent = "Sign out", true`)
+	full, err := png.Decode(bytes.NewReader(run(b, chromedp.CaptureScreenshot())))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	var out bytes.Buffer
+	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&out, withPalette(full)); err != nil {
+		b.t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(*pictures, name), out.Bytes(), 0o644); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// withPalette keeps the 256 most frequent colours, which makes the file much smaller.
+func withPalette(full image.Image) image.Image {
+	area, count := full.Bounds(), make(map[color.Color]int)
+	for y := range area.Dy() {
+		for x := range area.Dx() {
+			count[full.At(x, y)]++
+		}
+	}
+	colors := slices.SortedFunc(maps.Keys(count), func(a, b color.Color) int { return cmp.Compare(count[b], count[a]) })
+	small := image.NewPaletted(area, colors[:min(256, len(colors))])
+	draw.Draw(small, area, full, image.Point{}, draw.Src)
+	return small
+}
