@@ -59,18 +59,19 @@ const helpHead = `pidwatch - run a command, and end it when another process ends
 Usage: pidwatch [--host HOST] --pid PID [OPTION]... COMMAND...
        pidwatch [--host HOST] --pid PID [OPTION]... --foreground PID
 
-pidwatch joins the words of COMMAND with spaces, and runs the result with
-/bin/sh -c in its own process. A second process watches PID in the background.
-When PID ends, the command and its descendants get SIGHUP, once a second until
-they end. When the command ends, the second process ends too.
+pidwatch joins the words of COMMAND with spaces, and replaces itself with
+/bin/sh -c, which runs the result. A second process watches PID in the
+background. When PID ends, the command and its descendants get SIGHUP, once a
+second until they end. When the command ends, the second process ends too.
 
 With --foreground, pidwatch runs no command, and returns at once. When the
 process of --pid ends, the process of --foreground gets the signal.
 
 If PID is on this host, the command gets the signal as soon as PID ends. If PID
 is on another host, pidwatch asks the pidstatd or lockerd there once a second.
-Unless that program is old, it also reports the end at once. While it does not
-answer, the command keeps running, because PID may still exist.
+lockerd and its pidstatd also report the end at once; IPC::Locker's pidstatd
+does not. While the host does not answer, the command keeps running, because
+PID may still exist.
 
 Options:
 `
