@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -314,13 +312,3 @@ func (h *hold) left(now time.Duration) (Loss, time.Duration) {
 
 // Clock returns the time on CLOCK_BOOTTIME. Leases are counted on this clock.
 func Clock() time.Duration { return bootTime() }
-
-// bootTime returns the time since boot, including the time that the machine slept. The servers
-// count a lease during that time too.
-func bootTime() time.Duration {
-	var ts unix.Timespec
-	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) != nil {
-		return time.Duration(time.Now().UnixNano()) // never happens: Linux has this clock since 2.6.39
-	}
-	return time.Duration(ts.Nano())
-}

@@ -23,7 +23,7 @@ func Detach(name string, args ...string) (*os.File, error) {
 		return nil, err
 	}
 	argv := append([]string{launchName, strconv.Itoa(sock), name, strconv.Itoa(sock)}, args...)
-	pid, err := syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
+	pid, err := syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
 		Env:   os.Environ(),
 		Files: []uintptr{0, 1, 2},
 	})
@@ -57,32 +57,6 @@ func reap(pid int) (status syscall.WaitStatus, err error) {
 			return status, err
 		}
 	}
-}
-
-// launch is the main function of the launcher. It starts the detached process and exits.
-func launch(sock int, argv []string) int {
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return 1
-	}
-	entries, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return 1
-	}
-	for _, e := range entries {
-		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 && fd != sock {
-			unix.CloseOnExec(fd)
-		}
-	}
-	_, err = syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
-		Sys:   &syscall.SysProcAttr{Setsid: true},
-	})
-	if err != nil {
-		return 1
-	}
-	return 0
 }
 
 // ackTime is how long [Send] waits for the other process to call [Acknowledge].
@@ -162,7 +136,7 @@ func Receive(socket, limit int) (text []byte, file *os.File, err error) {
 func receive(socket int, buf []byte) (n, fd int, err error) {
 	oob := make([]byte, unix.CmsgSpace(4))
 	for {
-		n, oobn, _, _, err := unix.Recvmsg(socket, buf, oob, unix.MSG_CMSG_CLOEXEC)
+		n, oobn, _, _, err := unix.Recvmsg(socket, buf, oob, receiveFlags)
 		if err == unix.EINTR {
 			continue
 		}

@@ -74,7 +74,7 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 	// thread (prctl(2)). If it were made at the fork, another thread without it might execute
 	// the command.
 	runtime.LockOSThread()
-	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0, 0, 0); err != nil {
+	if err := dieWithParent(); err != nil {
 		return reportError(sock, err)
 	}
 	if unix.Getppid() != parent {
@@ -178,25 +178,6 @@ func changeEnviron(env, changes []string) []string {
 		}
 	}
 	return env
-}
-
-// socketPair makes a socket for this process and one for a child. The child's end is not
-// close-on-exec. Its number is high, because the command inherits descriptors with low numbers.
-func socketPair() (ours *os.File, child int, err error) {
-	if _, err := os.Stat("/proc/self/exe"); err != nil {
-		return nil, -1, fmt.Errorf("/proc is not mounted: %w", errors.ErrUnsupported)
-	}
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, -1, fmt.Errorf("cannot make a socket pair: %w", err)
-	}
-	child, err = inheritable(pair[1])
-	_ = unix.Close(pair[1])
-	if err != nil {
-		_ = unix.Close(pair[0])
-		return nil, -1, fmt.Errorf("cannot copy a descriptor: %w; raise the limit with ulimit -n", err)
-	}
-	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
 }
 
 // inheritable copies a descriptor to one that child processes inherit. The copy gets a high

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // Options says what to run and how to end it.
@@ -130,9 +128,7 @@ func Prepare(o Options) (*Job, error) {
 	if err != nil {
 		return nil, &StartError{Name: o.Argv[0], Err: err}
 	}
-	// Kernels before 3.4 have no subreapers. There, a descendant whose parent has ended is not
-	// found.
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	adoptOrphans()
 
 	j := &Job{
 		opts:    o,

@@ -34,14 +34,12 @@ func forwarded() iter.Seq[syscall.Signal] {
 			case syscall.SIGPROF, 32, 33, 34: // the Go runtime keeps them (runtime/sigtab_linux_generic.go)
 				continue
 			}
-			if !signal.Ignored(s) && !yield(s) {
+			if !harmless(s) && !signal.Ignored(s) && !yield(s) {
 				return
 			}
 		}
 	}
 }
-
-const lastSignal = 64
 
 // Notify catches the signals that we pass on to a command, even before there is a command. The
 // caller reads the channel first, and later gives it to [Start] in Options.Signals. So no
@@ -107,13 +105,22 @@ func notifyStops() chan os.Signal {
 func ParseSignal(text string) (syscall.Signal, error) {
 	name := strings.ToUpper(strings.TrimPrefix(text, "-"))
 	if n, err := strconv.Atoi(name); err == nil {
-		if n < 1 || n > 64 {
-			return 0, fmt.Errorf("unknown signal %q: the numbers of signals go from 1 to 64", text)
+		if n < 1 || n > lastSignal {
+			return 0, fmt.Errorf("unknown signal %q: the numbers of signals go from 1 to %d", text, lastSignal)
 		}
 		return syscall.Signal(n), nil
 	}
 	if s := unix.SignalNum("SIG" + strings.TrimPrefix(name, "SIG")); s != 0 {
 		return s, nil
 	}
-	return 0, fmt.Errorf("unknown signal %q: give a name such as TERM, or a number from 1 to 64", text)
+	return 0, fmt.Errorf("unknown signal %q: give a name such as TERM, or a number from 1 to %d", text, lastSignal)
+}
+
+// ignoreMask makes this program ignore the signals in a mask.
+func ignoreMask(mask uint64) {
+	for s := syscall.Signal(1); s <= lastSignal; s++ {
+		if mask>>(s-1)&1 == 1 {
+			signal.Ignore(s)
+		}
+	}
 }

@@ -4,34 +4,7 @@ import (
 	"os"
 	"syscall"
 	"time"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
-
-// Spawn starts a command as the leader of a session of its own, without a terminal. Its
-// descriptors 0 to 2 are the given files. It also inherits all other descriptors that are not
-// close-on-exec. The command is killed when the calling thread ends, so the caller must stay
-// on one thread (runtime.LockOSThread). The error is a [StartError].
-func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
-	path, err := lookPath(argv[0])
-	if err != nil {
-		return 0, err
-	}
-	attr := &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{files[0].Fd(), files[1].Fd(), files[2].Fd()},
-		Sys:   &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
-	}
-	pid, err = syscall.ForkExec(path, argv, attr)
-	if err == syscall.ENOEXEC { // a script without an interpreter line, as in the function execute
-		pid, err = syscall.ForkExec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), attr)
-	}
-	if err != nil {
-		return 0, &StartError{Name: argv[0], Err: err}
-	}
-	return pid, nil
-}
 
 // Find looks the command up in PATH. If it is not there, Find returns the error that [Spawn]
 // would return. Find does not check a name with a slash.
@@ -68,32 +41,8 @@ func KillBelow() (left int) {
 	return left
 }
 
-// EndBy ends this process with a signal. It prevents a core file, which would be of this
-// process and not of the command. The first process of a pid namespace cannot end itself with a
-// signal (pid_namespaces(7)), so it exits with the status that a shell has for the signal.
-func EndBy(sig syscall.Signal) {
-	if os.Getpid() == 1 {
-		os.Exit(128 + int(sig))
-	}
-	_ = unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})
-	setAction(sig, actionDefault)
-	_ = unix.Kill(os.Getpid(), sig)
-	for {
-		_ = unix.Pause()
-	}
-}
-
 // The actions SIG_DFL and SIG_IGN of sigaction(2).
 const (
 	actionDefault = 0
 	actionIgnore  = 1
 )
-
-// setAction sets the action for a signal without package signal. The Go runtime then no longer
-// handles the signal. In contrast, signal.Reset leaves the runtime's own handlers, which print
-// all goroutines for SIGABRT and similar signals. signal.Notify and signal.Reset are also
-// slower: for each signal that they change, they wait for another thread.
-func setAction(sig syscall.Signal, action uint64) {
-	kernelAction := [4]uint64{action} // struct kernel_sigaction
-	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&kernelAction)), 0, 8, 0, 0)
-}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"runtime"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -67,38 +65,6 @@ func lookPath(name string) (string, error) {
 		return file, nil
 	}
 	return "", &StartError{Name: name, Err: reason}
-}
-
-// wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
-// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
-// ended. It stays on one thread, and that thread lives as long as the command. The kernel kills
-// the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)).
-func (j *Job) wait(path string, sock int, started chan<- error) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-
-	argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
-	pid, err := syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{0, 1, 2},
-	})
-	_ = unix.Close(sock)
-	j.pid = pid
-	started <- err
-	if err != nil {
-		return
-	}
-	for {
-		c := change{}
-		c.pid, c.err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
-		if c.err == syscall.EINTR {
-			continue
-		}
-		j.changes <- c
-		if c.err != nil || !<-j.resume {
-			return
-		}
-	}
 }
 
 func exitCode(s syscall.WaitStatus) int {

@@ -8,27 +8,6 @@ import (
 	"time"
 )
 
-// Await waits until a process of this host has ended, and then returns nil. The kernel reports
-// the end, so Await does not poll. If Await fails, it returns [ErrPID], the context's error,
-// or the reason why it cannot wait. To wait for many processes, use a [Watcher].
-func Await(ctx context.Context, p Process) error {
-	dead := make(chan struct{})
-	w, err := NewWatcher(func(Process) { close(dead) }, nil)
-	if err != nil {
-		return err
-	}
-	defer w.Close()
-	if err := w.Watch(p); err != nil {
-		return err
-	}
-	select {
-	case <-dead:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // AwaitDeath returns nil when a process has ended. For a process of another host it asks that
 // host's server once a second. If the server supports death notices, AwaitDeath returns at
 // once after the death. While the server does not answer, AwaitDeath keeps waiting, since the

@@ -1,15 +1,9 @@
 package pidprobe
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
-	"sync"
-
-	"github.com/lockerd/lockerd/internal/procfs"
-	"golang.org/x/sys/unix"
 )
 
 var (
@@ -105,78 +99,14 @@ func Identify(p Process) (Process, error) {
 	return p, ErrUnsure
 }
 
-// Check reports whether a process of this host is alive.
-func Check(p Process) Verdict {
-	if p.PID < 1 {
-		return Unknown
-	}
-	if p.ofAnotherBoot() {
-		return Dead
-	}
-	fd, err := unix.PidfdOpen(int(p.PID), 0)
-	if err == nil {
-		defer unix.Close(fd)
-		if p.replaced() || ended(fd) {
-			return Dead
-		}
-		return Alive
-	}
-	if err == unix.ESRCH {
-		return Dead
-	}
-	// The kernel is older than 5.3, descriptors have run out, or the number is a thread's.
-	return checkWithout(p)
-}
-
 // Stopped reports whether a process of this host is certainly stopped by a signal now.
 func Stopped(p Process) bool {
 	st, ok := readStat(p.PID)
 	return ok && st.stopped && !p.ofAnotherBoot() && (p.Start == 0 || p.Start == st.start)
 }
 
-// checkWithout is Check without a pidfd: it uses only kill(2) and /proc.
-func checkWithout(p Process) Verdict {
-	err := unix.Kill(int(p.PID), 0)
-	if err == unix.ESRCH {
-		return Dead
-	}
-	st, ok := readStat(p.PID)
-	switch {
-	case ok && (st.dead || p.Start != 0 && st.start != p.Start):
-		return Dead
-	case ok:
-		return Alive
-	case err == nil && p.Start == 0:
-		return Alive
-	}
-	return Unknown
-}
-
 func (p Process) ofAnotherBoot() bool {
 	return p.Boot != "" && bootID() != "" && p.Boot != bootID()
-}
-
-// replaced reports whether another process certainly has p's pid now. Call it after opening a
-// pidfd. If replaced returns false although /proc/PID/stat can be read, the pidfd belongs
-// either to p, or to a process that has already ended.
-func (p Process) replaced() bool {
-	if p.Start == 0 {
-		return false
-	}
-	st, ok := readStat(p.PID)
-	return ok && st.start != p.Start
-}
-
-// ended reports whether the process of a pidfd has ended: all its threads, whether it was
-// reaped or not.
-func ended(pidfd int) bool {
-	fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
-	for {
-		n, err := unix.Poll(fds, 0)
-		if err != unix.EINTR {
-			return err == nil && n > 0
-		}
-	}
 }
 
 // stat has the fields of /proc/PID/stat that are used here.
@@ -184,44 +114,4 @@ type stat struct {
 	start   uint64
 	dead    bool
 	stopped bool
-}
-
-func readStat(pid int32) (stat, bool) {
-	if !ownProc() {
-		return stat{}, false
-	}
-	st, err := procfs.Read(int(pid))
-	if err != nil {
-		return stat{}, false
-	}
-	return stat{start: st.Start, dead: st.Ended(), stopped: st.State == 'T'}, true
-}
-
-// ownProc reports whether /proc shows our own pid namespace. In a container it may show the
-// pid namespace of the host, in which the pids belong to other processes.
-var ownProc = sync.OnceValue(func() bool {
-	self, err := os.Readlink("/proc/self")
-	return err == nil && self == strconv.Itoa(os.Getpid())
-})
-
-// bootID returns the kernel's boot id, or "" if it cannot be read.
-var bootID = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return string(bytes.TrimSpace(b))
-})
-
-// Here returns a name for the scope in which our pids are valid: the boot id and, after a
-// slash, our pid namespace (random(4), pid_namespaces(7)). With this name, a process is not
-// confused with one of another container on the same host. If the namespace is not known, the
-// name is the boot id alone. If the boot id is not known, the name is empty.
-func Here() string {
-	id := bootID()
-	var st unix.Stat_t
-	if id != "" && unix.Stat("/proc/self/ns/pid", &st) == nil {
-		id += "/" + strconv.FormatUint(st.Ino, 10)
-	}
-	return id
 }

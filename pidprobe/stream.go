@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// ErrClosed is returned by a [Watcher] or a [Stream] that has been closed.
+var ErrClosed = errors.New("the watcher or stream is closed")
+
 // maxPending limits the unanswered questions of a [Stream].
 const maxPending = 1 << 16
 

@@ -140,7 +140,7 @@ func restorable(f *os.File) error {
 	switch {
 	case st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 0:
 		return nil
-	case st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(st.Rdev) == 1: // /dev/null and similar devices: mem(4)
+	case st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(uint64(st.Rdev)) == 1: // /dev/null and similar devices: mem(4)
 		return nil
 	}
 	return fmt.Errorf("%s is not a file, so a restart could not open it again: redirect the output of the command to a file, for example with >>LOG 2>&1", f.Name())

@@ -266,6 +266,9 @@ func read(args []string) (*settings, error) {
 	if len(s.locker.Locks) == 0 {
 		return nil, errors.New("--lock not specified; see --help")
 	}
+	if err := checkSystem(&r, fs.Changed("for")); err != nil {
+		return nil, err
+	}
 	if fs.Changed("for") || r.release {
 		if err := s.readProcess(&r, words, fs.Changed("for")); err != nil {
 			return nil, err

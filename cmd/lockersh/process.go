@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -24,9 +22,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err != nil {
 		return exitUsage, err
 	}
-	if fd, err := unix.PidfdOpen(int(s.process), 0); err == nil {
-		_ = unix.Close(fd)
-	} else if err == unix.EINVAL || err == unix.ENOENT {
+	if isThread(s.process) {
 		return exitUsage, fmt.Errorf("--for %d: this is the number of a thread; give the pid of its process", s.process)
 	}
 	s.locker.PID = int(s.process)

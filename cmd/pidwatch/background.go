@@ -79,7 +79,7 @@ func (e noHostError) Is(target error) bool { return target == pidprobe.ErrNoHost
 // spawn prepares the next stage of this program. The arguments of the new process have no
 // effect. They only tell the readers of a process list what the process does.
 func spawn(t task, stage, text string, tell, started *os.File) *exec.Cmd {
-	cmd := exec.Command("/proc/self/exe")
+	cmd := exec.Command(ownProgram)
 	cmd.Args = []string{"pidwatch", "--host", t.Host, "--pid", fmt.Sprint(t.PID), "--foreground", fmt.Sprint(t.Foreground)}
 	cmd.Env = append(os.Environ(), stageEnv+"="+stage, taskEnv+"="+text)
 	cmd.Dir = "/"

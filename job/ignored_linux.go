@@ -51,15 +51,6 @@ var inheritIgnored = sync.OnceFunc(func() {
 // otherwise 0.
 var ignoresChildren uint64
 
-// ignoreMask makes this program ignore the signals in a mask.
-func ignoreMask(mask uint64) {
-	for s := syscall.Signal(1); s <= lastSignal; s++ {
-		if mask>>(s-1)&1 == 1 {
-			signal.Ignore(s)
-		}
-	}
-}
-
 // ignoredBy returns the mask of the signals that a process ignores.
 func ignoredBy(pid string) uint64 { return maskOf(pid, "SigIgn:") }
 

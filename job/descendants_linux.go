@@ -36,10 +36,6 @@ type descendantFinder struct {
 	pidfds map[int]int // by pid: the pidfds of signalled processes that have not ended
 }
 
-// markName is the environment variable with the marks of all jobs that a process is part of,
-// separated by commas.
-const markName = "LOCKER_ID"
-
 // A search of the process table can miss a process that is in the middle of execve(2), because
 // its environment cannot be read at that moment. It can also miss a process that was forked
 // after the search began, if the parent ended before the search reached the parent. So a
@@ -246,17 +242,6 @@ func endsWithin(fd, ms int) bool {
 			return err != nil || n > 0
 		}
 	}
-}
-
-// Mark returns an environment variable (NAME=VALUE) for the parameter changes of [Job.Open].
-// It marks the command and its descendants with the ids, so that other processes can find
-// them. The ids are words without commas.
-func Mark(ids ...string) string {
-	id := strings.Join(ids, ",")
-	if outer := os.Getenv(markName); outer != "" {
-		return markName + "=" + outer + "," + id
-	}
-	return markName + "=" + id
 }
 
 // fileLink returns the text of a socket's or pipe's link in /proc/PID/fd, and "" for other

@@ -11,9 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrClosed is returned by a [Watcher] or a [Stream] that has been closed.
-var ErrClosed = errors.New("the watcher or stream is closed")
-
 // pollEvery is the time between two checks of the processes without a pidfd.
 const pollEvery = 500 * time.Millisecond
 

@@ -1,0 +1,17 @@
+package client
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// bootTime returns the time since boot, including the time that the machine slept. The servers
+// count a lease during that time too.
+func bootTime() time.Duration {
+	var ts unix.Timespec
+	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) != nil {
+		return time.Duration(time.Now().UnixNano()) // never happens: Linux has this clock since 2.6.39
+	}
+	return time.Duration(ts.Nano())
+}

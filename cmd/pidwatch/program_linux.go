@@ -1,0 +1,4 @@
+package main
+
+// ownProgram is the path by which this program starts itself again.
+const ownProgram = "/proc/self/exe"

@@ -1,0 +1,84 @@
+package job
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Watch returns a Foreign for the process pid. The processes that it has started are found in
+// two ways: they are its descendants, or they have id in their environment (see [Mark]).
+func Watch(pid int, id string) (*Foreign, error) {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
+	}
+	session, err := unix.Getsid(pid)
+	if err != nil {
+		_ = unix.Close(fd)
+		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
+	}
+	return &Foreign{descendants: descendantFinder{root: pid, fd: fd, mark: id, wrapper: -1}, session: session}, nil
+}
+
+// Ended returns a channel that is closed when the process has ended.
+func (f *Foreign) Ended() <-chan struct{} {
+	return closedAfter(func() { wait(f.descendants.fd) })
+}
+
+// Over returns a channel that is closed when the process has ended by itself. If a signal
+// ended it, the channel is closed only when the processes that it started in its session have
+// ended too: see Exit.Remains. For a process that is not our child, only Linux 6.15 and later
+// tell how it ended. On older kernels, every process counts as ended by a signal.
+func (f *Foreign) Over() <-chan struct{} {
+	return closedAfter(func() {
+		wait(f.descendants.fd)
+		remains := func(p process) bool {
+			session, err := unix.Getsid(p.pid)
+			return err == nil && session == f.session
+		}
+		if !slices.ContainsFunc(f.descendants.find(), remains) || endedByItself(f.descendants.fd) {
+			return
+		}
+		f.awaitEnd(remains)
+	})
+}
+
+// reapTime is how long we wait until the parent has reaped an ended process. Only after that
+// does the kernel tell how the process ended.
+const reapTime = time.Second
+
+// endedByItself reports whether it is certain that no signal ended the process of a pidfd.
+func endedByItself(fd int) bool {
+	for until := time.Now().Add(reapTime); ; time.Sleep(searchPause) {
+		info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
+		err := unix.IoctlPidfdInfo(fd, &info)
+		if err == nil && info.Mask&unix.PIDFD_INFO_EXIT != 0 {
+			return !syscall.WaitStatus(info.Exit_code).Signaled()
+		}
+		if err != nil && err != unix.EINTR || time.Now().After(until) {
+			return false
+		}
+	}
+}
+
+// await waits until the process has ended.
+func (p process) await() {
+	fd, err := unix.PidfdOpen(p.pid, 0)
+	if err != nil {
+		if err != unix.ESRCH {
+			time.Sleep(searchPause) // for example, no descriptor is free; the caller looks again
+		}
+		return
+	}
+	defer unix.Close(fd)
+	if now, ok := readProcess(p.pid); ok && now.parent == p.parent {
+		wait(fd)
+	}
+}
+
+// wait waits for the end of the process of a pidfd.
+func wait(fd int) { endsWithin(fd, -1) }

@@ -1,0 +1,135 @@
+package job
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxGuardLine is the longest line that a guard reads, in bytes.
+const maxGuardLine = 256
+
+// StartGuard starts a guard for the command of a later job. That job must use the parameter id
+// as its mark; see [Mark]. The id is a word without commas. The guard's name in the process
+// table ends with title. Call StartGuard before Prepare: after Prepare, orphaned processes
+// become our children.
+func StartGuard(id, title string) (*Guard, error) {
+	file, err := Detach(guardName, id, title)
+	if err != nil {
+		return nil, fmt.Errorf("cannot start the guard process: %w", err)
+	}
+	g := &Guard{file: file, gone: make(chan struct{})}
+	go func() {
+		_, _ = io.Copy(io.Discard, g.file)
+		close(g.gone)
+	}()
+	return g, nil
+}
+
+// guardMain is the main function of the guard.
+func guardMain(sock int, id string) int {
+	for s := syscall.Signal(1); s < 32; s++ {
+		if s != syscall.SIGCHLD && s != syscall.SIGURG {
+			signal.Ignore(s)
+		}
+	}
+	_ = os.Chdir("/")
+	unix.CloseOnExec(sock)
+	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
+	if err != nil {
+		return 1
+	}
+	alarm := os.NewFile(uintptr(timer), "timer")
+	k := &descendantFinder{fd: -1, mark: id, wrapper: -1}
+	k.findWrapper(sock)
+	over := make(chan bool, 2) // true after "done", and false if the command has to be killed
+	go func() {
+		var ticks [8]byte
+		_, _ = io.ReadFull(alarm, ticks[:])
+		over <- false
+	}()
+	go func() { over <- k.readOrders(sock, timer) }()
+	if <-over {
+		return 0
+	}
+	pause := killInterval // killed processes need some time to end
+	for until := time.Now().Add(killPatience); k.signal(syscall.SIGKILL) > 0; time.Sleep(pause) {
+		if time.Now().After(until) {
+			pause = time.Second // the remaining processes belong to another user, or are in uninterruptible sleep
+		}
+	}
+	return 0
+}
+
+// findWrapper finds the program that runs the command: the process that made the socket
+// (SO_PEERCRED, unix(7)). If that program's end of the socket is still open after findWrapper
+// has opened a pidfd, the pidfd belongs to the right process.
+func (k *descendantFinder) findWrapper(sock int) {
+	peer, err := unix.GetsockoptUcred(sock, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	if err != nil {
+		return
+	}
+	fd, err := unix.PidfdOpen(int(peer.Pid), 0)
+	if err != nil {
+		return
+	}
+	state := []unix.PollFd{{Fd: int32(sock)}}
+	if _, err := unix.Poll(state, 0); err != nil && err != unix.EINTR || state[0].Revents&unix.POLLHUP != 0 {
+		_ = unix.Close(fd)
+		return
+	}
+	k.wrapper, k.wrapperPID = fd, int(peer.Pid)
+}
+
+// messages reads a socket. The descriptors that come over it stay open as long as this process
+// lives.
+type messages int
+
+func (m messages) Read(p []byte) (int, error) {
+	n, _, err := receive(int(m), p)
+	if n == 0 && err == nil {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// readOrders reads and carries out the orders of the wrapper. It returns true after "done", and
+// false if the socket closes without "done".
+func (k *descendantFinder) readOrders(sock, timer int) bool {
+	lines := bufio.NewScanner(messages(sock))
+	lines.Buffer(nil, maxGuardLine)
+	for lines.Scan() {
+		word, rest, _ := strings.Cut(lines.Text(), " ")
+		if word == "done" {
+			return true
+		}
+		k.carryOut(word, rest, timer)
+	}
+	return false
+}
+
+func (k *descendantFinder) carryOut(word, rest string, timer int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch word {
+	case "file":
+		k.file = rest
+	case "mark":
+		k.secondMark = rest
+	case "root":
+		k.root, _ = strconv.Atoi(rest)
+		k.fd, _ = unix.PidfdOpen(k.root, 0) // -1 if it has ended
+	case "until":
+		if at, err := strconv.ParseInt(rest, 10, 64); err == nil {
+			_ = unix.TimerfdSettime(timer, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(max(at, 1))}, nil)
+		}
+	}
+}

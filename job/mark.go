@@ -1,0 +1,21 @@
+package job
+
+import (
+	"os"
+	"strings"
+)
+
+// markName is the environment variable with the marks of all jobs that a process is part of,
+// separated by commas.
+const markName = "LOCKER_ID"
+
+// Mark returns an environment variable (NAME=VALUE) for the parameter changes of [Job.Open].
+// It marks the command and its descendants with the ids, so that other processes can find
+// them. The ids are words without commas.
+func Mark(ids ...string) string {
+	id := strings.Join(ids, ",")
+	if outer := os.Getenv(markName); outer != "" {
+		return markName + "=" + outer + "," + id
+	}
+	return markName + "=" + id
+}

@@ -1,0 +1,107 @@
+package job
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
+// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
+// ended. It stays on one thread, and that thread lives as long as the command. The kernel kills
+// the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)).
+func (j *Job) wait(path string, sock int, started chan<- error) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+
+	argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
+	pid, err := syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
+		Env:   os.Environ(),
+		Files: []uintptr{0, 1, 2},
+	})
+	_ = unix.Close(sock)
+	j.pid = pid
+	started <- err
+	if err != nil {
+		return
+	}
+	for {
+		c := change{}
+		c.pid, c.err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
+		if c.err == syscall.EINTR {
+			continue
+		}
+		j.changes <- c
+		if c.err != nil || !<-j.resume {
+			return
+		}
+	}
+}
+
+// socketPair makes a socket for this process and one for a child. The child's end is not
+// close-on-exec. Its number is high, because the command inherits descriptors with low numbers.
+func socketPair() (ours *os.File, child int, err error) {
+	if _, err := os.Stat("/proc/self/exe"); err != nil {
+		return nil, -1, fmt.Errorf("/proc is not mounted: %w", errors.ErrUnsupported)
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, -1, fmt.Errorf("cannot make a socket pair: %w", err)
+	}
+	child, err = inheritable(pair[1])
+	_ = unix.Close(pair[1])
+	if err != nil {
+		_ = unix.Close(pair[0])
+		return nil, -1, fmt.Errorf("cannot copy a descriptor: %w; raise the limit with ulimit -n", err)
+	}
+	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
+}
+
+// launch is the main function of the launcher. It starts the detached process and exits.
+func launch(sock int, argv []string) int {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return 1
+	}
+	entries, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		return 1
+	}
+	for _, e := range entries {
+		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 && fd != sock {
+			unix.CloseOnExec(fd)
+		}
+	}
+	_, err = syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
+		Env:   os.Environ(),
+		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
+		Sys:   &syscall.SysProcAttr{Setsid: true},
+	})
+	if err != nil {
+		return 1
+	}
+	return 0
+}
+
+// ownProgram is the path by which this program starts itself again.
+const ownProgram = "/proc/self/exe"
+
+// receiveFlags makes a received descriptor close-on-exec.
+const receiveFlags = unix.MSG_CMSG_CLOEXEC
+
+// dieWithParent makes the kernel kill this process when its parent dies.
+func dieWithParent() error {
+	return unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(syscall.SIGKILL), 0, 0, 0)
+}
+
+// adoptOrphans makes this process the parent of each descendant whose own parent ends.
+func adoptOrphans() {
+	// Kernels before 3.4 have no subreapers. There, a descendant whose parent has ended is not
+	// found.
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+}
