@@ -43,7 +43,7 @@ var layers = map[string]layer{
 	},
 	"transport/pipenet": {why: "it replaces sockets in simulations of all other packages"},
 	"pidprobe": {
-		ours:    []string{"internal/procfs", "internal/services"},
+		ours:    []string{"internal/bsdproc", "internal/procfs", "internal/services"},
 		modules: []string{"golang.org/x/sys"},
 		why:     "it watches processes without knowing about locks: pidstat runs without a cluster",
 	},
@@ -79,7 +79,7 @@ var layers = map[string]layer{
 		why:  "it carries bytes for the client and the server",
 	},
 	"job": {
-		ours:    []string{"internal/procfs"},
+		ours:    []string{"internal/bsdproc", "internal/procfs"},
 		modules: []string{"golang.org/x/sys"},
 		why:     "it runs a command without knowing about locks",
 	},
@@ -225,6 +225,10 @@ var layers = map[string]layer{
 	"internal/procfs": {
 		modules: []string{"golang.org/x/sys"},
 		why:     "it only reads proc(5), for many packages",
+	},
+	"internal/bsdproc": {
+		modules: []string{"golang.org/x/sys"},
+		why:     "it only asks the kernels of macOS and FreeBSD about processes",
 	},
 	"internal/services": {why: "it only reads services(5), for several packages"},
 	"internal/testsig":  {why: "only tests use it"},

@@ -26,7 +26,16 @@
 // behind become our children. So as long as we live, we can find every descendant, even in
 // another session or group. If we are killed, the kernel kills the command (PR_SET_PDEATHSIG).
 //
-// Invariants: the wrapper's own process group is never signalled. A process is signalled only
+// # macOS and FreeBSD
+//
+// FreeBSD has a subreaper and a signal for the parent's death too (procctl(2)). macOS has
+// neither. There, a helper process kills the command if we are killed. An orphan that we have not
+// seen before counts as running if it is in our session, but gets no signal. Both systems have no
+// [Guard], and compare a start time instead of using a pidfd.
+//
+// # Invariants
+//
+// The wrapper's own process group is never signalled. A process is signalled only
 // while it is certain to be the command or a descendant. When Done is closed, the Job's
 // goroutines have ended. There is one exception: if Exit.Left is above 0, two of them run
 // until the remaining processes end.

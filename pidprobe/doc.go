@@ -43,6 +43,11 @@
 // All pids are those of our own pid namespace. A node that checks the processes of a host must
 // run in the host's pid namespace.
 //
+// # macOS and FreeBSD
+//
+// There, [Check] and [Await] use sysctl(3) and kqueue(2), and start times are in microseconds.
+// [Watcher], [Server] and [Locate] exist only on Linux.
+//
 // # Invariants
 //
 // A process is reported dead at most once for each [Watcher.Watch], and never while it lives.

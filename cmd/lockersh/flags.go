@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -266,7 +267,7 @@ func read(args []string) (*settings, error) {
 	if len(s.locker.Locks) == 0 {
 		return nil, errors.New("--lock not specified; see --help")
 	}
-	if err := checkSystem(&r, fs.Changed("for")); err != nil {
+	if err := checkSystem(runtime.GOOS, &r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
 	if fs.Changed("for") || r.release {

@@ -1,0 +1,36 @@
+package main
+
+import "fmt"
+
+// checkSystem returns an error for an option that cannot keep its promise on a system. goos is
+// a value of runtime.GOOS. hasPID means that the command line has --for.
+func checkSystem(goos string, r *raw, hasPID bool) error {
+	if goos == "linux" {
+		return nil
+	}
+	system, mac := "FreeBSD", goos == "darwin"
+	if mac {
+		system = "macOS"
+	}
+	const orphans = "lockersh cannot find all processes that the command has started"
+	var option, reason string
+	switch {
+	case r.checkpoint != "":
+		option, reason = "--checkpoint", "it needs CRIU, which runs only on Linux"
+	case r.checkpointable:
+		option, reason = "--checkpointable", "it needs CRIU, which runs only on Linux"
+	case r.lease > 0:
+		option, reason = "--lease", "the guard that kills the command before the lease ends runs only on Linux"
+	case hasPID && !r.release && r.hold == 0:
+		option, reason = "--for without --hold", "no node on this host can notice the end of the process"
+	case mac && r.waitAll:
+		option, reason = "--wait-all", orphans
+	case mac && r.exec:
+		option, reason = "--exec", orphans
+	case mac && r.hold > 0 && !hasPID && !r.release:
+		option, reason = "--hold with a command", orphans+", so some could outlast the lock"
+	default:
+		return nil
+	}
+	return fmt.Errorf("%s does not work on %s: %s", option, system, reason)
+}

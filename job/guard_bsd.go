@@ -1,0 +1,51 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"syscall"
+
+	"github.com/lockerd/lockerd/internal/bsdproc"
+)
+
+// StartGuard fails with [errors.ErrUnsupported]: guards run only on Linux.
+func StartGuard(id, title string) (*Guard, error) {
+	return nil, fmt.Errorf("the guard process runs only on Linux: %w", errors.ErrUnsupported)
+}
+
+// guardMain is the main function of the two helpers of these systems. The parameter role is
+// witnessRole for a witness, and names the command for a tether.
+func guardMain(sock int, role string) int {
+	socket := os.NewFile(uintptr(sock), "wrapper")
+	if role == witnessRole {
+		return witnessMain(socket)
+	}
+	var command process
+	if _, err := fmt.Sscanf(role, tetherRole, &command.pid, &command.start); err != nil {
+		return 1
+	}
+	_ = os.Chdir("/")
+	_, _ = io.Copy(io.Discard, socket)
+	command.signal(syscall.SIGKILL)
+	return 0
+}
+
+// tetherRole is the format of a tether's argument, with the command's pid and start time.
+const tetherRole = "tether of %d since %d"
+
+// startTether starts a tether: a detached process that kills the process pid when the returned
+// socket closes. So the command is killed when we are killed.
+func startTether(pid int) (*os.File, error) {
+	p, err := bsdproc.Read(pid)
+	if err != nil {
+		return nil, err
+	}
+	return Detach(guardName, fmt.Sprintf(tetherRole, p.PID, p.Start))
+}
+
+// fileLink returns "": here, the open files of other processes are not searched.
+func fileLink(*os.File) string { return "" }

@@ -1,0 +1,50 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+)
+
+// lastSignal leaves out the real-time signals of FreeBSD, which Go cannot catch.
+const lastSignal = 31
+
+// harmless reports whether a signal has no effect by default on this system, although it ends a
+// process on other systems. Ctrl-T sends SIGINFO, and must not end the wait for a lock.
+func harmless(s syscall.Signal) bool { return s == syscall.SIGIO || s == syscall.SIGINFO }
+
+// inheritIgnored makes this program ignore SIGQUIT if it was started with SIGINT ignored. For a
+// background command, a shell ignores both (POSIX.1-2024, 2.12). The Go runtime keeps SIGHUP and
+// SIGINT ignored. Other ignored signals get their default action back.
+var inheritIgnored = sync.OnceFunc(func() {
+	if signal.Ignored(syscall.SIGINT) {
+		signal.Ignore(syscall.SIGQUIT)
+	}
+})
+
+// ignored returns the mask of the signals that the command must ignore.
+func ignored() (mask uint64) {
+	inheritIgnored()
+	for s := syscall.Signal(1); s <= lastSignal; s++ {
+		if signal.Ignored(s) {
+			mask |= 1 << (s - 1)
+		}
+	}
+	return mask
+}
+
+// unread receives the signals that setAction drops.
+var unread = make(chan os.Signal, 1)
+
+// setAction drops a signal, or stops dropping it. It does not use signal.Ignore, because
+// signal.Reset does not undo that, and the command would inherit the ignored signal.
+func setAction(sig syscall.Signal, action uint64) {
+	if action == actionIgnore {
+		signal.Notify(unread, sig)
+	} else {
+		signal.Reset(sig)
+	}
+}

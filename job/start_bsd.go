@@ -1,0 +1,161 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/bsdproc"
+)
+
+// ownProgram is the path by which this program starts itself again.
+var ownProgram, errOwnProgram = os.Executable()
+
+// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. Only anchors are passed between
+// processes, and an anchor needs a node on this host.
+const receiveFlags = 0
+
+// dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether
+// does that instead: see startTether.
+func dieWithParent() error {
+	if !bsdproc.FollowsDescendants {
+		return nil
+	}
+	return bsdproc.DieWithParent()
+}
+
+// adoptOrphans does nothing. The method fork does the work, because it can report an error.
+func adoptOrphans() {}
+
+// wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
+// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
+// ended.
+func (j *Job) wait(path string, sock int, started chan<- error) {
+	tether, err := j.fork(path, sock)
+	started <- err
+	if err != nil {
+		return
+	}
+	if tether != nil {
+		defer tether.Close()
+	}
+	for {
+		c := change{}
+		c.pid, c.err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
+		switch {
+		case c.err == syscall.EINTR:
+			continue
+		case c.err != nil:
+			// On macOS, descendants may live on when no child is left.
+			for len(descendants()) > 0 {
+				time.Sleep(killInterval)
+			}
+		case !c.status.Exited() && !c.status.Signaled():
+			// On these systems, the method Stopped returns false after SIGSTOP. The stop would
+			// then count as the command's end. So report every stop as one by SIGTSTP.
+			c.status = syscall.WaitStatus(syscall.SIGTSTP)<<8 | 0x7f
+		}
+		j.changes <- c
+		if c.err != nil || !<-j.resume {
+			return
+		}
+	}
+}
+
+// fork starts the process that waits at the gate, sets j.pid, and closes sock. On macOS, it also
+// starts a tether, and returns our end of the tether's socket.
+func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
+	// Without the process table, the command's descendants would go unnoticed.
+	_, err = bsdproc.Read(os.Getpid())
+	switch {
+	case err != nil:
+	case bsdproc.FollowsDescendants:
+		err = bsdproc.AdoptOrphans()
+	case j.opts.WaitAll:
+		err = fmt.Errorf("macOS cannot wait for all descendants (Options.WaitAll): %w", errors.ErrUnsupported)
+	}
+	if err == nil {
+		argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
+		j.pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+	}
+	_ = unix.Close(sock)
+	if err != nil || bsdproc.FollowsDescendants {
+		return nil, err
+	}
+	if tether, err = startTether(j.pid); err != nil {
+		_ = syscall.Kill(j.pid, syscall.SIGKILL)
+		_, _ = reap(j.pid)
+	}
+	return tether, err
+}
+
+// socketPair makes a socket for this process and one for a child. The child's end is not
+// close-on-exec. Its number is high, because the command inherits descriptors with low numbers.
+func socketPair() (ours *os.File, child int, err error) {
+	if errOwnProgram != nil {
+		return nil, -1, fmt.Errorf("cannot find the file of this program: %w", errOwnProgram)
+	}
+	syscall.ForkLock.RLock() // macOS has no SOCK_CLOEXEC
+	defer syscall.ForkLock.RUnlock()
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	if err != nil {
+		return nil, -1, fmt.Errorf("cannot make a socket pair: %w", err)
+	}
+	unix.CloseOnExec(pair[0])
+	child, err = inheritable(pair[1])
+	_ = unix.Close(pair[1])
+	if err != nil {
+		_ = unix.Close(pair[0])
+		return nil, -1, fmt.Errorf("cannot copy a descriptor: %w; raise the limit with ulimit -n", err)
+	}
+	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
+}
+
+// launch is the main function of the launcher. It starts the detached process and exits.
+func launch(sock int, argv []string) int {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return 1
+	}
+	for fd := range descriptorLimit(sock) {
+		if fd > 2 && fd != sock {
+			unix.CloseOnExec(fd)
+		}
+	}
+	_, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
+		Env:   os.Environ(),
+		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
+		Sys:   &syscall.SysProcAttr{Setsid: true},
+	})
+	if err != nil {
+		return 1
+	}
+	return 0
+}
+
+// descriptorLimit returns a number above all our descriptors. It reads /dev/fd, and checks by
+// the open descriptor sock that the list is complete: without fdescfs(5), FreeBSD lists only 0
+// to 2. Then the result is a guess, and a higher descriptor stays open in the detached process.
+func descriptorLimit(sock int) (limit int) {
+	var names []string
+	if dir, err := os.Open("/dev/fd"); err == nil {
+		names, _ = dir.Readdirnames(-1)
+		_ = dir.Close()
+	}
+	if !slices.Contains(names, strconv.Itoa(sock)) {
+		return 4096
+	}
+	for _, name := range names {
+		fd, _ := strconv.Atoi(name)
+		limit = max(limit, fd+1)
+	}
+	return limit
+}

@@ -1,0 +1,184 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/bsdproc"
+)
+
+// process is an entry of the process table.
+type process struct {
+	pid   int
+	start uint64
+	// unsure means that the process may be a descendant, or an unrelated process. It counts as
+	// running, which keeps the lock, but it never gets a signal.
+	unsure bool
+}
+
+// ended reports whether the process has ended, or the kernel no longer shows it to us.
+func (p process) ended() bool {
+	now, err := bsdproc.Read(p.pid)
+	return err != nil || now.Ended || now.Start != p.start
+}
+
+// signal sends a signal to the process. It compares the start time just before kill(2), so a pid
+// that is reused in between may get the signal.
+func (p process) signal(s syscall.Signal) {
+	if !p.unsure && !p.ended() {
+		_ = syscall.Kill(p.pid, s)
+	}
+}
+
+// await waits until the process has ended. For an unsure process, it only pauses.
+func (p process) await() {
+	if p.unsure {
+		time.Sleep(killInterval) // the caller looks again
+		return
+	}
+	_ = bsdproc.Await(context.Background(), p.pid, p.ended)
+}
+
+// isStopped reports whether a process has been stopped and not been continued.
+func isStopped(pid int) bool {
+	p, err := bsdproc.Read(pid)
+	return err == nil && p.Stopped
+}
+
+// descendantFinder finds a command and its descendants. It knows them by a parent that it has
+// found, and on FreeBSD by the command's mark in the environment. After it has found a process,
+// it finds that process until the process ends.
+type descendantFinder struct {
+	root process // the command; zero if the command is our child
+	mark string  // a mark in the command's environment variable LOCKER_ID; may be empty
+
+	mu    sync.Mutex
+	known map[int]uint64 // the start times of the processes that the last search found, by pid
+}
+
+// own finds the descendants of this process.
+var own descendantFinder
+
+// find lists the command and its descendants that still run.
+func (k *descendantFinder) find() []process {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	// A search can miss a process that forks or executes a program at that moment. So one
+	// empty result is not enough.
+	if found := k.findOnce(); len(found) > 0 {
+		return found
+	}
+	time.Sleep(2 * time.Millisecond)
+	return k.findOnce()
+}
+
+func (k *descendantFinder) findOnce() (found []process) {
+	table, err := bsdproc.All()
+	if err != nil {
+		return []process{{unsure: true}} // an empty result would release the lock
+	}
+	var self bsdproc.Process
+	children := make(map[int][]bsdproc.Process)
+	for _, p := range table {
+		children[p.Parent] = append(children[p.Parent], p)
+		if p.PID == os.Getpid() {
+			self = p
+		}
+	}
+	seen := map[int]bool{self.PID: true}
+	known := make(map[int]uint64)
+	var add func(p bsdproc.Process, unsure bool)
+	add = func(p bsdproc.Process, unsure bool) {
+		if seen[p.PID] || p.Ended {
+			return
+		}
+		seen[p.PID] = true
+		found = append(found, process{p.PID, p.Start, unsure})
+		if !unsure {
+			known[p.PID] = p.Start
+		}
+		for _, child := range children[p.PID] {
+			add(child, unsure)
+		}
+	}
+	for _, p := range table {
+		start, ok := k.known[p.PID]
+		switch {
+		case ok && start == p.Start, k.hasMark(p.PID):
+			add(p, false)
+		case k.root.pid == 0 && p.Parent == self.PID, k.root.pid != 0 && k.root == (process{pid: p.PID, start: p.Start}):
+			add(p, false)
+		}
+	}
+	if k.root.pid == 0 && !bsdproc.FollowsDescendants {
+		for _, p := range children[1] {
+			if mayDescendFrom(self, p) {
+				add(p, true)
+			}
+		}
+	}
+	k.known = known
+	return found
+}
+
+// mayDescendFrom reports whether an orphan may be our descendant: it is younger than we are, and
+// in our session. All programs in the session of launchd have launchd as their parent, so there
+// the orphan must be in our process group.
+func mayDescendFrom(self, orphan bsdproc.Process) bool {
+	session := sessionOf(0)
+	return orphan.Start >= self.Start && (orphan.Group == self.Group || session > 1 && sessionOf(orphan.PID) == session)
+}
+
+// sessionOf returns the session of a process, or -1. The pid 0 means this process.
+func sessionOf(pid int) int {
+	session, err := unix.Getsid(pid)
+	if err != nil {
+		return -1
+	}
+	return session
+}
+
+func (k *descendantFinder) hasMark(pid int) bool {
+	return k.mark != "" && slices.ContainsFunc(bsdproc.Environ(pid), func(v string) bool {
+		marks, ok := strings.CutPrefix(v, markName+"=")
+		return ok && slices.Contains(strings.Split(marks, ","), k.mark)
+	})
+}
+
+// signal sends a signal to the command and its descendants, and returns their number.
+func (k *descendantFinder) signal(s syscall.Signal) int {
+	found := k.find()
+	for _, p := range found {
+		p.signal(s)
+	}
+	return len(found)
+}
+
+// descendants lists all living descendants of this process.
+func descendants() []process { return own.find() }
+
+// signalDescendants signals the command and everything that it has started, and returns their
+// number.
+func signalDescendants(s syscall.Signal) int { return own.signal(s) }
+
+// Remaining counts the descendants of this process that are in its session. The two results are
+// the same, because no process counts as having the inherited file open. On macOS, all orphans
+// of the session that are younger than this process count too.
+func Remaining(inherited *os.File) (all, without int) {
+	session := sessionOf(0)
+	for _, p := range descendants() {
+		if p.unsure || sessionOf(p.pid) == session {
+			all++
+		}
+	}
+	return all, all
+}

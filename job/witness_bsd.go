@@ -1,0 +1,109 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"io"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A witness is a process in our group and session. It gets the signals that were sent to the
+// whole group, and so to the command too. It does not get a signal that was sent to us alone,
+// and we must pass that signal on.
+//
+// macOS does not show the pending signals of a process. So the witness is this program again. It
+// catches the signals, and writes their numbers to a socket. It ends when we end. A nil witness
+// is allowed for saw(), has() and end(). Every signal then counts as sent to us alone.
+type witness struct {
+	pid    int
+	socket *os.File
+	got    uint64 // signals that the witness has got, and that saw() has not reported yet
+}
+
+const (
+	witnessRole = "witness"
+
+	// groupSpread is how long the witness may take to report a signal to the group.
+	groupSpread  = 20 * time.Millisecond
+	pendingPause = 500 * time.Microsecond
+)
+
+func newWitness() *witness {
+	ours, sock, err := socketPair()
+	if err != nil {
+		return nil
+	}
+	pid, err := syscall.ForkExec(ownProgram, []string{guardName, strconv.Itoa(sock), witnessRole}, &syscall.ProcAttr{})
+	_ = unix.Close(sock)
+	if err != nil {
+		_ = ours.Close()
+		return nil
+	}
+	w := &witness{pid: pid, socket: ours}
+	if _, err := io.ReadFull(ours, make([]byte, 1)); err != nil {
+		w.end()
+		return nil
+	}
+	return w
+}
+
+// witnessMain is the main function of the witness. Its first byte says that it is ready.
+func witnessMain(socket *os.File) int {
+	all, halts := Notify(), notifyStops()
+	go func() {
+		for s := os.Signal(syscall.Signal(0)); ; {
+			_, _ = socket.Write([]byte{byte(s.(syscall.Signal))})
+			select {
+			case s = <-all:
+			case s = <-halts:
+			}
+		}
+	}()
+	_, _ = io.Copy(io.Discard, socket)
+	return 0
+}
+
+// saw reports whether a signal that we received was sent to the whole group.
+func (w *witness) saw(s syscall.Signal) bool {
+	for until := time.Now().Add(groupSpread); w != nil; time.Sleep(pendingPause) {
+		if w.has(s) {
+			w.forget(s)
+			return true
+		}
+		if time.Now().After(until) {
+			break
+		}
+	}
+	return false
+}
+
+// forget removes a signal that the witness has reported.
+func (w *witness) forget(s syscall.Signal) { w.got &^= 1 << (s - 1) }
+
+// has reports whether the witness has received a signal that saw() has not reported.
+func (w *witness) has(s syscall.Signal) bool {
+	if w == nil {
+		return false
+	}
+	var numbers [64]byte
+	n, _, _ := unix.Recvfrom(int(w.socket.Fd()), numbers[:], unix.MSG_DONTWAIT)
+	for _, number := range numbers[:max(n, 0)] {
+		w.got |= 1 << (number - 1)
+	}
+	return w.got&(1<<(s-1)) != 0
+}
+
+// end kills the witness and reaps it, unless a wait for any child has already reaped it.
+func (w *witness) end() {
+	if w == nil {
+		return
+	}
+	_ = unix.Kill(w.pid, unix.SIGKILL)
+	_ = w.socket.Close()
+	_, _ = reap(w.pid)
+}

@@ -1,0 +1,23 @@
+package transport
+
+import (
+	"net"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Silence returns 0, because macOS does not tell when the last packet came. So a caller notices
+// a silent host only when the kernel ends the connection: see [SetSilence].
+func Silence(net.Conn) time.Duration { return 0 }
+
+func setUserTimeout(rc syscall.RawConn, limit time.Duration) error {
+	var err error
+	if cerr := rc.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_RXT_CONNDROPTIME, max(int(limit.Seconds()), 1))
+	}); cerr != nil {
+		return cerr
+	}
+	return err
+}
