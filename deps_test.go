@@ -247,6 +247,7 @@ var layers = map[string]layer{
 		modules: []string{"github.com/anishathalye/porcupine", "golang.org/x/sys"},
 		why:     "a checker must not share code with the program that it checks",
 	},
+	"scripts/manpages": {why: "it reads only the output of --help, so the pages cannot differ from it"},
 	"systest": {
 		ours:    []string{"client", "transport", "systest/farm"},
 		modules: []string{"golang.org/x/sys"},

@@ -1,0 +1,122 @@
+package main
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// help is the parsed output of --help.
+type help struct {
+	name, summary string
+	titles        []string            // of the sections, in the order of the page
+	lines         map[string][]string // by title
+}
+
+// item is an option or a command, with its description.
+type item struct{ term, text string }
+
+const (
+	synopsis    = "SYNOPSIS"
+	description = "DESCRIPTION"
+	options     = "OPTIONS"
+	global      = "GLOBAL OPTIONS"
+	commands    = "COMMANDS"
+	exitStatus  = "EXIT STATUS"
+)
+
+// headings has the section for each word that begins one in a help text. Text under another
+// heading belongs to the description.
+var headings = map[string]string{
+	"Usage": synopsis, "Options": options, "Flags": options, "Global Flags": global,
+	"Available Commands": commands, "Examples": "EXAMPLES", "Environment": "ENVIRONMENT",
+	"Exit status": exitStatus,
+}
+
+var (
+	// termLine matches the first line of an item, as pflag and cobra print it.
+	termLine = regexp.MustCompile(`^(?:  (-\S.*?|\w\S*)|      (--.*?))(?:  +(.*))?$`)
+	// commandLine allows one blank after the name: cobra prints no more after the longest name.
+	commandLine = regexp.MustCompile(`^  (\w\S*)() +(.*)$`)
+	longOption  = regexp.MustCompile(`--([\w-]+)( \S)?`)
+	cobraHint   = regexp.MustCompile(`^Use ".* --help" for more information`)
+)
+
+// parse divides a help text into sections. If summary is empty, it comes from the text.
+func parse(name, summary, text string) *help {
+	h := &help{name: name, titles: []string{synopsis, description}, lines: map[string][]string{}}
+	first, rest, _ := strings.Cut(text, "\n")
+	if s, ok := strings.CutPrefix(first, name+" - "); ok {
+		summary, text = s, rest
+	}
+	sentence, _, _ := strings.Cut(strings.Join(strings.Fields(text), " "), ". ")
+	h.summary = cmp.Or(summary, strings.TrimPrefix(sentence, name+" "))
+
+	title, afterGap := description, true
+	for line := range strings.SplitSeq(text, "\n") {
+		if cobraHint.MatchString(line) {
+			continue
+		}
+		word, tail, colon := strings.Cut(line, ":")
+		switch next, ok := headings[word]; {
+		case ok && colon:
+			title, line = next, strings.TrimSpace(tail)
+			if title == synopsis {
+				line = "  " + line
+			}
+		case afterGap && strings.HasPrefix(line, "Exit status"):
+			title = exitStatus
+		case afterGap && line != "" && line[0] != ' ':
+			title = description
+		}
+		if !slices.Contains(h.titles, title) {
+			h.titles = append(h.titles, title)
+		}
+		h.lines[title] = append(h.lines[title], line)
+		afterGap = line == ""
+	}
+	return h
+}
+
+// items returns the options or commands of a section.
+func (h *help) items(title string) (all []item) {
+	first := termLine
+	if title == commands {
+		first = commandLine
+	}
+	for _, line := range h.lines[title] {
+		m := first.FindStringSubmatch(line)
+		switch line = strings.TrimSpace(line); {
+		case m != nil:
+			all = append(all, item{m[1] + m[2], m[3]})
+		case line == "":
+		case len(all) == 0:
+			all = append(all, item{text: line})
+		default:
+			all[len(all)-1].text += " " + line
+		}
+	}
+	return all
+}
+
+// commands returns the commands that get a page.
+func (h *help) commands() []item {
+	return slices.DeleteFunc(h.items(commands), func(c item) bool { return c.term == "help" })
+}
+
+// option is a long option, for completions.
+type option struct {
+	name, text string
+	hasValue   bool
+}
+
+func (h *help) options() (all []option) {
+	for _, i := range h.items(options) {
+		if m := longOption.FindStringSubmatch(i.term); m != nil {
+			// pflag shows an optional value as NAME[=DEFAULT]. It never is a word of its own.
+			all = append(all, option{m[1], i.text, m[2] != "" && !strings.Contains(i.term, "[=")})
+		}
+	}
+	return all
+}

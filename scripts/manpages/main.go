@@ -1,0 +1,101 @@
+// Command manpages writes man pages and shell completions for programs. It runs each program
+// with --help, so a new option or command appears without further work.
+//
+// Usage: manpages SHARE PROGRAM...
+//
+// SHARE is a directory such as /usr/share. Each PROGRAM is the path of a program that runs on this
+// machine.
+//
+// Invariant: a page has all the text of its help, except cobra's hint to run --help.
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+func main() {
+	if len(os.Args) < 3 {
+		fmt.Fprintln(os.Stderr, "usage: manpages SHARE PROGRAM...")
+		os.Exit(64)
+	}
+	for _, path := range os.Args[2:] {
+		if err := describe(os.Args[1], path); err != nil {
+			fmt.Fprintln(os.Stderr, "manpages:", err)
+			os.Exit(1)
+		}
+	}
+}
+
+// describe writes the pages and completions of one program.
+func describe(share, path string) error {
+	version, err := output(path, "--version")
+	if err != nil {
+		return err
+	}
+	version = strings.TrimSpace(strings.TrimPrefix(version, "Version:"))
+	h, err := writePages(share, path, version, nil, "")
+	if err != nil {
+		return err
+	}
+	if len(h.options()) == 0 {
+		return nil
+	}
+	for _, s := range shells {
+		script := s.script(h)
+		if len(h.commands()) > 0 {
+			// Cobra's own scripts ask the program, so they know the options of each command.
+			if script, err = output(path, "completion", s.name); err != nil {
+				return err
+			}
+		}
+		if err := write(filepath.Join(share, fmt.Sprintf(s.file, h.name)), script); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writePages writes the page of a program, or of its command that words names, and the pages of
+// all commands below. summary is the command's line in the help of its parent.
+func writePages(share, path, version string, words []string, summary string) (*help, error) {
+	text, err := output(path, append(words, "--help")...)
+	if err != nil {
+		return nil, err
+	}
+	if u, err := user.Current(); err == nil {
+		// A page must not depend on the user that has built it.
+		text = strings.ReplaceAll(text, "(default "+strconv.Quote(u.Username)+")", "(default: your user name)")
+	}
+	h := parse(strings.Join(append([]string{filepath.Base(path)}, words...), "-"), summary, text)
+	for _, c := range h.commands() {
+		if _, err := writePages(share, path, version, append(words, c.term), c.text); err != nil {
+			return nil, err
+		}
+	}
+	return h, write(filepath.Join(share, "man", "man1", h.name+".1"), h.roff(version))
+}
+
+// output runs a program without an environment, because variables change the defaults that
+// --help shows.
+func output(path string, args ...string) (string, error) {
+	cmd := exec.Command(path, args...)
+	cmd.Env, cmd.Stderr = []string{}, os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("cannot run %s: %w", cmd, err)
+	}
+	return string(out), nil
+}
+
+func write(path, text string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(text), 0o644)
+}
