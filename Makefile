@@ -4,6 +4,7 @@
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
+# make install, make deb, make dist and make distcheck: see docs/install.md
 
 VERSION     ?= 1.0.0
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
@@ -12,12 +13,19 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 FUZZTIME    ?= 3s
 BROWSERTEST := cluster/internal/console/browsertest
+PREFIX      ?= /usr/local
+ARCH        ?= $(shell go env GOHOSTARCH)
+BIN         := bin
+PROGRAMS    := ./cmd/...
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
 .PHONY: build test lint race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
-build:
-	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o bin/ ./cmd/...
+build: programs
+	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
+
+programs:
+	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o $(BIN)/ $(PROGRAMS)
 
 test: lint race sim browser fuzz
 
@@ -73,5 +81,27 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
+.PHONY: programs install deb debtest dist distcheck ports
+
+# install copies the results of the last make build, so that root needs no Go.
+install:
+	@test -x bin/tools/manpages || $(MAKE) build
+	scripts/install "$(DESTDIR)" "$(PREFIX)"
+
+deb: build
+	scripts/deb dist $(VERSION) $(ARCH)
+
+debtest: build
+	scripts/test-deb $(VERSION)
+
+dist: build sbom
+	scripts/dist $(VERSION)
+
+distcheck: dist
+	scripts/distcheck $(VERSION)
+
+ports:
+	scripts/vet-ports
+
 clean:
-	rm -rf bin
+	rm -rf bin dist
