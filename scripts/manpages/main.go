@@ -68,17 +68,26 @@ func writePages(share, path, version string, words []string, summary string) (*h
 	if err != nil {
 		return nil, err
 	}
-	if u, err := user.Current(); err == nil {
-		// A page must not depend on the user that has built it.
-		text = strings.ReplaceAll(text, "(default "+strconv.Quote(u.Username)+")", "(default: your user name)")
-	}
-	h := parse(strings.Join(append([]string{filepath.Base(path)}, words...), "-"), summary, text)
+	h := parse(strings.Join(append([]string{filepath.Base(path)}, words...), "-"), summary, impersonal(text))
 	for _, c := range h.commands() {
 		if _, err := writePages(share, path, version, append(words, c.term), c.text); err != nil {
 			return nil, err
 		}
 	}
 	return h, write(filepath.Join(share, "man", "man1", h.name+".1"), h.roff(version))
+}
+
+// impersonal replaces the defaults that name the user or the host that makes the pages.
+func impersonal(text string) string {
+	name := "unknown" // as in lockctl
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	host, _ := os.Hostname()
+	return strings.NewReplacer(
+		"(default "+strconv.Quote(name)+")", "(default: your user name)",
+		"(default "+strconv.Quote(name+"@"+host)+")", "(default: USER@HOST)",
+	).Replace(text)
 }
 
 // output runs a program without an environment, because variables change the defaults that

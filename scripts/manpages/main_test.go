@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -84,6 +85,18 @@ func TestCompletionsHaveTheOptions(t *testing.T) {
 		if !strings.Contains(c.script, c.want) {
 			t.Errorf("this script lacks %s:\n%s", c.want, c.script)
 		}
+	}
+}
+
+func TestPagesDoNotNameTheBuilder(t *testing.T) {
+	u, err := user.Current()
+	if err != nil {
+		t.Skip("this user has no name")
+	}
+	host, _ := os.Hostname()
+	got := impersonal(`(default "` + u.Username + `") (default "` + u.Username + "@" + host + `")`)
+	if want := "(default: your user name) (default: USER@HOST)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
