@@ -18,7 +18,7 @@ const commandWait = 300 * time.Millisecond
 // Commands returns the command lines of processes, or "" for those that are not known. The table
 // does not have them, so a server asks the nodes on their hosts. An agent knows only its own host.
 func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
-	lines := n.liveness.Place().Commands(list)
+	lines := n.ownCommands(list)
 	hosts := make(map[*peer][]int)
 	n.peers.mu.Lock()
 	for i, q := range list {
@@ -45,4 +45,24 @@ func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	}
 	asked.Wait()
 	return lines
+}
+
+// ownCommands returns the command lines of the processes on this host. The kernel makes the read
+// of a command line wait while the memory of its process is locked, possibly for ever. So the
+// reads have a goroutine that nothing waits for, and there is only one such goroutine at a time.
+func (n *Node) ownCommands(list []fsm.Process) []string {
+	timeout := time.NewTimer(commandWait / 2)
+	defer timeout.Stop()
+	select {
+	case n.readsCommands <- struct{}{}:
+		read := make(chan []string, 1)
+		go func() { read <- n.liveness.Place().Commands(list); <-n.readsCommands }()
+		select {
+		case lines := <-read:
+			return lines
+		case <-timeout.C:
+		}
+	case <-timeout.C:
+	}
+	return make([]string, len(list))
 }

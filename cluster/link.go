@@ -303,12 +303,8 @@ func (l *link) handle(kind byte, b []byte) error {
 		send()
 		return err
 	case peerwire.FrameCommandQuery:
-		send, err := answerQuery(l, b, l.node.liveness.Place().Commands)
-		// The read of a command line waits if the memory of its process is locked. The link and
-		// Close must not wait with it, and only one such read may wait at a time.
-		if l.node.readsCommands.CompareAndSwap(false, true) {
-			go func() { send(); l.node.readsCommands.Store(false) }()
-		}
+		send, err := answerQuery(l, b, l.node.ownCommands)
+		l.node.run(send)
 		return err
 	case peerwire.FrameReportQuery:
 		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })

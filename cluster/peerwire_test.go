@@ -37,12 +37,15 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameEvents), fsm.AppendEvent(nil, fsm.Event{Kind: fsm.EventGranted, Ask: fsm.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
 	f.Add(byte(peerwire.FrameLeader), []byte(`{"id":"n1","addr":"n1:1","term":4}`))
 	f.Add(byte(peerwire.FrameQueryReply), []byte("\x01[7]"))
+	f.Add(byte(peerwire.FrameCommandQuery), []byte("\x01[{\"PID\":1}]"))
+	f.Add(byte(peerwire.FrameReportQuery), []byte("\x01{}"))
+	f.Add(byte(peerwire.FramePong), []byte{1, 2, 3})
 	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		n := &Node{
 			log: testLogger("fuzz"), pending: newPendingRequests("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
-			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
+			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), readsCommands: make(chan struct{}, 1), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
 		}
 		n.ctx, n.cancel = context.WithCancelCause(context.Background())
 		must(t, n.openLiveness())

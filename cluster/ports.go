@@ -26,7 +26,7 @@ func ListenAdmin(path string) (net.Listener, error) { return adminhttp.Listen(pa
 // AdminNode has the methods of a node that the HTTP port calls.
 type AdminNode = adminhttp.Node
 
-// NewHTTPServer makes the server of the HTTP port: a status page, /healthz, /readyz, /metrics
+// NewHTTPServer makes the server of the HTTP port: a console, /healthz, /readyz, /metrics
 // and the JSON API under /v1/. Closing it ends event streams too.
 //
 // Only administrators can give orders, and change the cluster. On the listener of

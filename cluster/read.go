@@ -55,7 +55,11 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if err != nil {
 			return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
 		}
-		return m.Now(), m.Snapshot(), nil
+		var r readIndex // the table's own time stands still while no entry is written
+		if l := n.leaderLink(); l != nil {
+			r, _ = readIndexOf(ctx, l)
+		}
+		return max(m.Now(), r.now), m.Snapshot(), nil
 	}
 	var leaderTime fsm.Millis
 	if !stale {

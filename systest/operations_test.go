@@ -147,6 +147,15 @@ func (o *operator) job(n *farm.Node, lock string) (ended <-chan struct{}, code f
 	return done, func() int { return farm.ExitCode(c.ProcessState) }
 }
 
+func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	agent := start(t, farm.Options{Servers: 3, Agents: 1}).Nodes[3]
+	d.use(agent)
+	d.awaitOutput("^Paused", "lockctl pause a") // a pause has no deadline, so no entry follows
+	d.awaitOutput(`"ms_ago": [0-9]{4}`, "lockctl pauses --json")
+}
+
 // TestDocumentedTasksWorkUnderLoad runs every command of the table in docs/operations.md.
 func TestDocumentedTasksWorkUnderLoad(t *testing.T) {
 	t.Parallel()
@@ -270,6 +279,7 @@ func (o *operator) replaceCluster() {
 		})
 	}
 	kept, _ := o.job(agent, "kept")
+	o.awaitOutput(`\bsleep\b`, "curl -sS http://"+n1.HTTP()+"/") // the console knows the command
 	o.do("back up", "Digest")
 	o.do("back up", "Digest")
 	late, lateCode := o.job(agent, "late")

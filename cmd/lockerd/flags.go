@@ -60,7 +60,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringSliceVar(&o.join, "join", nil, "gossip `addresses` of other nodes, host:port[,...]; it is enough if one of them answers")
 	fs.StringVar(&o.peer, "peer", "127.0.0.1:1753", "`address` at which other nodes connect")
 	fs.StringVar(&o.gossip, "gossip", "127.0.0.1:1754", "`address` for gossip between nodes, over UDP and TCP; off for a cluster of one node")
-	fs.StringVar(&o.http, "http", "127.0.0.1:1755", "`address` of the status page, the HTTP API and the metrics, or off")
+	fs.StringVar(&o.http, "http", "127.0.0.1:1755", "`address` of the console, the HTTP API and the metrics, or off")
 	fs.StringSliceVar(&o.httpNames, "http-names", nil, "more host `names` that browsers and scripts may use for the HTTP port")
 	fs.StringVar(&o.advertise, "advertise", "", "host `name` or address that other nodes use for this one (default the address of --peer)")
 	fs.StringVar(&o.access.KeyFile, "key-file", "", "`file` with the cluster's key, from lockctl keygen. With it, nodes encrypt their traffic and accept only nodes that have the key")

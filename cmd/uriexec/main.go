@@ -28,7 +28,7 @@ const help = `uriexec - decode a URI-encoded command and execute it
 Usage: uriexec [OPTION]... COMMAND...
 
 uriexec joins the words of COMMAND with spaces, decodes the result once, and
-runs it with /bin/sh -c in its own process. To decode, it replaces each %HH by
+replaces itself with /bin/sh -c to run it. To decode, it replaces each %HH by
 the byte with that hexadecimal number, and each + by a space. If all characters
 that are special to a shell are encoded, the command can pass through several
 shells and remote shells unchanged.

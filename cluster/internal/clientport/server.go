@@ -59,7 +59,7 @@ func (c *Config) httpAnswer() string {
 	if c.HTTP == "" {
 		return here + " The HTTP port of this node is off: start lockerd with --http to turn it on."
 	}
-	return here + " The status page and the HTTP API of this node are at http://" + c.HTTP + "/"
+	return here + " The console and the HTTP API of this node are at http://" + c.HTTP + "/"
 }
 
 // Defaults and periods of the server.
