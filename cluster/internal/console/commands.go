@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -54,7 +55,7 @@ func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin boo
 	for _, r := range rows {
 		line := lines[r.Process]
 		if !admin {
-			line = program(line)
+			line = program(withoutShell(line))
 		}
 		r.Command = transport.Printable(line)
 	}
@@ -78,6 +79,17 @@ func (c *commands) known(rows []*party) (lines map[fsm.Process]string, missing [
 		}
 	}
 	return lines, missing
+}
+
+var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)`)
+
+// withoutShell returns the first word of a command that /bin/sh -c runs, as it does for lockersh.
+// It returns the whole line unless that word is a plain name: TOKEN=x could be a secret.
+func withoutShell(line string) string {
+	if m := shellCommand.FindStringSubmatch(line); m != nil {
+		return m[1]
+	}
+	return line
 }
 
 // program returns the name of the program in a command line, without directory and arguments.

@@ -128,3 +128,14 @@ func BenchmarkRecord(b *testing.B) {
 		})
 	}
 }
+
+func TestProgramOfAShellIsItsFirstPlainWord(t *testing.T) {
+	for line, want := range map[string]string{
+		"/bin/sh -c ./bin/backup --all": "backup", "/bin/sh -c exec make": "make",
+		"/bin/sh -c TOKEN=secret make": "sh", "/bin/sh -c 'secret word'": "sh", "/bin/sh": "sh",
+	} {
+		if got := program(withoutShell(line)); got != want {
+			t.Errorf("%q: got %q, want %q", line, got, want)
+		}
+	}
+}
