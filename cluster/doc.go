@@ -84,7 +84,7 @@
 //	processes.go, anchor.go, dead.go   the end of processes: who reports it, and anchors
 //	status.go, health.go               what a node says about itself; internal/health judges it
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
-//	internal/successor                 the start of a restored or recovered cluster
+//	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
 //	query.go, commands.go              a server's questions about the hosts of other nodes
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
@@ -214,13 +215,13 @@ func (l *link) connect(ctx context.Context) error {
 	return l.read(conn, r)
 }
 
-// greet says hello and reads the welcome.
-func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
+// sayHello says hello and reads the welcome.
+func (n *Node) sayHello(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 	var w peerwire.Welcome
 	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
-	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(l.node.hello()))); err != nil {
+	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(n.hello()))); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
 	kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello)
@@ -230,6 +231,15 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 	if kind != peerwire.FrameWelcome || json.Unmarshal(b, &w) != nil {
 		return w, fmt.Errorf("greet: %w", peerwire.ErrGarbage)
 	}
+	return w, nil
+}
+
+// greet calls sayHello, and returns an error unless the expected server accepts the connection.
+func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
+	w, err := l.node.sayHello(conn, r)
+	if err != nil {
+		return w, err
+	}
 	if w.Removed {
 		l.node.toldRemoved(w.Cluster)
 	}
@@ -238,6 +248,9 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 	if w.Error != "" {
 		if changed { // otherwise the same line would come every second
 			l.node.log.Warn("another node refuses this node's connection", "peer", w.Name, "reason", w.Error)
+			if l.node.gossip != nil && datadir.Succeeds(w.Cluster, l.node.clusterID()) {
+				l.node.gossip.JoinNow() // gossip may list the lost servers for half a minute more
+			}
 		}
 		return w, fmt.Errorf("connection refused by the other node: %s", w.Error)
 	}

@@ -244,6 +244,7 @@ func (n *Node) open() error {
 	}
 	if n.gossip != nil && !n.cfg.Agent {
 		n.run(n.bootstrapCluster)
+		n.run(n.watchPredecessor)
 	}
 	n.openClients()
 	n.backups.Config, n.backups.Log = n.cfg.Backups, n.log

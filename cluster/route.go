@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
@@ -223,8 +224,8 @@ func (n *Node) keepLinks() {
 	defer t.Stop()
 	for {
 		n.yieldToSuccessor()
+		n.learnCluster() // first, so that an agent connects to the servers of only one cluster
 		n.syncLinks()
-		n.learnCluster()
 		n.tellRemoved()
 		n.peers.closeOutdated(n.format())
 		select {
@@ -268,20 +269,22 @@ func (n *Node) syncLinks() {
 	}
 }
 
-// learnCluster stores the id of the cluster that this node has joined. An agent has joined
-// when a server has accepted its connection, and a server when Raft has given it a log.
+// learnCluster stores the id of the cluster that this node has joined. A server has joined that
+// of its leader when Raft has given it a log. An agent takes the id from any server. If it sees a
+// cluster and its successor, it takes the older one, and gives way later if that one is lost.
 func (n *Node) learnCluster() {
 	if n.identity == nil || n.clusterID() != "" || (n.raft != nil && n.raft.LastIndex() == 0) {
 		return
 	}
-	n.mu.Lock()
-	cluster := ""
-	for _, l := range n.links {
-		if c := l.cluster(); c != "" {
-			cluster = c
+	lead, cluster := n.leader().ID, ""
+	if l := n.leaderLink(); l != nil {
+		cluster = l.cluster() // empty if the link is older than the cluster
+	}
+	for _, m := range n.liveServers() {
+		if cluster == "" && (n.cfg.Agent || m.ID == lead) || n.cfg.Agent && datadir.Succeeds(cluster, m.Cluster) {
+			cluster = m.Cluster
 		}
 	}
-	n.mu.Unlock()
 	if cluster == "" {
 		return
 	}
@@ -290,7 +293,7 @@ func (n *Node) learnCluster() {
 		return
 	}
 	if n.gossip != nil {
-		n.gossip.Announce()
+		n.run(n.gossip.Announce) // it waits for the broadcast
 	}
 }
 

@@ -122,6 +122,36 @@ func TestServerMakesBackupsByItself(t *testing.T) {
 	v.awaitOutput("\nBackup +20", "lockctl status")
 }
 
+// A user tests a backup, and gives the restored server the --join of the working cluster.
+func TestRestoredCopyNeverReplacesAWorkingCluster(t *testing.T) {
+	t.Parallel()
+	v := newVault(t, farm.Options{Servers: 3, Agents: 2})
+	n3, agent, copied := v.farm.Nodes[2], v.farm.Nodes[3], v.farm.Nodes[4]
+	holder := connect(t, agent.Client())
+	must(t, holder.lock("ann", "kept", grantTime))
+	// This agent has connected before the cluster was created.
+	v.awaitOutput("Digest", "lockctl --admin "+agent.Admin()+" snapshot save real.backup")
+	cluster := v.contents("inspect real.backup").Cluster
+	copied.Kill() // the copy takes its ports
+	copied.SetAccess("--agent=false", "--peer", copied.Peer(), "--data-dir", v.path("copy"))
+	v.contents("restore real.backup --data-dir copy")
+	must(t, copied.Start())
+	if code := must1(copied.AwaitExit(limited(t, time.Minute)))(t); code != 78 || !strings.Contains(copied.Log(), "the old cluster still works") {
+		t.Fatalf("the copy has ended with %d, want 78 and the reason", code)
+	}
+
+	// Without the time to settle, the copy goes on. Nodes that start must still find their cluster.
+	v.expect(0, "", "rm -r copy; lockctl snapshot restore real.backup --data-dir copy --settle 0")
+	must(t, copied.Start())
+	v.awaitOutput("warning: servers of another cluster are in the gossip: "+copied.Name, "lockctl status")
+	for _, n := range []*farm.Node{n3, agent} {
+		must1(n.Terminate(limited(t, time.Minute)))(t)
+		must(t, n.Start())
+		v.awaitOutput(`(?s)"cluster": "`+cluster+`".*"ready": true`, "lockctl status --json --addr "+n.HTTP())
+		heldBy(t, n.Client(), "kept", "ann")
+	}
+}
+
 // lockctl and lockerd are killed at random moments. Each time, the result is complete or absent.
 func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 	t.Parallel()
@@ -157,7 +187,11 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 		}
 		return v.contents("save now.backup")
 	}
+	v := newVault(t, farm.Options{})
+	want := v.fill("0.backup", 5000)
 	count := func(t *testing.T, round func() (complete bool)) {
+		defer func(outer *testing.T) { v.t = outer }(v.t)
+		v.t = t
 		outcomes := make(map[bool]int)
 		round() // for the usual times
 		for range kills {
@@ -165,8 +199,6 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 		}
 		t.Logf("%d kills: %d results were complete, %d absent", kills, outcomes[true], outcomes[false])
 	}
-	v := newVault(t, farm.Options{})
-	want := v.fill("0.backup", 5000)
 	same := func(t *testing.T, got contents) {
 		t.Helper()
 		if got.Digest != want.Digest {

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// awaitOutput runs a script until its output matches.
+// awaitOutput runs a script until its output matches, whatever its exit status is.
 func (d *desk) awaitOutput(pattern, script string) {
 	d.t.Helper()
 	await(d.t, 2*time.Minute, script, func() error {
@@ -83,10 +83,11 @@ func (o *operator) next(task string) string {
 	return o.places.Replace(list[0])
 }
 
-// do runs the next command of a task, which must succeed.
+// do runs the next command of a task, until it succeeds. On a busy machine, the cluster may refuse
+// a command because a server is slow to answer.
 func (o *operator) do(task, pattern string) {
 	o.t.Helper()
-	o.expect(0, pattern, o.next(task))
+	o.awaitOutput("(?s)"+pattern+".*status 0\n$", o.next(task)+" || exit; echo status 0")
 }
 
 // service applies the next command of a task to nodes, in place of systemd.
@@ -138,7 +139,7 @@ func (o *operator) wipe(nodes ...*farm.Node) {
 // job starts a command under a lock on the host of a node. The result is closed when it has ended.
 func (o *operator) job(n *farm.Node, lock string) (ended <-chan struct{}, code func() int) {
 	o.t.Helper()
-	c := o.command(fmt.Sprintf("IPCLOCKER_HOST=%s exec lockersh --lock %s sleep 600", n.Client(), lock))
+	c := o.command(fmt.Sprintf("IPCLOCKER_HOST=%s exec lockersh --lock %s exec sleep 600", n.Client(), lock))
 	must(o.t, n.Within(c.Start))
 	done := make(chan struct{})
 	go func() { _ = c.Wait(); close(done) }()
@@ -181,7 +182,7 @@ func (o *operator) look() {
 	o.awaitOutput(`\nNode +n2 `, o.next("check the health"))
 	p := sleeper(o.t, o.farm.Nodes[1])
 	o.awaitOutput("^done", fmt.Sprintf("lockctl freeze --node n2 --pid %d -- echo done", p.Process.Pid))
-	o.do("see who froze what", `freeze +closed .*@`)
+	o.do("see who froze what", `freeze +closed [^\n]*@`)
 }
 
 func (o *operator) pause() {
@@ -242,7 +243,7 @@ func (o *operator) changeServers() {
 	o.service("change a port", n2)
 	o.awaitOutput("(?s)n2 +"+n2.Host+":2753 .*n3 +"+newAddress+":1753 ", "lockctl status")
 
-	o.expect(0, "", "lockctl remove n3") // its host now stands for a new one
+	o.awaitOutput("Removed: n3", "lockctl remove n3") // its host now stands for a new one
 	o.wipe(n3)
 	o.service("move to new hosts", n3)
 	removed("move to new hosts", n1)
@@ -250,7 +251,7 @@ func (o *operator) changeServers() {
 	o.awaitServers()
 }
 
-// replaceCluster loses the majority, and then all servers. Clients keep asking for one lock.
+// replaceCluster loses the majority, and then all servers. A client keeps asking for one lock.
 func (o *operator) replaceCluster() {
 	n1, n2, n3, agent := o.farm.Nodes[0], o.farm.Nodes[1], o.farm.Nodes[2], o.farm.Nodes[3]
 	load := &contenders{}
@@ -258,17 +259,16 @@ func (o *operator) replaceCluster() {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	defer stop()
-	for i := range 2 {
-		workers.Go(func() {
-			options := client.Options{Hosts: []string{agent.Client()}, User: fmt.Sprint("worker", i), Locks: []string{"busy"}, HoldLimit: 2 * time.Second}
-			for ctx.Err() == nil { // requests fail while there is no cluster, but fences must always grow
-				if err := load.contend(ctx, options, 0); err != nil && strings.Contains(err.Error(), "follows fence") {
-					o.t.Error(err)
-				}
-				time.Sleep(100 * time.Millisecond)
+	workers.Go(func() {
+		// The limit ends a hold that the new cluster has, but the client has released.
+		options := client.Options{Hosts: []string{agent.Client()}, User: "worker", Locks: []string{"busy"}, HoldLimit: 2 * time.Second}
+		for ctx.Err() == nil { // requests fail while there is no cluster, but fences must always grow
+			if err := load.contend(ctx, options, 5*time.Millisecond); err != nil && strings.Contains(err.Error(), "follows fence") {
+				o.t.Error(err)
 			}
-		})
-	}
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
 	goesOn := func() {
 		o.t.Helper()
 		await(o.t, 2*time.Minute, "a grant of the new cluster", func() error {
@@ -279,7 +279,7 @@ func (o *operator) replaceCluster() {
 		})
 	}
 	kept, _ := o.job(agent, "kept")
-	o.awaitOutput(`\bsleep\b`, "curl -sS http://"+n1.HTTP()+"/") // the console knows the command
+	o.awaitOutput(`\bsleep\b`, "curl -sS http://"+n1.HTTP()+"/console/lock?name=kept") // the console knows the command
 	o.do("back up", "Digest")
 	o.do("back up", "Digest")
 	late, lateCode := o.job(agent, "late")

@@ -4,6 +4,7 @@ package api
 type Locks struct {
 	Holds   []Hold   `json:"holds"`
 	Waiters []Waiter `json:"waiters"`
+	Paused  *Pauses  `json:"paused,omitempty"` // what may keep these locks from being granted
 }
 
 // Hold is one grant of one or more locks. Its times, and those of a Suspension and a Waiter,

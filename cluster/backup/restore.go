@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// DefaultSettle is how long a new cluster grants nothing. It leaves the agents 15 s to find
-	// the cluster, and jobs that have lost their locks the rest to end.
+	// DefaultSettle is how long a new cluster grants nothing. In this time the agents must find
+	// the cluster, and jobs that have lost their locks must end.
 	DefaultSettle = time.Minute
 
 	// MaxSettle is the longest time to settle. No command ends that time early.

@@ -9,10 +9,12 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // maxCompared is the size of the largest table in which lockctl looks for a similar name.
@@ -22,7 +24,7 @@ func (p *program) locksCommand() *cobra.Command {
 	var lock string
 	var stale bool
 	c := &cobra.Command{
-		Use:   "locks [NAME]",
+		Use:   "locks [NAME|'PREFIX*']",
 		Short: "List the locks that are held, and their waiters",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -33,21 +35,28 @@ func (p *program) locksCommand() *cobra.Command {
 				lock = args[0]
 			}
 			q := url.Values{}
-			if lock != "" {
+			if prefix, ok := strings.CutSuffix(lock, "*"); ok && len(args) == 1 {
+				q.Set("prefix", transport.ToUTF8(prefix))
+			} else if lock != "" {
 				q.Set("lock", lock)
 			}
 			if stale {
 				q.Set("stale", "1")
 			}
 			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
-			t, err := show(cmd, p, "/v1/locks", q, nil, p.printTable)
+			t, err := show(cmd, p, "/v1/locks", q, nil, func(t api.Locks) {
+				if p.printTable(t); t.Paused != nil {
+					fmt.Fprintln(p.out)
+					p.printPauses(*t.Paused)
+				}
+			})
 			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
 				p.suggestLock(cmd.Context(), lock)
 			}
 			return err
 		},
 	}
-	c.Flags().StringVar(&lock, "lock", "", "show only the lock `name`, like the argument NAME")
+	c.Flags().StringVar(&lock, "lock", "", "show only the lock with exactly this `name`")
 	c.Flags().BoolVar(&stale, "stale", false, "show what this node knows, even if that is old because there is no leader")
 	return c
 }

@@ -91,14 +91,17 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	ask("doctor orders --admin "+admin, 0, `lockerd +orders +ok +n1 \(leader\) at `, `admin +orders +limited +n1 .* start it with --executors`)
 	ask("locks", 0, `a +alice +1 +exclusive .* 1\n`, `\n  waits +bob +- +exclusive .* #1\n`)
 	ask("locks A", 0, `Nothing is held`, `A is not in use; did you mean a\?`)
-	for code := -1; code != 0; time.Sleep(50 * time.Millisecond) { // a new cluster needs a second to use the latest format
-		code, _, _ = lockctl(t, web, "drain n2")
-	}
-	ask("drain n2", 0, `Paused: host n2\. Still held: 0`, `no live node is called n2 or runs there; did you mean n1\?`)
+	lockctl(t, web, "drain --host n2") // it waits for the latest format, which may take longer on a busy machine
+	ask("drain n2 --wait", 1, `no live node is called n2 or runs there .*; did you mean n1\?`)
+	ask("drain --host n2", 0, `Paused: host n2\. Still held: 0`)
 	ask("resume --node N2", 0, `Resumed: host n2`)
 	ask("resume a", 1, `there is no pause of the lock "a"`)
 	ask("pause * --reason upkeep", 0, `Paused: locks \*\. Still held: 1\. Waiting: 1`)
 	ask("pauses", 0, `locks \* +\S+@\S+ +\S+ +1 +1 +upkeep`)
+	ask("locks other", 0, `Nothing is held`, `locks \* .* upkeep`)
+	ask("locks a*", 0, `a +alice`)
+	ask("locks b*", 0, `Nothing is held`)
+	ask("pause a*b", 64, `only stand at the end`)
 	ask("resume *", 0)
 	ask("pauses", 0, `Nothing is paused`)
 	ask("doctor n11", 64, `did you mean n1\?`)

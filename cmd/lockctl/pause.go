@@ -45,7 +45,7 @@ goes on serving. The host stays drained until lockctl resume --node NODE.`,
 // beginsPause completes the command pause or drain.
 func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
-	var wait bool
+	var wait, anyHost bool
 	c.Args = cobra.ExactArgs(1)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		req, err := pauseRequest(args[0], host)
@@ -54,14 +54,19 @@ func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 		}
 		req.Reason = transport.ToUTF8(reason)
 		p.findAdminSocket(cmd, sameCluster)
+		if host && !anyHost {
+			if err := p.checkLive(cmd.Context(), args[0]); err != nil {
+				return err
+			}
+		}
 		got, err := show(cmd, p, "/v1/pause", nil, req, func(v api.Pause) {
 			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
+			if v.Ago > 0 {
+				fmt.Fprintf(p.out, "%s began this pause %s ago, and its reason stays.\n", plain(v.By), duration(v.Ago))
+			}
 		})
 		if err != nil {
 			return err
-		}
-		if host && got.Holds+got.Waiters == 0 {
-			p.warnOfUnknownHost(cmd.Context(), args[0], got.Name)
 		}
 		if wait {
 			return p.awaitHolds(cmd.Context(), got)
@@ -69,6 +74,9 @@ func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 		return nil
 	}
 	c.Flags().StringVar(&reason, "reason", "", "`text` for other operators, which lockctl pauses shows")
+	if host {
+		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
+	}
 	c.Flags().BoolVar(&wait, "wait", false, "return only when the present holds have ended")
 	return c
 }
@@ -80,6 +88,8 @@ func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
 		return api.PauseRequest{}, errors.New("the name is empty")
 	case host && isPrefix:
 		return api.PauseRequest{}, errors.New("the name of a node cannot end in *: give one node or host")
+	case strings.Contains(prefix, "*"):
+		return api.PauseRequest{}, errors.New("* can only stand at the end: give the part before it as a prefix")
 	case host:
 		return api.PauseRequest{Scope: api.ScopeHost, Name: transport.ToUTF8(arg)}, nil
 	case isPrefix:
@@ -88,15 +98,18 @@ func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
 	return api.PauseRequest{Scope: api.ScopeLock, Name: transport.ToUTF8(arg)}, nil
 }
 
-// warnOfUnknownHost tells the user if no live node is on a host that was just drained. A host
-// needs no node, so this is no error.
-func (p *program) warnOfUnknownHost(ctx context.Context, typed, host string) {
+// checkLive returns an error unless a live node has this name, or runs on a host of this name.
+// Otherwise a typing error would drain nothing, and look like success.
+func (p *program) checkLive(ctx context.Context, name string) error {
 	var members []api.Member
-	short := func(name string) string { s, _, _ := strings.Cut(strings.ToLower(name), "."); return s }
-	if p.get(ctx, "/v1/members", &members) != nil || slices.ContainsFunc(members, func(m api.Member) bool { return m.Name == typed || short(m.Host) == short(host) }) {
-		return
+	if err := p.get(ctx, "/v1/members", &members); err != nil {
+		return err
 	}
-	fmt.Fprintf(p.errs, "lockctl: no live node is called %s or runs there%s\n", plain(typed), suggest(typed, memberNames(members)))
+	short := func(host string) string { s, _, _ := strings.Cut(strings.ToLower(host), "."); return s }
+	if slices.ContainsFunc(members, func(m api.Member) bool { return m.Name == name || short(m.Host) == short(name) }) {
+		return nil
+	}
+	return fmt.Errorf("%w: no live node is called %s or runs there (for a host without one, add --host)%s", errRefused, plain(name), suggest(name, memberNames(members)))
 }
 
 func memberNames(members []api.Member) (list []string) {
@@ -117,7 +130,7 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		switch {
 		case i < 0:
 			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
-		case all.Pauses[i].Holds == 0:
+		case all.Pauses[i].Holds == 0 && all.SettleMS == 0: // while it settles, the cluster may not know all jobs
 			return nil
 		}
 		select {

@@ -43,6 +43,9 @@ output. The cluster works on meanwhile. Only administrators can save.`,
 			if args[0] == "-" && terminalWidth(p.out.Writer) > 0 {
 				return errors.New("a backup is not text: give a file, or redirect the output")
 			}
+			if info, err := os.Stat(args[0]); err == nil && !info.Mode().IsRegular() && args[0] != "-" {
+				return fmt.Errorf("%s is a directory or a device: give the name of a file, or - for the standard output", plain(args[0]))
+			}
 			p.findAdminSocket(cmd, scope(!stale))
 			h, table, err := p.download(cmd.Context(), stale)
 			if err != nil {

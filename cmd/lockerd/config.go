@@ -164,6 +164,8 @@ func (o *options) validate(ctx context.Context) error {
 		return usagef("--log-store %q is unknown: use wal or bolt", o.logStore)
 	case o.backups.Dir == "" && o.set["backup-dir"]+o.set["backup-every"]+o.set["backup-keep"] != "":
 		return usagef("automatic backups need a directory: give one with --backup-dir")
+	case o.backups.Dir != "" && o.dataDir != "" && isBelow(o.backups.Dir, o.dataDir):
+		return usagef("--backup-dir %s is in the data directory, which must be emptied for a restore: give another directory", o.backups.Dir)
 	case o.backups.Every < time.Second:
 		return usagef("--backup-every %v: wants at least 1s", o.backups.Every)
 	case o.backups.Keep < 1:
@@ -196,6 +198,14 @@ func (o *options) validate(ctx context.Context) error {
 		return err
 	}
 	return o.validateReach(ctx)
+}
+
+// isBelow reports whether a path is a directory, or is inside it.
+func isBelow(path, dir string) bool {
+	path, _ = filepath.Abs(path) // it fails only without a working directory
+	dir, _ = filepath.Abs(dir)
+	rel, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(rel)
 }
 
 // The values of --executors.

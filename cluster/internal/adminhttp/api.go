@@ -69,7 +69,7 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, list)
 }
 
-// locks answers GET /v1/locks[?lock=NAME][&stale=1].
+// locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1].
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.reader(w, r)
 	if !ok {
@@ -87,7 +87,7 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
-	list := view.Locks(p.access.Visible(who, t), r.URL.Query().Get("lock"))
+	list := view.Select(p.access.Visible(who, t), r.URL.Query().Get("lock"), r.URL.Query().Get("prefix"))
 	w.Header().Set("Content-Type", "application/json")
 	// A table may be too long for one buffer, so each element is written by itself, on its own
 	// line.
@@ -97,7 +97,12 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	encodeList(b, e, list.Holds)
 	io.WriteString(b, `],"waiters":[`)
 	encodeList(b, e, list.Waiters)
-	io.WriteString(b, "]}\n")
+	io.WriteString(b, "]")
+	if list.Paused != nil {
+		io.WriteString(b, `,"paused":`)
+		_ = e.Encode(list.Paused)
+	}
+	io.WriteString(b, "}\n")
 	_ = b.Flush() // an error means that the client has gone, so there is no one to report it to
 }
 

@@ -8,12 +8,17 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
+
+// formatWait is how long a pause waits for the format that it needs. The leader begins to use it
+// a second or two after the cluster was created, or after its last node was upgraded.
+const formatWait = 3 * time.Second
 
 // pauses answers GET /v1/pauses.
 func (p *webPort) pauses(w http.ResponseWriter, r *http.Request) {
@@ -80,6 +85,10 @@ func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Paus
 // changePause begins a pause, or ends it, and describes it.
 func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.Pause, error) {
 	t, err := p.node.Table(ctx, false)
+	for until := time.Now().Add(formatWait); err == nil && t.Format < fsm.FormatPauses && time.Now().Before(until); {
+		time.Sleep(formatWait / 10)
+		t, err = p.node.Table(ctx, false)
+	}
 	if err != nil {
 		return api.Pause{}, err
 	}

@@ -101,8 +101,8 @@ type Gossip struct {
 	named   chan struct{} // gets a token when a member has told its name
 
 	// These get a token when a member has come, gone or changed; when a server needs a proof;
-	// when Rekey is called; and when no other node has answered.
-	regrouped, claimed, rekeyed, joinFailed chan struct{}
+	// when Rekey is called; when no other node has answered; and when JoinNow is called.
+	regrouped, claimed, rekeyed, joinFailed, joinNow chan struct{}
 
 	sending string // id of the key that encrypts; only for keepKeyed
 
@@ -129,7 +129,7 @@ func Open(c Config) (*Gossip, error) {
 		Config: c, log: c.Log.Named("gossip"),
 		changed:   make(chan struct{}, 1),
 		named:     make(chan struct{}, 1),
-		regrouped: make(chan struct{}, 1), claimed: make(chan struct{}, 1), rekeyed: make(chan struct{}, 1), joinFailed: make(chan struct{}, 1),
+		regrouped: make(chan struct{}, 1), claimed: make(chan struct{}, 1), rekeyed: make(chan struct{}, 1), joinFailed: make(chan struct{}, 1), joinNow: make(chan struct{}, 1),
 		members:  make(map[string]Member),
 		unproved: make(map[string]Member),
 		foreign:  make(map[string]bool),

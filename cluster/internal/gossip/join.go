@@ -86,10 +86,18 @@ func (g *Gossip) keepJoined() {
 		case <-g.Context.Done():
 			t.Stop()
 			return
+		case <-g.joinNow:
+			t.Stop()
+			for _, addr := range g.Join {
+				_, _ = g.list.Load().Join([]string{addr}) // the next round reports if none answers
+			}
 		case <-t.C:
 		}
 	}
 }
+
+// JoinNow makes the node exchange its list of members with all addresses of --join.
+func (g *Gossip) JoinNow() { signal(g.joinNow) }
 
 // inOneLine returns the text of a memberlist error on one line. The original text has a line
 // for each address.

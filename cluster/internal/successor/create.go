@@ -6,7 +6,8 @@
 //   - A successor has a new cluster id, and its server has a new Raft id. So the servers of the
 //     lost cluster cannot exchange log entries with it.
 //   - Create can be repeated after a crash at any step. The server serves only after the last one.
-//   - A cluster that goes on working never gives way: see [Watch].
+//   - A cluster that goes on working never gives way: see [Watch]. The successor stops instead,
+//     if it notices that before it has settled.
 package successor
 
 import (

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// lostAfter is longer than an election.
-	lostAfter = 3 * time.Second
+	// lostAfter is longer than an election, and than the start of a node.
+	lostAfter = 5 * time.Second
 
 	// worksAfter is longer than an agent can take a lost server for the leader.
 	worksAfter = 30 * time.Second
@@ -16,17 +16,17 @@ const (
 
 // Watch decides whether a node gives way to a successor that it sees in gossip. A user may
 // restore a backup only to test it, and start that server with the --join of the real cluster.
-// So a node gives way only if its own cluster looks lost: the node has no leader when it first
-// sees the successor, or loses its leader soon after that. The zero value is ready for use.
+// So a node gives way only if its own cluster looks lost, and never to a successor beside which
+// its cluster has worked for a while. The zero value is ready for use.
 type Watch struct {
 	seen    map[string]time.Time // when the node first saw each successor
 	ignored map[string]bool      // the node's cluster has gone on working beside these
 }
 
 // Yield returns the id of the successor that the node must give way to, or "". The parameter
-// others has the clusters of the live servers that do not belong to own. leaderless says how
-// long the node has had no leader.
-func (w *Watch) Yield(own string, others []string, leaderless time.Duration) (to string) {
+// others has the clusters of the live servers that do not belong to own. lost says for how long
+// the node's own cluster has looked lost.
+func (w *Watch) Yield(own string, others []string, lost time.Duration) (to string) {
 	for _, id := range others {
 		if !datadir.Succeeds(id, own) || w.ignored[id] {
 			continue
@@ -36,13 +36,13 @@ func (w *Watch) Yield(own string, others []string, leaderless time.Duration) (to
 		}
 		since, known := w.seen[id]
 		switch {
-		case !known && leaderless > 0, leaderless >= lostAfter:
+		case lost >= lostAfter:
 			if to == "" || datadir.Succeeds(id, to) {
 				to = id
 			}
 		case !known:
 			w.seen[id] = time.Now()
-		case leaderless == 0 && time.Since(since) >= worksAfter:
+		case lost == 0 && time.Since(since) >= worksAfter:
 			w.ignored[id] = true
 		}
 	}

@@ -19,7 +19,8 @@ func TestOnlyALostClusterGivesWay(t *testing.T) {
 				t.Errorf("%s beside %q, %v without a leader: gives way to %q, want %q", own, others, leaderless, got, want)
 			}
 		}
-		yields(&Watch{}, first, time.Millisecond, third, second, third, second)
+		yields(&Watch{}, first, time.Second, "", second) // the node has just started
+		yields(&Watch{}, first, lostAfter, third, second, third, second)
 		yields(&Watch{}, second, time.Hour, "", first, datadir.SuccessorID(datadir.NewID(), time.Now()), "", "short")
 		yields(&Watch{}, "", time.Hour, "", second)
 

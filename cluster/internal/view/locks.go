@@ -3,6 +3,7 @@ package view
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
@@ -30,6 +31,25 @@ func Locks(t fsm.Table, lock string) (l api.Locks) {
 		if lock == "" || HasLock(w.Request.Locks, lock) {
 			l.Waiters = append(l.Waiters, v.Waiter(i))
 		}
+	}
+	return l
+}
+
+// Select is like Locks, but can also choose the locks by a prefix. It adds the pauses, except
+// those that are only for other locks than the one that is named.
+func Select(t fsm.Table, lock, prefix string) api.Locks {
+	l := Locks(t, lock)
+	if prefix != "" {
+		begins := func(name string) bool { return strings.HasPrefix(name, prefix) }
+		l.Holds = slices.DeleteFunc(l.Holds, func(h api.Hold) bool { return !slices.ContainsFunc(h.Locks, begins) })
+		l.Waiters = slices.DeleteFunc(l.Waiters, func(w api.Waiter) bool { return !slices.ContainsFunc(w.Locks, begins) })
+	}
+	paused := Pauses(t)
+	paused.Pauses = slices.DeleteFunc(paused.Pauses, func(p api.Pause) bool {
+		return lock != "" && (p.Scope == api.ScopeLock && p.Name != lock || p.Scope == api.ScopePrefix && !strings.HasPrefix(lock, p.Name))
+	})
+	if len(paused.Pauses) > 0 || paused.SettleMS > 0 {
+		l.Paused = &paused
 	}
 	return l
 }
