@@ -41,10 +41,11 @@ lint:
 
 # Some tests run programs, and the test cache does not notice when these change, so
 # -count=1 turns it off. The race detector makes each program sleep for a second before it
-# exits, so GORACE shortens this to 10 ms. The tests that wait most begin first. The
+# exits, so GORACE shortens this to 10 ms. The tests that wait most begin first, and
+# three packages run at a time, because two leave a third of two cores idle. The
 # timeout leaves room for a machine that is busy with other work.
 race:
-	GORACE=atexit_sleep_ms=10 go test -race -count=1 -timeout 40m ./systest ./...
+	GORACE=atexit_sleep_ms=10 go test -race -count=1 -p 3 -timeout 40m ./systest ./...
 
 # These tests run again without the race detector. Then the tests of ./cluster use all
 # processors, and those of ./freezer start 5,000 processes instead of 300.
