@@ -103,7 +103,29 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID}, closing.close, nil
+	s = &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID}
+	if len(spans) == 0 {
+		if err := s.undoHalfBootstrap(); err != nil {
+			return nil, nil, fmt.Errorf("reset the term in %s: %w", path, err)
+		}
+	}
+	return s, closing.close, nil
+}
+
+// TermKey is the key of the current term in the stable store: keyCurrentTerm in Raft's raft.go.
+const TermKey = "CurrentTerm"
+
+// undoHalfBootstrap is called if the log is empty. raft.BootstrapCluster writes term 1, and then
+// the first entry. After a crash between the two, Raft would never create the cluster, because it
+// finds a term. Elections begin with term 2, so no vote is lost if term 1 is forgotten.
+func (s *Stores) undoHalfBootstrap() error {
+	switch term, err := s.Stable.GetUint64([]byte(TermKey)); {
+	case notFound(err):
+		return nil
+	case err != nil || term != 1:
+		return err
+	}
+	return s.Stable.SetUint64([]byte(TermKey), 0)
 }
 
 // openSnapshots opens the snapshots, and checks that the log has all entries that follow them.

@@ -91,7 +91,7 @@ func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStores(), atomicfile.SyncDir(dir)) }()
-	if err := stores.Stable.SetUint64([]byte("CurrentTerm"), term); err != nil { // keyCurrentTerm in raft's raft.go
+	if err := stores.Stable.SetUint64([]byte(raftstore.TermKey), term); err != nil {
 		return err
 	}
 	const index = 1
