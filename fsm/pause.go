@@ -33,7 +33,8 @@ const (
 
 func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
 
-// These owners stand in the result of an Acquire that only a pause keeps from its locks.
+// The result of an Acquire names one of these as the owner if nobody holds the requested locks,
+// but a lock is paused, the host is drained, or the cluster is settling.
 const (
 	OwnerPaused   = "(paused)"
 	OwnerDrained  = "(drained)"

@@ -17,8 +17,9 @@ func StartGuard(id, title string) (*Guard, error) {
 	return nil, fmt.Errorf("the guard process runs only on Linux: %w", errors.ErrUnsupported)
 }
 
-// guardMain is the main function of the two helpers of these systems. The parameter role is
-// witnessRole for a witness, and names the command for a tether.
+// guardMain is the main function of two helper processes: the witness (witness_bsd.go) and the
+// tether (see startTether). For a witness, role is witnessRole. For a tether, role has the format
+// tetherRole, and identifies the process to kill.
 func guardMain(sock int, role string) int {
 	socket := os.NewFile(uintptr(sock), "wrapper")
 	if role == witnessRole {

@@ -44,7 +44,8 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 }
 
 // socketPair makes a socket for this process and one for a child. The child's end is not
-// close-on-exec. Its number is high, because the command inherits descriptors with low numbers.
+// close-on-exec. It gets a high descriptor number, which leaves the low numbers to the command
+// (see firstInherited).
 func socketPair() (ours *os.File, child int, err error) {
 	if _, err := os.Stat("/proc/self/exe"); err != nil {
 		return nil, -1, fmt.Errorf("/proc is not mounted: %w", errors.ErrUnsupported)

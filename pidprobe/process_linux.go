@@ -52,8 +52,8 @@ func checkWithout(p Process) Verdict {
 }
 
 // replaced reports whether another process certainly has p's pid now. Call it after opening a
-// pidfd. If replaced returns false although /proc/PID/stat can be read, the pidfd belongs
-// either to p, or to a process that has already ended.
+// pidfd. The check needs p.Start and a readable /proc/PID/stat. With both, false means that the
+// pidfd belongs either to p, or to a process that has already ended.
 func (p Process) replaced() bool {
 	if p.Start == 0 {
 		return false

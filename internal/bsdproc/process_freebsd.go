@@ -31,8 +31,9 @@ const (
 var errLayout = errors.New("the process table has an unknown layout; only 64-bit FreeBSD is supported")
 
 func table(name string, arg int) ([]Process, error) {
-	// The kernel adds the time of the boot to each start time, and moves the time of the boot
-	// when the clock is set. Without the subtraction, a live process would then look replaced.
+	// The kernel adds the boot time to each start time, and changes the boot time when the clock
+	// is set. A live process would then look like a new one with the same pid. So parse subtracts
+	// the boot time, and this loop retries if the boot time changes during the read.
 	for {
 		before, err := unix.SysctlTimeval("kern.boottime")
 		if err != nil {

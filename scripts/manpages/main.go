@@ -61,8 +61,9 @@ func describe(share, path string) error {
 	return nil
 }
 
-// writePages writes the page of a program, or of its command that words names, and the pages of
-// all commands below. summary is the command's line in the help of its parent.
+// writePages writes the page of a command, and the pages of all its subcommands. The parameter
+// words selects the command, for example "snapshot", "save". It is empty for the program itself.
+// summary is the command's line in the help of its parent.
 func writePages(share, path, version string, words []string, summary string) (*help, error) {
 	text, err := output(path, append(words, "--help")...)
 	if err != nil {

@@ -42,8 +42,8 @@ func (h *help) roff(version string) string {
 	return b.String()
 }
 
-// paragraphs writes text. Indented lines are tables or examples, so they keep their layout, unless
-// flush is true. roff fills the other lines.
+// paragraphs writes text. Indented lines are tables or examples, so they keep their layout. roff
+// fills the other lines. If flush is true, indented lines keep their breaks but lose their indent.
 func paragraphs(b *strings.Builder, lines []string, flush bool) {
 	fixed, written, gap := false, false, false
 	for _, line := range lines {

@@ -9,8 +9,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// backupNode is a node that can copy its table. Node cannot get this method, because other
-// programs implement that interface.
+// backupNode is a node that can copy its table. Backup is not part of the interface Node: other
+// programs implement Node (as cluster.AdminNode), and a new method would break them.
 type backupNode interface {
 	Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error)
 }

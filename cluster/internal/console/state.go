@@ -14,7 +14,8 @@ const (
 	maxTable = 100_000
 
 	// After a read of the state, the next read waits three times as long as that read took, but
-	// within these limits. So many open pages cannot keep the node busy with copies of the table.
+	// within these limits. Without this rest, many open pages could keep the node busy with copies
+	// of the table.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
 
 	// agentRetry is how long an agent waits before it asks again for a table that was too large
