@@ -312,3 +312,14 @@ func TestOnlySimilarWordsAreSuggested(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainRefusesHostsWithoutALiveNode(t *testing.T) {
+	p := &program{timeout: time.Minute, addr: serve(t, &fake{code: 200, body: `[{"name":"n1","host":"h1.example.com"},{"name":"n2","host":"h2"}]`})}
+	for name, want := range map[string]bool{
+		"n1": true, "h1": true, "H1.example.com.": true, "h2": true, "n3": false, "h1.exmaple.com": false, "h2.exmaple.com": false,
+	} {
+		if err := p.checkLive(t.Context(), name); (err == nil) != want {
+			t.Errorf("%s: got %v, want it accepted: %v", name, err, want)
+		}
+	}
+}

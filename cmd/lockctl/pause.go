@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -105,8 +106,11 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	if err := p.get(ctx, "/v1/members", &members); err != nil {
 		return err
 	}
-	short := func(host string) string { s, _, _ := strings.Cut(strings.ToLower(host), "."); return s }
-	if slices.ContainsFunc(members, func(m api.Member) bool { return m.Name == name || short(m.Host) == short(name) }) {
+	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
+	if slices.ContainsFunc(members, func(m api.Member) bool {
+		// A host that gives no domain is covered under every domain, so that would prove nothing.
+		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
+	}) {
 		return nil
 	}
 	return fmt.Errorf("%w: no live node is called %s or runs there (for a host without one, add --host)%s", errRefused, plain(name), suggest(name, memberNames(members)))

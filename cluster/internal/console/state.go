@@ -116,7 +116,7 @@ func (s *states) readServerTable(ctx context.Context, st *state) {
 		return
 	}
 	st.table, st.hasTable = t, true
-	st.note("No leader answers. The locks are from this server's own copy, which may be old. Durations end at its last change.")
+	st.note("No leader answers. The locks are from this server's own copy, which may be old. Durations are measured up to the last change of that copy.")
 }
 
 func (s *states) readAgentTable(ctx context.Context, st *state) {
