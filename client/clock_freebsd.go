@@ -15,7 +15,7 @@ var clock struct {
 }
 
 // bootTime returns the time since boot, including the time that the machine slept since the
-// first call. FreeBSD's monotonic clock may stand still during sleep, but its wall clock does
+// first call. FreeBSD's monotonic clock may stop during sleep, but its wall clock does
 // not. So bootTime advances by the larger of their two steps. If the wall clock is set forward,
 // a lease ends early for the client, which is safe.
 func bootTime() time.Duration {

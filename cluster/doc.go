@@ -89,7 +89,7 @@
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
-//	internal/clientport, adminhttp     the ports for clients and for people
+//	internal/clientport, adminhttp     the ports for clients and for people; console has the pages
 //	internal/liveness, polls           which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order
 //	internal/raftstore, raftnet        Raft's disk and connections

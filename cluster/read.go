@@ -55,7 +55,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if err != nil {
 			return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
 		}
-		var r readIndex // the table's own time stands still while no entry is written
+		var r readIndex // it has the leader's time; the table's time advances only with log entries
 		if l := n.leaderLink(); l != nil {
 			r, _ = readIndexOf(ctx, l)
 		}

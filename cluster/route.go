@@ -269,9 +269,9 @@ func (n *Node) syncLinks() {
 	}
 }
 
-// learnCluster stores the id of the cluster that this node has joined. A server has joined that
-// of its leader when Raft has given it a log. An agent takes the id from any server. If it sees a
-// cluster and its successor, it takes the older one, and gives way later if that one is lost.
+// learnCluster stores the id of the cluster that this node has joined. A server takes the id
+// from its leader, once Raft has given it a log. An agent takes it from any server. Between a
+// cluster and its successor, the agent chooses the older; yieldToSuccessor may switch it later.
 func (n *Node) learnCluster() {
 	if n.identity == nil || n.clusterID() != "" || (n.raft != nil && n.raft.LastIndex() == 0) {
 		return

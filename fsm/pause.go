@@ -152,9 +152,6 @@ func (p Pauses) drains(host string) bool { return p.Covering(nil, host) != nil }
 // Pauses returns the pauses that are in effect.
 func (m *Machine) Pauses() Pauses { return m.pauses }
 
-// Pauses returns the pauses that were in effect.
-func (s *Snapshot) Pauses() Pauses { return s.pauses }
-
 // closed reports whether no request can be granted this lock now.
 func (m *Machine) closed(name string) bool {
 	return m.settled != 0 || len(m.pauses) > 0 && m.pauses.Covering([]string{name}, "") != nil
@@ -163,7 +160,8 @@ func (m *Machine) closed(name string) bool {
 // drained reports whether no request of this process can be granted anything now.
 func (m *Machine) drained(p Process) bool { return len(m.pauses) > 0 && m.pauses.drains(p.Host) }
 
-// pauseOwner returns the owner that stands for the pause of a request, or "" if there is none.
+// pauseOwner returns OwnerSettling, OwnerDrained or OwnerPaused if a pause applies to a request.
+// Otherwise it returns "".
 func (m *Machine) pauseOwner(locks []string, p Process) string {
 	switch {
 	case m.settled != 0:

@@ -32,9 +32,6 @@ func (m *Machine) Recover(unix uint32, settle Millis) {
 // grants them now.
 func (m *Machine) Settled() Millis { return m.settled }
 
-// Settled is like [Machine.Settled].
-func (s *Snapshot) Settled() Millis { return s.settled }
-
 // expireSettling lets a recovered table grant locks again, if its time has come.
 func (m *Machine) expireSettling() {
 	if m.settled != 0 && m.settled <= m.now {

@@ -178,3 +178,12 @@ func (p *program) confirm(ctx context.Context, in io.Reader) error {
 		return nil
 	}
 }
+
+// say prints text for people. With --json it uses the standard error, so the output stays JSON.
+func (p *program) say(format string, args ...any) {
+	var to io.Writer = p.out
+	if p.json {
+		to = p.errs
+	}
+	fmt.Fprintf(to, format, args...)
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"os"
 	"time"
@@ -167,13 +166,4 @@ func when(t time.Time) string {
 		return "at an unknown time"
 	}
 	return fmt.Sprintf("%s (%v ago)", t.Local().Format("2006-01-02 15:04:05 MST"), time.Since(t).Round(time.Second))
-}
-
-// say prints text for people, unless the output is JSON.
-func (p *program) say(format string, args ...any) {
-	var to io.Writer = p.out
-	if p.json {
-		to = p.errs
-	}
-	fmt.Fprintf(to, format, args...)
 }

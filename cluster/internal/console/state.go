@@ -98,7 +98,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 }
 
 // readServerTable prefers a linearizable read, because only that read has the leader's time.
-// The time in the server's own copy stands still between log entries.
+// The time in the server's own copy advances only with log entries.
 func (s *states) readServerTable(ctx context.Context, st *state) {
 	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
 		st.note("%s", tooLarge(n))

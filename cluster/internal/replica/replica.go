@@ -163,8 +163,8 @@ func (r *Replica) Digest(ctx context.Context) (index uint64, digest string, err 
 	return index, fmt.Sprintf("%016x", h.Sum64()), err
 }
 
-// Now estimates the replicated time without asking the leader. The table's own time stands
-// still while no entry is written.
+// Now estimates the replicated time without asking the leader. The table's own time
+// advances only with log entries.
 func (r *Replica) Now() fsm.Millis {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
