@@ -329,6 +329,7 @@ func (l *link) handle(kind byte, b []byte) error {
 			return err
 		}
 		l.node.pending.givenUp(fsm.Incarnation(inc))
+		l.node.endRest() // the leader also gives the next incarnation up, unless a ping names it soon
 	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
 	}

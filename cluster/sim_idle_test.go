@@ -28,6 +28,15 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			s.net.Heal()
 			return n
 		}},
+		{"an agent that is given up while it rests", func(s *sim) *Node {
+			s.configure = simAgent
+			n := s.start("agent")
+			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
+			if _, err := s.leader().leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.incarnation()}); err != nil {
+				s.t.Fatal(err)
+			}
+			return n
+		}},
 	}
 	for _, tt := range tests {
 		// A node sends its incarnation every second, and every second the leader looks for
