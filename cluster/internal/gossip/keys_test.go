@@ -111,6 +111,7 @@ func TestMembersTalkAtEveryStepToTheFirstKey(t *testing.T) {
 	t.Parallel()
 	a := startKeyed(t, "a", "", false, nil)
 	b := startKeyed(t, "b", "x", true, a)
+	awaitTalk(t, a, b) // these members have no list of servers, so b would stop looking for a once it has met c
 	c := startKeyed(t, "c", "x", true, b)
 	awaitTalk(t, a, b, c)
 	before := b.list.Load()
