@@ -430,6 +430,7 @@ var orderFree = map[string]string{
 	"checkIndexes": "it only adds up numbers",
 	"OnHost":       "its result is sorted by age",
 	"claims":       "its result is sorted by age",
+	"unsorted":     "its callers sort the result, or treat each element by itself",
 }
 
 // nondeterminism finds the code that could make the lock table depend on more than the log.

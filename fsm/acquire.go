@@ -45,19 +45,30 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a) {
 		return m.rejoin(ask, a, waits[0])
 	}
+	var asked Moment
+	if a.Once != 0 {
+		if reason := m.schedule(a); reason != "" {
+			return refused(reason)
+		}
+		asked = m.ago(a.Age)
+	}
 	for _, c := range waits {
 		m.endWait(c, EventSuperseded, CauseOwner)
 	}
 	m.grantWaiters()
 
+	if owner, skip := m.ranFor(&a, asked); skip {
+		return Result{Code: Skipped, Owner: owner}
+	}
 	if locks := m.free(a); locks != nil {
 		checks := m.checks(a, locks[0])
 		h := m.grant(ask, a, locks, nil, nil)
+		m.grantWaiters()
 		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
 	if a.Block {
-		m.enqueue(ask, a, &r)
+		m.enqueue(ask, a, asked, &r)
 	}
 	return r
 }
@@ -120,21 +131,27 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		}
 		m.grantWaiters()
 	}
-	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, "")}
+	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: m.deadlock(c)}
 }
 
-func (m *Machine) enqueue(ask Ask, a Acquire, r *Result) {
+func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	m.ticket++
-	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a}
+	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a, Asked: asked}
 	c := m.addWait(w)
+	if r.Reason = m.deadlock(c); r.Reason != "" && a.NoDeadlock {
+		m.remove(c)
+		m.grantWaiters() // there are none, but this empties the list of dirty locks
+		r.Code = Deadlocked
+		return
+	}
 	m.events = append(m.events, m.waitEvent(EventQueued, w))
 	if m.drained(a.Process) {
 		m.passOver(c)
 		m.grantWaiters()
 	}
-	r.Code, r.Ticket, r.Place = Queued, w.Ticket, c.seats[0].lock.waiting()
+	r.Code, r.Ticket, r.Place = Queued, w.Ticket, c.seats[0].place()
 	for i := range c.seats {
-		n := c.seats[i].lock.waiting()
+		n := c.seats[i].place()
 		if a.Choice == All {
 			r.Place = max(r.Place, n)
 		} else {
@@ -146,19 +163,31 @@ func (m *Machine) enqueue(ask Ask, a Acquire, r *Result) {
 // sameRequest reports whether b asks for the same locks as a, in the same way. If so, the
 // waiter may keep its place in the queue.
 func sameRequest(a, b Acquire) bool {
-	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks)
+	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
+		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry
+}
+
+// Repeats reports whether the claimant already holds one of the locks, or already waits with the
+// same request. The request then adds no hold and no waiter to the table.
+func (m *Machine) Repeats(a Acquire) bool {
+	ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks)
+	hold, wait := m.Claim(ask)
+	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }
 
 // free returns the locks that can be granted at once, or nil. A lock with a queue is not free,
-// even if its holders would admit the request: a new request must not overtake a waiter. Only
-// waiters that are set aside can be overtaken.
+// even if its holders would admit the request: a new request overtakes only waiters that
+// are set aside, and those that its priority puts behind it.
 func (m *Machine) free(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
+	first := func(l *lock) bool {
+		return l.queue.head == nil || (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank().before(l.queue.head.claim.wait.rank())
+	}
 	for i, name := range a.Locks {
 		l := m.locks[name]
-		fits := (l == nil || l.queue.head == nil && l.admits(a.Mode, a.Slots)) && !m.closed(name)
+		fits := (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.closed(name)
 		switch {
 		case fits && a.Choice == Any:
 			return one(a.Locks, i)

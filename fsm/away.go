@@ -67,11 +67,11 @@ func (c *claim) setAside() {
 	c.away = true
 }
 
-// requeue puts waiters that were set aside back into their queues, by ticket. The caller must
-// pass them sorted by ticket.
+// requeue puts waiters that were set aside back into their queues. The caller must
+// pass them sorted by ticket, which is the order of their events.
 func (m *Machine) requeue(claims ...*claim) {
 	near := make(map[*lock]*seat) // the seat that was put back last; the next one belongs behind it
-	for _, c := range claims {
+	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		for i := range c.seats {
 			s := &c.seats[i]
 			s.lock.aside.remove(s)
@@ -79,9 +79,9 @@ func (m *Machine) requeue(claims ...*claim) {
 			near[s.lock] = s
 		}
 		c.away = false
-		m.events = append(m.events, m.waitEvent(EventBack, c.wait))
 	}
 	for _, c := range claims {
+		m.events = append(m.events, m.waitEvent(EventBack, c.wait))
 		m.markAllDirty(c)
 	}
 }

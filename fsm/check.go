@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Check verifies the invariants of the package comment and returns an error that
@@ -41,6 +42,9 @@ func (m *Machine) check(indexes bool) error {
 		return err
 	}
 	if err := m.checkPauses(); err != nil {
+		return err
+	}
+	if err := m.checkRuns(); err != nil {
 		return err
 	}
 	if err := m.checkOrders(); err != nil || !indexes {
@@ -216,7 +220,7 @@ func (l *lock) check() error {
 			if l.find(s.claim.claimant()) != s {
 				return fmt.Errorf("I5: two claims of one claimant on %s", brief(l.name))
 			}
-			if prev != nil && r != &l.aside && byAge(prev.claim, s.claim) >= 0 {
+			if prev != nil && (r == &l.holders && byAge(prev.claim, s.claim) >= 0 || r == &l.queue && byRank(prev.claim, s.claim) >= 0) {
 				return fmt.Errorf("I3: the seats of %s are out of order", brief(l.name))
 			}
 			mode, slots := s.claim.mode()
@@ -369,6 +373,22 @@ func (m *Machine) checkIndexes() error {
 			if p, ok := c.process(); ok && m.hosts[p.Host].pids[p.PID] == c {
 				processes++ // one for each process: the head of its list
 			}
+		}
+	}
+	inherited := make(map[Outer]int)
+	for _, c := range m.waits.claims {
+		for i, o := range c.wait.Request.Inside {
+			if _, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {
+				return errors.New("I8: a waiter is not found by a hold that it has inherited")
+			}
+			if slices.Index(c.wait.Request.Inside, o) == i {
+				inherited[o]++
+			}
+		}
+	}
+	for o, list := range m.inner {
+		if len(list) == 0 || len(list) != inherited[o] {
+			return errors.New("I8: the index of inherited holds has entries without a waiter")
 		}
 	}
 	for _, s := range m.sessions {

@@ -158,10 +158,10 @@ func (m *Machine) index(c *claim) {
 	if p, ok := c.process(); ok {
 		m.addProcess(p, c)
 	}
-	if c.hold != nil {
-		if at, ok := c.hold.Deadline(); ok {
-			m.deadlines.add(at, c)
-		}
+	if c.hold == nil {
+		m.addInner(c)
+	} else if at, ok := c.hold.Deadline(); ok {
+		m.deadlines.add(at, c)
 	}
 }
 
@@ -176,6 +176,9 @@ func (m *Machine) unindex(c *claim) {
 	}
 	if p, ok := c.process(); ok {
 		m.removeProcess(p, c)
+	}
+	if c.wait != nil {
+		m.removeInner(c)
 	}
 	if c.timer != noTimer {
 		m.deadlines.remove(c)

@@ -26,6 +26,8 @@ const (
 	kindRevokeToken
 	kindPause
 	kindUnpause
+	kindAcquireExtras
+	kindReleaseExit
 )
 
 const (
@@ -41,13 +43,17 @@ const (
 	flagAttached
 	flagSuspended
 	flagResumed
+	flagRun
 )
+
+// versionUnix is the version of an entry with Entry.Unix.
+const versionUnix = 2
 
 // AppendEntry appends the encoding of e:
 //
-//	version, uvarint Now, uvarint count, proposals
+//	version, uvarint Now, uvarint Unix (only with version 2), uvarint count, proposals
 func AppendEntry(dst []byte, e Entry) []byte {
-	dst = AppendEntryHead(dst, e.Now, len(e.Proposals))
+	dst = AppendUnixEntryHead(dst, e.Now, e.Unix, len(e.Proposals))
 	for _, p := range e.Proposals {
 		dst = AppendProposal(dst, p)
 	}
@@ -56,8 +62,16 @@ func AppendEntry(dst []byte, e Entry) []byte {
 
 // AppendEntryHead appends the start of an entry. The caller appends its encoded proposals.
 func AppendEntryHead(dst []byte, now Millis, proposals int) []byte {
-	dst = append(dst, version)
-	dst = binary.AppendUvarint(dst, uint64(now))
+	return AppendUnixEntryHead(dst, now, 0, proposals)
+}
+
+// AppendUnixEntryHead is [AppendEntryHead] for an entry with Entry.Unix, which may be 0.
+func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
+	if unix == 0 {
+		dst = binary.AppendUvarint(append(dst, version), uint64(now))
+	} else {
+		dst = appendMoment(append(dst, versionUnix), Moment{now, unix})
+	}
 	return binary.AppendUvarint(dst, uint64(proposals))
 }
 
@@ -69,9 +83,13 @@ func DecodeEntry(b []byte) (Entry, error) {
 		return Entry{}, fmt.Errorf("reading a log entry: %w: %d bytes long", ErrCorrupt, len(b))
 	}
 	r := &reader{b: b}
-	r.version()
-	var e Entry
-	e.Now = r.millis()
+	v := r.versionTo(versionUnix)
+	e := Entry{Now: r.millis()}
+	if v == versionUnix {
+		if e.Unix = r.millis(); e.Unix == 0 {
+			r.fail("the Unix time is 0")
+		}
+	}
 	if n := r.count(MaxProposals, 3, "proposals"); n > 0 {
 		e.Proposals = make([]Proposal, n)
 		for i := range e.Proposals {
@@ -109,7 +127,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if r.err == nil && kind > kindUnpause && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if r.err == nil && kind > kindReleaseExit && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.err, r.b = fmt.Errorf("%w (command kind %d is not known here)", ErrNewer, kind), nil
 	}
 	body := r.sub(MaxCommand, "command")
@@ -125,8 +143,14 @@ func (r *reader) proposal() Proposal {
 func kindOf(c Command) byte {
 	switch c.(type) {
 	case Acquire:
+		if NeedsRuns(c) {
+			return kindAcquireExtras
+		}
 		return kindAcquire
 	case Release:
+		if NeedsRuns(c) {
+			return kindReleaseExit
+		}
 		return kindRelease
 	case Withdraw:
 		return kindWithdraw
@@ -173,12 +197,16 @@ func kindOf(c Command) byte {
 func appendCommand(b []byte, c Command) []byte {
 	switch c := c.(type) {
 	case Acquire:
-		b = appendAcquire(b, c)
+		if b = appendAcquire(b, c); !c.isZero() {
+			b = appendExtras(b, c.Extras)
+		}
 	case Release:
 		b = appendString(b, c.Owner)
 		b = appendID(b, c.ID)
 		b = appendStrings(b, c.Locks)
-		b = binary.AppendUvarint(b, uint64(c.Fence))
+		if b = binary.AppendUvarint(b, uint64(c.Fence)); c.Exit != ExitUnknown {
+			b = binary.AppendUvarint(b, uint64(c.Exit))
+		}
 	case Withdraw:
 		b = appendAsk(b, c.Ask)
 	case Break:
@@ -230,10 +258,20 @@ func (r *reader) command(kind byte) Command {
 	switch kind {
 	case kindAcquire:
 		return r.acquire()
-	case kindRelease:
-		return Release{
-			Owner: r.text(MaxOwner, "owner"), ID: r.id(), Locks: r.names(), Fence: Fence(r.uvarint()),
+	case kindAcquireExtras:
+		c := r.acquire()
+		if c.Extras = r.extras(); c.isZero() {
+			r.fail("a request without the extras that its kind announces")
 		}
+		return c
+	case kindRelease, kindReleaseExit:
+		c := Release{Owner: r.text(MaxOwner, "owner"), ID: r.id(), Locks: r.names(), Fence: Fence(r.uvarint())}
+		if kind == kindReleaseExit {
+			if c.Exit = r.exit(); c.Exit == ExitUnknown {
+				r.fail("a release without the exit status that its kind announces")
+			}
+		}
+		return c
 	case kindWithdraw:
 		return Withdraw{Ask: r.ask()}
 	case kindBreak:

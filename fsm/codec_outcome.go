@@ -62,7 +62,7 @@ func appendResult(b []byte, r Result) []byte {
 func (r *reader) result() Result {
 	code := r.byte()
 	v := Result{Code: Code(code &^ resultOfOrder)}
-	if v.Code > Superseded {
+	if v.Code > Deadlocked {
 		r.fail("unknown result code %d", v.Code)
 	}
 	v.Fence = Fence(r.uvarint())
@@ -142,7 +142,7 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	e.Process = body.process()
 	e.Autounlock = body.bool()
 	e.Cause = Cause(body.byte())
-	if e.Cause > CauseResumed {
+	if e.Cause > CauseSkipped {
 		body.fail("unknown cause %d", e.Cause)
 	}
 	e.By = body.text(MaxOwner, "user name")

@@ -66,6 +66,10 @@ func fullCommands() []Command {
 		OrderReport{Order: 300, Node: 1, State: PartThawed, Cause: ThawLocal},
 		OrderEnd{Order: 300, By: "root@h1", Reason: OrderThawed},
 		OrderEnd{Order: 300, By: "n3", Reason: OrderNodeAway},
+		Acquire{Locks: []string{"a"}, Extras: Extras{
+			Priority: -300, Record: true, Once: 600_000, Retry: true, Age: 300, Inside: []Outer{{300, id}, {Fence: 1}}, NoDeadlock: true,
+		}},
+		Release{Owner: "ann", Fence: 300, Exit: Exited(255)},
 	}
 }
 
@@ -110,6 +114,8 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("snapshot of format 2", encode(t, tableOfFormat2(t)))
 	line("snapshot of format 3", encode(t, tableWithRevokedTokens(t)))
 	line("snapshot of format 4", encode(t, recoveredTableWithPauses(t)))
+	line("entry with a Unix time", AppendEntry(nil, Entry{Now: 1000, Unix: 1_800_000_000_000, Proposals: []Proposal{{Command: Tick{}}}}))
+	line("snapshot of format 5", encode(t, tableWithRuns(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -147,9 +153,9 @@ func TestDecodeRefuses(t *testing.T) {
 	}{
 		{"empty", nil, ErrCorrupt, "the data ends too early"},
 		{"version 0", patched(0, 0), ErrCorrupt, "version 0"},
-		{"later version", patched(0, 2), ErrNewer, "upgrade this node"},
+		{"later version", patched(0, 3), ErrNewer, "upgrade this node"},
 		{"later version of a proposal", patched(3, 2), ErrNewer, "upgrade this node"},
-		{"later kind", patched(4, 19), ErrNewer, "command kind 19 is not known here"},
+		{"later kind", patched(4, 21), ErrNewer, "command kind 21 is not known here"},
 		{"unknown kind above the order commands", patched(4, 40), ErrNewer, "upgrade this node"},
 		{"later format", encoded(UseFormat{Format: LatestFormat + 1}), ErrNewer, "upgrade this node"},
 		{"format 1", encoded(UseFormat{Format: 1}), ErrCorrupt, "format 1"},
@@ -186,6 +192,11 @@ func TestDecodeRefuses(t *testing.T) {
 		{"context of two lines", encoded(Suspend{Context: "a\nb"}), ErrCorrupt, "control"},
 		{"long context id", encoded(Suspend{ContextID: strings.Repeat("x", MaxContextID+1)}), ErrCorrupt, "context id"},
 		{"long context id to resume", encoded(Resume{ContextID: strings.Repeat("x", MaxContextID+1)}), ErrCorrupt, "context id"},
+		{"priority", encoded(Acquire{Extras: Extras{Priority: MaxPriority + 1}}), ErrCorrupt, "priority"},
+		{"negative priority", encoded(Acquire{Extras: Extras{Priority: -MaxPriority - 1}}), ErrCorrupt, "priority"},
+		{"many inherited holds", encoded(Acquire{Extras: Extras{Inside: make([]Outer, MaxInside+1)}}), ErrCorrupt, "inherited holds"},
+		{"exit status", encoded(Release{Exit: Exited(255) + 1}), ErrCorrupt, "exit status"},
+		{"Unix time 0", []byte{2, 0, 0, 0}, ErrCorrupt, "Unix time"},
 		{"too many fences", encoded(ProcessGone{Fences: make([]Fence, MaxNamed+1)}), ErrCorrupt, "list: 4097"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -216,7 +227,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 		return list
 	}
 	for name, r := range map[string]Result{
-		"code":           {Code: Superseded + 1},
+		"code":           {Code: Deadlocked + 1},
 		"too many names": {Locks: names(maxResultNames+1, 1)},
 		"too much text":  {Broken: names(100, 1000)},
 		"checks":         {Checks: make([]Check, MaxLocks+1)},
@@ -230,7 +241,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 	for name, e := range map[string]Event{
 		"kind 0": {},
 		"mode":   {Kind: EventGranted, Mode: 9},
-		"cause":  {Kind: EventGranted, Cause: CauseResumed + 1},
+		"cause":  {Kind: EventGranted, Cause: CauseSkipped + 1},
 		"by":     {Kind: EventGranted, By: "a\nb"},
 	} {
 		if v, _, err := DecodeEvent(AppendEvent(nil, e)); !errors.Is(err, ErrCorrupt) {

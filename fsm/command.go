@@ -65,9 +65,9 @@ type Command interface{ isCommand() }
 // Acquire asks for locks. The claimant is (Owner, ID). If a claimant that has a hold asks
 // again, it gets the same hold, with the limits and the process of the new request. If a
 // claimant that waits asks again, it keeps its place in the queue only if the new request also
-// has Block, and the same Locks, Choice, Mode and Slots. An Acquire with a Turn gets
-// Superseded if it arrives after one with a higher Turn, or after a Release of that ID without
-// a fence.
+// has Block, and the same Locks, Choice, Mode, Slots, Priority, Once and Retry. An Acquire with
+// a Turn gets Superseded if it arrives after one with a higher Turn, or after a Release of that
+// ID without a fence.
 type Acquire struct {
 	Owner      string
 	ID         RequestID
@@ -81,6 +81,7 @@ type Acquire struct {
 	Lease      Millis // the hold ends unless it is renewed within this time; 0 = none
 	Process    Process
 	Autounlock bool // the hold or the waiter ends when Process ends
+	Extras
 }
 
 // Release ends holds and waits of a claimant. With Fence it ends only the hold with that
@@ -95,6 +96,7 @@ type Release struct {
 	ID    RequestID
 	Locks []string
 	Fence Fence
+	Exit  Exit // of the run, if the hold is one; needs [FormatRuns]
 }
 
 // Withdraw undoes the Acquire with this Ask, because its client has gone. A waiter leaves the
@@ -177,5 +179,6 @@ type Proposal struct {
 // time Now.
 type Entry struct {
 	Now       Millis
+	Unix      Millis // the leader's wall clock, since 1970; 0 before [FormatRuns]
 	Proposals []Proposal
 }

@@ -52,10 +52,10 @@ func TestHeapsAreSorted(t *testing.T) {
 	for range 1000 {
 		n := Ticket(r.Intn(700))
 		tickets = append(tickets, n)
-		q.push(candidate{ticket: n})
+		q.push(candidate{rank: rank{ticket: n}})
 	}
 	for len(q) > 0 {
-		got = append(got, q.pop().ticket)
+		got = append(got, q.pop().rank.ticket)
 	}
 	slices.Sort(tickets)
 	if !slices.Equal(got, tickets) {

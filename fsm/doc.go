@@ -27,13 +27,13 @@
 //  2. Other claimants use one of the locks with another number of slots: the request is
 //     refused. A refusal changes nothing.
 //  3. The claimant already waits for exactly the same (locks in the same order, choice, mode,
-//     slots), and Block is set. The waiter keeps its ticket, and takes Ask, limit, lease,
-//     process and autounlock from the new request.
+//     slots, priority, once), and Block is set. The waiter keeps its place, and takes Ask,
+//     limit, lease, process and autounlock from the new request.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
 //     their queues, and lose their places. (Waits for other locks stay: an owner without
 //     request ids may well wait for different locks over different connections.) Then the
-//     request is granted if possible, queued at the end if Block is set, and answered Busy
-//     otherwise. So a Busy answer never leaves a waiter behind.
+//     request is skipped (see Runs), granted if possible, queued if Block is set, or answered
+//     Busy. So a Busy answer never leaves a waiter behind.
 //
 // When a request takes over the claim of an earlier request, the earlier request gets an
 // [EventSuperseded]. The Cause is CauseOwner if the waiter left the queue (rule 4), and
@@ -42,8 +42,8 @@
 //
 // # Queues
 //
-// Every lock has one queue, which is strictly first come, first served. Only the head may be
-// granted. A new request waits behind the queue, even if it could share the lock with the
+// Every lock has one queue, which is first come, first served, apart from priorities. Only the
+// head may be granted. A new request waits behind the queue, even if it could share the lock with the
 // holders. All queues share one sequence of tickets, so all have the same order. A waiter for
 // [Any] is in the queues of all its locks. It can be granted a lock if it is at the head of
 // this lock's queue and fits, which means that the lock's holders leave room for it. If there
@@ -56,7 +56,37 @@
 // A command is carried out in three steps. First, the command ends holds and waiters. Second,
 // all waiters that can be granted are granted. Third, the command's result is made. So
 // Result.Owner is the owner after the grants. Holds whose deadline has passed end before that,
-// at the start of the log entry (see Time). Waiters are granted by ticket, the oldest first.
+// at the start of the log entry (see Time). Waiters are granted in the order of the queues.
+//
+// # Priorities
+//
+// A waiter with priority N is queued as if it had come N minutes earlier. That is the same as
+// raising every waiter's priority by one each minute, so no waiter starves. But the order of two
+// waiters never changes, and is the same in all queues.
+//
+// # Runs
+//
+// A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a
+// lock ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
+// released with ExitNotRun, leaves no run. Without Once, only the 2,048 locks with the latest runs
+// are remembered.
+//
+// A request with Once is Skipped if a run with Once began less than that time before the request
+// was made, or later. A waiter is skipped as soon as such a run begins. With Retry, only a run
+// that has ended with status 0 counts, so the request waits for a run that is going on.
+//
+// Now loses the idle time before an election, so these spans are also measured in Unix time,
+// which the leader writes into each entry. The longer of the two spans counts. The table forgets
+// a lock's runs with Once only when their window has passed. It refuses a new lock with Once if it
+// would have to remember more than 16,384.
+//
+// # Deadlocks
+//
+// A request names the holds under which its client runs ([Extras].Inside). The table assumes that
+// such a hold lasts until the request is granted. When the request is queued, the table looks
+// for a cycle of holds and waiters that goes through the request, and from which none can escape.
+// It considers modes, slots, choices and the order of the queues, but no time limits. The result
+// describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
 // # Disconnected nodes
 //
@@ -167,7 +197,7 @@
 //	     in slots mode. All its holders and waiters in slots mode agree on N.
 //	I2   Fences, tickets and incarnations are unique, and none is above the last one
 //	     given out.
-//	I3   Holders are sorted by fence, and queues by ticket.
+//	I3   Holders are sorted by fence, and queues by arrival and priority.
 //	     (Waiters that are set aside are in no queue.)
 //	I4   No waiter that can be granted is left waiting.
 //	I5   A claimant has at most one claim, hold or wait, on any one lock.
@@ -202,6 +232,9 @@
 //	I20  Pauses are sorted and unique, and there are not too many. The time to settle
 //	     has not come yet. No counter is below the floor of the last Recover. A table
 //	     with a format below 4 has none of this.
+//	I21  There are not too many runs, and none is in the future. Every hold and every
+//	     waiter with Once has a place for its run. No waiter that should be skipped is
+//	     left waiting.
 //
 // # Cost
 //
@@ -212,5 +245,7 @@
 // they are in the table. Snapshots share the pages of their lists with the table, so it costs
 // almost nothing to take a [Snapshot]. After that, the first change to each page copies one
 // page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
-// most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter.
+// most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
+// with a priority walks past the waiters that it overtakes. The start and the success of a run
+// with Once walk through its lock's queue. The search for a deadlock takes at most 8,192 steps.
 package fsm

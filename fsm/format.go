@@ -10,13 +10,17 @@ import "fmt"
 // Format 2 has UseFormat, and snapshots with the number of the format.
 // Format 3 has [RevokeToken], and snapshots with the list of revoked tokens.
 // Format 4 has [Pause], [Unpause], and snapshots with pauses and the effects of [Machine.Recover].
-const LatestFormat = 4
+// Format 5 has [Extras], Release.Exit, Entry.Unix, and snapshots with runs.
+const LatestFormat = 5
 
 // FormatTokens is the first format in which tokens can be revoked.
 const FormatTokens = 3
 
 // FormatPauses is the first format in which grants can be paused.
 const FormatPauses = 4
+
+// FormatRuns is the first format with runs, priorities and reports of deadlocks.
+const FormatRuns = 5
 
 // UseFormat says that the cluster uses this format from now on. A server whose release does not
 // know the format stops when it reads this command.

@@ -49,12 +49,16 @@ func busyTable(seed int64) (*Machine, []Entry) {
 func FuzzApply(f *testing.F) {
 	for seed := range int64(4) {
 		f.Add(randomBytes(seed, 400))
+		f.Add(randomBytes(seed, 1201))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > 2000 {
 			return
 		}
-		s, m, other := &script{b: b}, New(), New()
+		s, m, other := &script{b: b, extras: len(b)%2 == 1}, New(), New()
+		if s.extras {
+			m.format, other.format = FormatRuns, FormatRuns
+		}
 		s.table = m
 		for !s.done() {
 			e := s.entry()
@@ -175,7 +179,7 @@ func FuzzRestore(f *testing.F) {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}
-	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f)} {
+	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f), tableWithRuns(f)} {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}

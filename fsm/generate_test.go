@@ -11,6 +11,7 @@ type script struct {
 
 	orders int      // number of orders opened so far
 	table  *Machine // if set, commands refer to holds and orders of this table
+	extras bool     // many commands have the parts of FormatRuns, instead of a few; needs table
 }
 
 func (s *script) done() bool { return len(s.b) == 0 }
@@ -30,6 +31,10 @@ func (s *script) entry() Entry {
 		s.now += Millis(s.next(40))
 	}
 	e := Entry{Now: s.now}
+	if s.extras {
+		s.now += Millis(s.next(100) / 99 * 50_000) // so that waiting outweighs a priority
+		e.Unix = 1000 + s.now + Millis(s.next(30))
+	}
 	for range 1 + s.next(2) {
 		e.Proposals = append(e.Proposals, s.proposal())
 	}
@@ -56,7 +61,64 @@ func (s *script) proposal() Proposal {
 	return p
 }
 
+// command adds the parts of FormatRuns to a plain command.
 func (s *script) command() Command {
+	c := s.plainCommand()
+	if !s.extras && len(s.b)%16 != 0 {
+		return c
+	}
+	switch c := c.(type) {
+	case Acquire:
+		return s.addExtras(c)
+	case Release:
+		return s.addExit(c)
+	case Tick, OrderReport:
+		if s.extras {
+			return s.addExit(Release{})
+		}
+	}
+	return c
+}
+
+func (s *script) addExtras(a Acquire) Acquire {
+	a.Record = s.next(2) == 0
+	if s.next(3) == 0 {
+		a.Priority = int32(s.next(4) - 1)
+	}
+	if s.next(3) == 0 {
+		a.Locks, a.Mode, a.Slots = a.Locks[:1], Exclusive, 0
+		a.Once, a.Retry, a.Age = Millis(1+s.next(100)), s.next(3) == 0, Millis(s.next(3)*10)
+	}
+	for range s.next(8) / 3 {
+		if h := s.hold(); h != nil {
+			a.Inside, a.NoDeadlock = append(a.Inside, Outer{h.Fence, RequestID{h.ID[0] + byte(s.next(8)/7)}}), s.next(2) == 0
+		}
+	}
+	return a
+}
+
+// addExit mostly makes c the release of a hold of the table, or of a run that has ended.
+func (s *script) addExit(c Release) Release {
+	if h := s.hold(); h != nil && s.next(4) != 0 {
+		c = Release{Owner: h.Owner, Locks: h.Locks, Fence: h.Fence}
+		if runs := s.table.Runs(h.Locks[0]); len(runs) > 0 && s.next(4) == 0 {
+			c.Owner, c.Fence = runs[len(runs)-1].Owner, runs[len(runs)-1].Fence
+		}
+	}
+	c.Exit = Exit(s.next(4))
+	return c
+}
+
+// hold returns a hold of the table, or nil.
+func (s *script) hold() *Hold {
+	if s.table == nil || len(s.table.holds.claims) == 0 {
+		return nil
+	}
+	holds := s.table.Snapshot().Holds()
+	return holds[s.next(len(holds))]
+}
+
+func (s *script) plainCommand() Command {
 	switch s.next(20) {
 	case 0, 1, 2, 3, 4, 5, 6:
 		return s.acquire()

@@ -1,20 +1,20 @@
 package fsm
 
-// candidate is a lock whose queue may have a head that can be granted now. The field ticket
-// has the ticket of the waiter that was the queue's head when markDirty added the lock. Until
-// the lock is checked, the head can only change to one with a higher ticket.
+// candidate is a lock whose queue may have a head that can be granted now. The field rank
+// is that of the waiter that was the queue's head when markDirty added the lock. Until the lock
+// is checked, the head can only change to a later waiter.
 type candidate struct {
-	ticket Ticket
-	lock   *lock
+	rank rank
+	lock *lock
 }
 
-// candidates is a binary heap by ticket.
+// candidates is a binary heap by rank.
 type candidates []candidate
 
 func (d *candidates) push(c candidate) {
 	h := append(*d, c)
 	i := len(h) - 1
-	for i > 0 && c.ticket < h[(i-1)/2].ticket {
+	for i > 0 && c.rank.before(h[(i-1)/2].rank) {
 		h[i] = h[(i-1)/2]
 		i = (i - 1) / 2
 	}
@@ -33,10 +33,10 @@ func (d *candidates) pop() candidate {
 	}
 	i := 0
 	for child := 1; child < len(h); child = 2*i + 1 {
-		if child+1 < len(h) && h[child+1].ticket < h[child].ticket {
+		if child+1 < len(h) && h[child+1].rank.before(h[child].rank) {
 			child++
 		}
-		if last.ticket <= h[child].ticket {
+		if !h[child].rank.before(last.rank) {
 			break
 		}
 		h[i] = h[child]
@@ -50,12 +50,12 @@ func (d *candidates) pop() candidate {
 func (m *Machine) markDirty(l *lock) {
 	if !l.dirty && l.queue.head != nil {
 		l.dirty = true
-		m.dirty.push(candidate{l.queue.head.claim.wait.Ticket, l})
+		m.dirty.push(candidate{l.queue.head.claim.wait.rank(), l})
 	}
 }
 
-// grantWaiters checks all dirty locks, and grants the waiters that can be granted, the oldest
-// first. A grant may change the heads of other queues, so their locks are checked again.
+// grantWaiters checks all dirty locks, and grants the waiters that can be granted, in the order
+// of the queues. A grant may change the heads of other queues, so their locks are checked again.
 func (m *Machine) grantWaiters() {
 	for len(m.dirty) > 0 {
 		next := m.dirty.pop()
@@ -63,8 +63,8 @@ func (m *Machine) grantWaiters() {
 		l.dirty = false
 		switch head := l.queue.head; {
 		case head == nil:
-		case head.claim.wait.Ticket != next.ticket:
-			m.markDirty(l) // the new head has a higher ticket, so it is checked later
+		case head.claim.wait.Ticket != next.rank.ticket:
+			m.markDirty(l) // the new head is checked when its turn comes
 		default:
 			m.tryGrant(head.claim)
 		}
@@ -83,9 +83,9 @@ func (m *Machine) tryGrant(c *claim) {
 	m.updateAnswer(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: h.Owner})
 }
 
-// ready returns the locks that a waiter can be granted now, or nil. The queues are strictly
-// first come, first served: only the head of a lock's queue can be granted the lock. All
-// queues are sorted by ticket, so waiters for All cannot deadlock.
+// ready returns the locks that a waiter can be granted now, or nil. Only the head of a lock's
+// queue can be granted the lock. All queues have the same order, so waiters for All cannot
+// deadlock.
 func (m *Machine) ready(c *claim) []string {
 	r := &c.wait.Request
 	for i := range c.seats {
@@ -113,7 +113,7 @@ func one(names []string, i int) []string {
 }
 
 // grant makes a hold. w is the waiter that gets it, or nil. s is the suspension that the hold
-// was resumed from, or nil.
+// was resumed from, or nil. The caller must call grantWaiters.
 func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspension) *Hold {
 	m.fence++
 	h := &Hold{
@@ -132,32 +132,42 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 		Autounlock: a.Autounlock,
 		Resumed:    s,
 	}
+	if a.Record || a.Once != 0 {
+		h.Run = &Start{At: m.ago(0), Once: a.Once != 0}
+	}
 	m.addHold(h)
 	e := m.holdEvent(EventGranted, h)
 	if w != nil {
 		e.Waited, e.Ticket = true, w.Ticket
 	}
 	m.events = append(m.events, e)
+	if a.Once != 0 {
+		m.skipWaiters(locks[0])
+	}
 	return h
 }
 
 // end removes a claim from the table. It does not grant the freed locks: the caller ends all
 // its claims first, and then calls grantWaiters.
-func (m *Machine) end(c *claim, cause Cause, by string) {
+func (m *Machine) end(c *claim, cause Cause, exit Exit) {
 	if c.hold != nil {
-		m.endHold(c, cause, by)
+		m.endRun(c, cause, "", exit)
 	} else {
 		m.endWait(c, EventWithdrawn, cause)
 	}
 }
 
-func (m *Machine) endHold(c *claim, cause Cause, by string) {
+func (m *Machine) endHold(c *claim, cause Cause, by string) { m.endRun(c, cause, by, ExitUnknown) }
+
+// endRun is endHold for a hold whose command may have reported its end.
+func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	m.remove(c)
 	e := m.holdEvent(EventReleased, c.hold)
 	e.Cause, e.By = cause, by
 	m.events = append(m.events, e)
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
 	m.lockEnded(c.hold.Fence)
+	m.record(c.hold, cause, exit)
 }
 
 func (m *Machine) endWait(c *claim, kind EventKind, cause Cause) {

@@ -5,7 +5,7 @@ package fsm
 type lock struct {
 	name    string
 	holders row        // by fence, lowest first
-	queue   row        // waiters that are not passed over, by ticket, lowest first
+	queue   row        // waiters that are not passed over, by rank
 	aside   row        // waiters that are passed over, in no order
 	index   *seatIndex // nil until the lock has more than fewSeats seats
 
@@ -45,20 +45,21 @@ func (r *row) push(s *seat) {
 	r.n++
 }
 
-// insert puts a waiting seat in its place by ticket. The parameter near is a seat of this row
-// that has a lower ticket. The search starts after that seat, or at the head if near is nil.
+// insert puts a waiting seat in its place by rank. The parameter near is a seat of this row that
+// belongs before it. The search starts after that seat, or at the tail if near is nil.
 func (r *row) insert(s, near *seat) {
-	ticket := s.claim.wait.Ticket
-	if r.tail == nil || r.tail.claim.wait.Ticket < ticket {
+	if r.tail == nil || byRank(r.tail.claim, s.claim) < 0 {
 		r.push(s)
 		return
 	}
-	next := r.head
+	next := r.tail
 	if near != nil {
-		next = near.next
+		for next = near.next; byRank(next.claim, s.claim) < 0; {
+			next = next.next
+		}
 	}
-	for next.claim.wait.Ticket < ticket {
-		next = next.next
+	for next.prev != nil && byRank(s.claim, next.prev.claim) < 0 {
+		next = next.prev
 	}
 	s.prev, s.next = next.prev, next
 	if next.prev == nil {
@@ -104,7 +105,11 @@ func (l *lock) rows() [3]*row { return [...]*row{&l.holders, &l.queue, &l.aside}
 func (l *lock) waiting() int { return l.queue.n + l.aside.n }
 
 func (l *lock) addSeat(s *seat) {
-	l.row(s.claim).push(s)
+	if r := l.row(s.claim); r == &l.queue {
+		r.insert(s, nil)
+	} else {
+		r.push(s)
+	}
 	if mode, slots := s.claim.mode(); mode == Slots {
 		l.slots = slots
 		l.slotSeats++

@@ -19,15 +19,17 @@ type Hold struct {
 	Attached   bool        // Ask is a Renew with Attach, and the hold is older than Ask. If Ask is withdrawn, the hold stays
 	Suspended  *Suspension // nil unless its job is on disk
 	Resumed    *Suspension // the suspension that the hold returns to if its process ends before the first renewal
+	Run        *Start      // nil unless the hold is a run
 }
 
-// Wait is a queued request; like Hold, never changed once in the table. Its Ticket decides its
-// place in each of its queues.
+// Wait is a queued request; like Hold, never changed once in the table. Since, the priority and
+// Ticket decide its place in each of its queues.
 type Wait struct {
 	Ticket  Ticket
 	Ask     Ask
 	Since   Millis
 	Request Acquire
+	Asked   Moment // with Request.Once: when the client began to ask
 }
 
 // Node is one run of a node: an incarnation that NodeJoin has opened and that has not ended
@@ -62,12 +64,15 @@ type Machine struct {
 	revoked   []uint64       // ids of revoked tokens, rising; snapshots share the list
 	orders    orders
 	pauses    Pauses
+	histories histories
+	inner     map[Outer][]*claim // for each inherited hold: the waiters that name it, by ticket
 
 	// Recover sets these fields.
 	floor   uint64 // fences, tickets and incarnations have continued from this number
 	settled Millis // nothing is granted before this time; 0 once it has come
 
 	// These fields belong to the entry that is being applied.
+	unix   Millis
 	dirty  candidates // locks whose first waiter may be granted now
 	events []Event
 }
@@ -82,6 +87,9 @@ func New() *Machine {
 		asks:   make(map[Ask]*claim),
 		hosts:  make(map[string]*host),
 		turns:  turns{live: make(map[claimant]int)},
+		inner:  make(map[Outer][]*claim),
+
+		histories: histories{byName: make(map[string]*history)},
 	}
 }
 
@@ -90,7 +98,7 @@ func New() *Machine {
 // fails: if a proposal is invalid, its result says why. The table keeps the slices of the
 // commands; the caller must not change them afterwards.
 func (m *Machine) Apply(e Entry) Outcome {
-	m.now = max(m.now, e.Now)
+	m.now, m.unix = max(m.now, e.Now), e.Unix
 	m.turns.forget(m.now)
 	m.expire()
 	out := Outcome{Results: make([]Result, len(e.Proposals))}
@@ -132,6 +140,12 @@ func (m *Machine) propose(p Proposal) Result {
 func (m *Machine) run(ask Ask, c Command) Result {
 	if err := Validate(c); err != nil {
 		return refused(err.Error())
+	}
+	if m.format < FormatRuns && NeedsRuns(c) {
+		var err error
+		if c, err = WithoutRuns(c); err != nil {
+			return refused(err.Error())
+		}
 	}
 	switch c := c.(type) {
 	case Acquire:

@@ -13,10 +13,12 @@ const (
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
 	Stale                  // Ask.Seq was answered and forgotten: a late duplicate
 	Superseded             // Acquire: a later request or a Release of its claimant came first
+	Skipped                // Acquire with Once: a run of Owner has done the work, or is doing it
+	Deadlocked             // Acquire with NoDeadlock: not queued; Reason has the cycle
 )
 
 func (c Code) String() string {
-	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded")
+	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked")
 }
 
 // Result answers one command.
@@ -31,7 +33,7 @@ type Result struct {
 	Checks []Check  // Acquire with autounlock: the oldest holder of each busy lock, if it has autounlock too
 	Node   Incarnation
 	Order  OrderID // OrderOpen, OrderEnd
-	Reason string  // Refused, NotHeld
+	Reason string  // Refused, NotHeld; Queued, Deadlocked: the cycle of a deadlock, if there is one
 }
 
 // Check names a holder that may be dead (autounlock_check on the wire).
@@ -94,10 +96,11 @@ const (
 	CauseNodeGone          // the waiter's node is gone
 	CauseOrder             // the hold's order is closed (Order.ReleaseLock)
 	CauseResumed           // the suspended hold was resumed, and has a new fence now
+	CauseSkipped           // a run of Event.By has begun or succeeded, so the waiter with Once is not needed
 )
 
 func (c Cause) String() string {
-	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed")
+	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped")
 }
 
 func word(i int, words ...string) string {

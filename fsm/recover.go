@@ -7,7 +7,7 @@ const fencesPerSecond = 1 << 20
 // that is lost. The table may be old: the lost cluster may have gone on after it. Recover is not
 // a command, since the new cluster has no log yet. unix is the present Unix time, in seconds.
 //
-// The holds, the pauses and the revoked tokens stay. All nodes are gone, so their waiters and
+// The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their waiters and
 // orders end. New fences, tickets and incarnations are above unix × 2^20, and new orders are
 // above unix. So they differ from all that the lost cluster has given out, even if that cluster
 // began with a Recover, too. Nothing is granted until the span settle has passed. In this time,

@@ -31,7 +31,7 @@ func (m *Machine) release(c Release) Result {
 	mine = slices.Compact(mine)
 	var ended names
 	for _, cl := range mine {
-		m.end(cl, CauseOwner, "")
+		m.end(cl, CauseOwner, c.Exit)
 		ended.add(cl.locks()...)
 	}
 	m.grantWaiters()
@@ -41,6 +41,8 @@ func (m *Machine) release(c Release) Result {
 func (m *Machine) releaseFence(c Release) Result {
 	cl := m.holds.byKey[uint64(c.Fence)]
 	if cl == nil {
+		m.recordLate(c)
+		m.grantWaiters()
 		return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 	}
 	h := cl.hold
@@ -50,7 +52,7 @@ func (m *Machine) releaseFence(c Release) Result {
 	if h.Suspended != nil && c.Owner != "" {
 		return Result{Code: NotHeld, Owner: m.blocker(h.Locks), Reason: h.suspendedText()}
 	}
-	m.endHold(cl, CauseOwner, "")
+	m.endRun(cl, CauseOwner, "", c.Exit)
 	m.grantWaiters()
 	return Result{Locks: h.Locks, Owner: m.blocker(h.Locks)}
 }
@@ -62,7 +64,7 @@ func (m *Machine) withdraw(c Withdraw) Result {
 			// request, so the owner keeps it.
 			return Result{}
 		}
-		m.end(cl, CauseUndelivered, "")
+		m.end(cl, CauseUndelivered, ExitNotRun)
 		m.grantWaiters()
 		return Result{}
 	}

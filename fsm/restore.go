@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math"
+	"slices"
 )
 
 // The smallest size of an encoded answer, session, hold, waiter and turn, in bytes. With these,
@@ -52,8 +53,10 @@ func restore(b []byte) (*Machine, error) {
 	if v == versionFormat {
 		m.format = r.format()
 	}
+	r.runs = m.format >= FormatRuns
 	r.revoked(m)
 	r.pauses(m)
+	r.histories(m)
 	m.now = r.millis()
 	m.fence = Fence(r.uvarint())
 	m.ticket = Ticket(r.uvarint())
@@ -137,6 +140,9 @@ func (r *reader) hold() *Hold {
 	if r.suspensions {
 		known |= flagSuspended | flagResumed
 	}
+	if r.runs {
+		known |= flagRun
+	}
 	if flags&^known != 0 {
 		r.fail("unknown flags %#x", flags)
 	}
@@ -147,23 +153,33 @@ func (r *reader) hold() *Hold {
 	if flags&flagResumed != 0 {
 		h.Resumed = r.suspension()
 	}
+	if flags&flagRun != 0 {
+		h.Run = new(r.start())
+	}
 	return h
 }
 
 func (r *reader) waits(m *Machine) {
 	n := r.count(math.MaxInt32, leastWait, "waits")
 	last := Ticket(0)
+	var waits []*Wait
 	for range n {
 		w := &Wait{Ticket: Ticket(r.uvarint()), Ask: r.ask(), Since: r.millis(), Request: r.acquire()}
+		if r.runs {
+			w.Request.Extras, w.Asked = r.extras(), r.moment()
+		}
 		if r.err == nil && w.Ticket <= last {
 			r.fail("ticket %d after %d", w.Ticket, last)
 		}
-		w.Request.Process = m.intern(w.Request.Process)
-		r.add(m, w.Request.Locks, w.Ask, func() { m.addWait(w) })
 		if r.err != nil {
 			return
 		}
-		last = w.Ticket
+		last, waits = w.Ticket, append(waits, w)
+	}
+	slices.SortFunc(waits, waitsByRank) // so each joins its queues at the tail
+	for _, w := range waits {
+		w.Request.Process = m.intern(w.Request.Process)
+		r.add(m, w.Request.Locks, w.Ask, func() { m.addWait(w) })
 	}
 }
 

@@ -14,8 +14,9 @@ import (
 // line. The output is everything that Apply returns, events first. Commands:
 //
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
-//	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto]
-//	release [LOCK,...] [owner=O] [id=N] [fence=N]
+//	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
+//	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock]
+//	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
 //	withdraw NODE/SEQ
 //	break [LOCK,...] [by=O] [fence=N]
 //	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...]
@@ -36,8 +37,8 @@ import (
 //	end ORDER [by=B] [requester | away]
 //
 // One more command, "format N", is a UseFormat. Every command also takes now=MS (the time of
-// the entry), ask=NODE/SEQ and floor=SEQ. Views: table, status, claim, nodes, process,
-// removed, revoked ID..., orders. "new" starts with an empty table, and
+// the entry), unix=MS, ask=NODE/SEQ and floor=SEQ. Views: table, status, claim, nodes, process,
+// removed, revoked ID..., orders, runs LOCK. "new" starts with an empty table, and
 // "recover unix=SECONDS settle=MS" calls Machine.Recover.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
@@ -52,7 +53,7 @@ func TestScripts(t *testing.T) {
 				mustCheck(t, m)
 				return ""
 			}
-			e := Entry{Now: Millis(a.number("now"))}
+			e := Entry{Now: Millis(a.number("now")), Unix: Millis(a.number("unix"))}
 			if d.Cmd == "entry" {
 				for line := range strings.Lines(d.Input) {
 					cmd, list, err := datadriven.ParseLine(line)
@@ -205,6 +206,14 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
 			Process: a.process(), Autounlock: a.has("auto"),
 		}
+		priority, _ := strconv.Atoi(a.values["priority"])
+		c.Extras = Extras{
+			Priority: int32(priority), Record: a.has("record"), Once: Millis(a.number("once")), Retry: a.has("retry"),
+			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"),
+		}
+		for _, f := range numbers[Fence](a, "inside") {
+			c.Inside = append(c.Inside, Outer{Fence: f})
+		}
 		if a.has("all") {
 			c.Choice = All
 		}
@@ -215,7 +224,13 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		}
 		p.Command = c
 	case "release":
-		p.Command = Release{Owner: owner, ID: a.id("id"), Locks: a.locks(), Fence: fence}
+		c := Release{Owner: owner, ID: a.id("id"), Locks: a.locks(), Fence: fence}
+		if a.values["exit"] != "" {
+			c.Exit = Exited(uint8(a.number("exit")))
+		} else if a.has("notrun") {
+			c.Exit = ExitNotRun
+		}
+		p.Command = c
 	case "withdraw":
 		p.Command = Withdraw{Ask: a.ask(a.word(0))}
 	case "break":
@@ -347,6 +362,14 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 		}
 		if at, ok := m.NextDeadline(); ok {
 			fmt.Fprintf(&b, "next deadline %d\n", at)
+		}
+	case "runs":
+		for _, r := range m.Runs(a.word(0)) {
+			fmt.Fprintf(&b, "fence=%d owner=%s began=%d/%d took=%d once=%v cause=%v", r.Fence, r.Owner, r.At.Table, r.At.Unix, r.Took, r.Once, r.Cause)
+			if status, ok := r.Exit.Status(); ok {
+				fmt.Fprintf(&b, " exit=%d", status)
+			}
+			fmt.Fprintln(&b)
 		}
 	case "removed":
 		for _, r := range m.Removed() {

@@ -38,6 +38,7 @@ type Snapshot struct {
 	revoked     []uint64
 	orders      orders
 	pauses      Pauses
+	histories   []*history // in no order
 	floor       uint64
 	settled     Millis
 }
@@ -50,7 +51,7 @@ type sessionCopy struct {
 }
 
 // Snapshot copies the lists of pages of the holds and of the waits, and the lists of
-// remembered answers, turns and orders. This takes well under a millisecond for a million
+// remembered answers, turns, orders and histories. This takes well under a millisecond for a million
 // holds. After a snapshot, the first change to a page copies that page.
 func (m *Machine) Snapshot() *Snapshot {
 	s := &Snapshot{
@@ -67,6 +68,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		revoked:     m.revoked,
 		orders:      m.orders.clone(),
 		pauses:      m.pauses,
+		histories:   m.histories.unsorted(),
 		floor:       m.floor,
 		settled:     m.settled,
 	}
@@ -121,10 +123,11 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, uvarint ids of revoked tokens, rising; only from format 3 on
 //	uvarints: floor and end of the settling after a Recover, or zeros; only from format 4 on
 //	uvarint count, pauses by scope and name; only from format 4 on
+//	uvarint count, histories by name; only from format 5 on
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
-//	uvarint count, waits by ticket
+//	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked
 //	uvarint count, turns by time
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
@@ -169,6 +172,15 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 		}
 	}
 	b = s.appendPauses(b)
+	if s.format >= FormatRuns {
+		b = binary.AppendUvarint(b, uint64(len(s.histories)))
+		for _, h := range s.sortedHistories() {
+			b = appendHistory(b, h)
+			if err := flush(chunkSize); err != nil {
+				return err
+			}
+		}
+	}
 	for _, v := range [...]uint64{uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation)} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -202,7 +214,9 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 		b = binary.AppendUvarint(b, uint64(w.Ticket))
 		b = appendAsk(b, w.Ask)
 		b = binary.AppendUvarint(b, uint64(w.Since))
-		b = appendAcquire(b, w.Request)
+		if b = appendAcquire(b, w.Request); s.format >= FormatRuns {
+			b = appendMoment(appendExtras(b, w.Request.Extras), w.Asked)
+		}
 		if err := flush(chunkSize); err != nil {
 			return err
 		}
@@ -271,11 +285,17 @@ func appendHold(b []byte, h *Hold) []byte {
 	if h.Resumed != nil {
 		flags |= flagResumed
 	}
+	if h.Run != nil {
+		flags |= flagRun
+	}
 	b = append(b, flags)
 	for _, s := range [...]*Suspension{h.Suspended, h.Resumed} {
 		if s != nil {
 			b = appendSuspension(b, s)
 		}
+	}
+	if h.Run != nil {
+		b = appendStart(b, *h.Run)
 	}
 	return b
 }

@@ -1,10 +1,12 @@
 package fsm
 
+import "slices"
+
 // Table has all holds and all waiters of one moment. Its values must not be changed.
 type Table struct {
 	Now   Millis
 	Holds []*Hold         // by first lock name, then fence
-	Waits []*Wait         // by ticket
+	Waits []*Wait         // in the order of the queues: by ticket, unless some have a priority
 	Away  map[Ticket]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
 
 	Format  uint64 // that the cluster uses
@@ -16,6 +18,7 @@ type Table struct {
 // which ages and remaining times are counted. It may be later than the time of the snapshot.
 func (s *Snapshot) Table(now Millis) Table {
 	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Settled: s.settled}
+	slices.SortFunc(t.Waits, waitsByRank)
 	for _, w := range t.Waits {
 		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) {
 			t.Away[w.Ticket] = true

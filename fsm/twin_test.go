@@ -31,14 +31,16 @@ type twin struct {
 	format      uint64    // 0 until the first UseFormat
 	revoked     []uint64  // in the order of the commands
 	pauses      []Unpause // likewise
+	unix        Millis
+	runs        map[string][]Run
 }
 
 func newTwin() *twin {
-	return &twin{turns: map[claimant]uint64{}, over: map[claimant]bool{}, floors: map[Incarnation]uint64{}, answers: map[Ask]Result{}}
+	return &twin{turns: map[claimant]uint64{}, over: map[claimant]bool{}, floors: map[Incarnation]uint64{}, answers: map[Ask]Result{}, runs: map[string][]Run{}}
 }
 
 func (t *twin) apply(e Entry) Outcome {
-	t.now, t.events = max(t.now, e.Now), nil
+	t.now, t.unix, t.events = max(t.now, e.Now), e.Unix, nil
 	var due []Hold
 	for _, h := range t.holds {
 		if at, ok := h.Deadline(); ok && at <= t.now {
@@ -98,6 +100,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 	}
 	switch c := c.(type) {
 	case Acquire:
+		if t.format < 5 {
+			if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && c.Inside != nil {
+				return Result{Code: Refused}
+			}
+			c.Extras = Extras{}
+		}
 		return t.acquire(ask, c)
 	case Release:
 		if c.Fence != 0 {
@@ -111,10 +119,11 @@ func (t *twin) run(ask Ask, c Command) Result {
 				if h.Suspended != nil && c.Owner != "" {
 					return Result{Code: NotHeld, Owner: t.busy(h.Locks)}
 				}
-				t.drop(h, CauseOwner, "")
+				t.dropRun(h, CauseOwner, "", c.Exit)
 				t.settle()
 				return Result{Locks: h.Locks, Owner: t.busy(h.Locks)}
 			}
+			t.recordLate(c)
 			return Result{Code: NotHeld, Owner: t.busy(c.Locks)}
 		}
 		t.over[claimant{c.Owner, c.ID}] = t.over[claimant{c.Owner, c.ID}] || c.ID != RequestID{}
@@ -130,7 +139,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		}
 		for _, h := range slices.Clone(t.holds) {
 			if mine(h.Owner, h.ID, h.Locks) && h.Suspended == nil {
-				t.drop(h, CauseOwner, "")
+				t.dropRun(h, CauseOwner, "", c.Exit)
 				r.Locks = union(r.Locks, h.Locks)
 			}
 		}
@@ -344,7 +353,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	t.grant(Wait{Ask: ask, Request: Acquire{
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false)
-	t.holds[len(t.holds)-1].Resumed = h.Suspended
+	t.holds[len(t.holds)-1].Resumed, t.holds[len(t.holds)-1].Run = h.Suspended, h.Run
 	t.lockEnded(h.Fence)
 	t.settle()
 	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner}
@@ -482,13 +491,15 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if !own(w) || !slices.Contains(r.Locks, name) {
 				continue
 			}
-			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots {
+			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots &&
+				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
 				t.waits[i].Ask, t.waits[i].Request = ask, a
 				t.event(EventRenewed, waitEvent(t.waits[i]))
 				t.noteAway(t.away(w), t.waits[i])
+				again := t.waits[i]
 				if t.away(w) && !t.away(t.waits[i]) {
 					if locks := t.ready(t.waits[i]); locks != nil {
 						checks := t.checks(a, locks[0])
@@ -497,7 +508,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 					}
 				}
 				t.settle()
-				return Result{Code: Queued, Ticket: w.Ticket, Owner: t.obstacle(a), Checks: t.checks(a, "")}
+				return Result{Code: Queued, Ticket: w.Ticket, Owner: t.obstacle(a), Checks: t.checks(a, ""), Reason: t.cycle(again, false)}
 			}
 			t.leave(w, EventSuperseded, CauseOwner)
 			break
@@ -505,6 +516,12 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	}
 	t.settle()
 	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Request: a}
+	if a.Once != 0 {
+		w.Asked = Moment{Table: t.now - min(t.now, a.Age), Unix: t.unix - min(t.unix, a.Age)}
+	}
+	if owner, skip := t.ran(w); skip {
+		return Result{Code: Skipped, Owner: owner}
+	}
 	if locks := t.ready(w); locks != nil {
 		checks := t.checks(a, locks[0])
 		t.grant(w, locks, false)
@@ -512,13 +529,17 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	}
 	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
 	if a.Block {
-		r.Code, r.Ticket = Queued, w.Ticket
 		t.ticket++
 		t.waits = append(t.waits, w)
+		if r.Reason = t.cycle(w, true); r.Reason != "" && a.NoDeadlock {
+			t.waits, r.Code = t.waits[:len(t.waits)-1], Deadlocked
+			return r
+		}
+		r.Code, r.Ticket = Queued, w.Ticket
 		for i, name := range a.Locks {
 			place := 0
 			for _, o := range t.waits {
-				if slices.Contains(o.Request.Locks, name) {
+				if slices.Contains(o.Request.Locks, name) && (queueOrder(o, w) <= 0 || t.away(o) || t.away(w)) {
 					place++
 				}
 			}
@@ -542,7 +563,7 @@ func (t *twin) ready(w Wait) []string {
 	for _, name := range w.Request.Locks {
 		free := !t.paused(name)
 		for _, o := range t.waits {
-			free = free && (o.Ticket >= w.Ticket || t.away(o) || !slices.Contains(o.Request.Locks, name))
+			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name))
 		}
 		n := 0
 		for _, h := range t.holds {
@@ -568,9 +589,9 @@ func (t *twin) ready(w Wait) []string {
 func (t *twin) settle() {
 	for again := true; again; {
 		again = false
-		for i, w := range t.waits {
+		for _, w := range t.queue() {
 			if locks := t.ready(w); locks != nil {
-				t.waits = slices.Delete(t.waits, i, i+1)
+				t.waits = slices.DeleteFunc(t.waits, func(o Wait) bool { return o.Ticket == w.Ticket })
 				t.grant(w, locks, true)
 				again = true
 				break
@@ -586,6 +607,9 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 		Fence: t.fence, Ask: w.Ask, Owner: a.Owner, ID: a.ID, Locks: locks, Mode: a.Mode, Slots: a.Slots,
 		Limit: a.Limit, Lease: a.Lease, Granted: t.now, Renewed: t.now, Process: a.Process, Autounlock: a.Autounlock,
 	}
+	if a.Record || a.Once != 0 {
+		h.Run = &Start{At: Moment{t.now, t.unix}, Once: a.Once != 0}
+	}
 	t.holds = append(t.holds, h)
 	e := holdEvent(h)
 	if waited {
@@ -593,16 +617,20 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner})
 	}
 	t.event(EventGranted, e)
+	t.skip()
 }
 
 // drop ends a hold.
-func (t *twin) drop(h Hold, cause Cause, by string) {
+func (t *twin) drop(h Hold, cause Cause, by string) { t.dropRun(h, cause, by, ExitUnknown) }
+
+func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	t.holds = slices.DeleteFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence })
 	e := holdEvent(h)
 	e.Cause, e.By = cause, by
 	t.event(EventReleased, e)
 	t.follow(h.Ask, Result{})
 	t.lockEnded(h.Fence)
+	t.record(h, cause, exit)
 }
 
 // leave removes a waiter.
@@ -644,7 +672,7 @@ func (t *twin) busy(names []string) string {
 				return h.Owner
 			}
 		}
-		for _, w := range t.waits {
+		for _, w := range t.queue() {
 			if !t.away(w) && slices.Contains(w.Request.Locks, name) {
 				return w.Request.Owner
 			}
@@ -706,11 +734,16 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	granted, queued, reconnected, suspended, resumed, resuspended := 0, 0, 0, 0, 0, 0
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
-	for seed := range int64(220) {
+	extras := map[string]int{}
+	for seed := range int64(280) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
 		s.table = m
+		if seed >= 220 {
+			s.extras = true
+			m.format, simple.format = FormatRuns, FormatRuns
+		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
 			got, want := m.Apply(e), simple.apply(e)
@@ -721,6 +754,13 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				}
 				if want.Results[j].Code == got.Results[j].Code && (got.Results[j].Code == Refused || got.Results[j].Code == NotHeld) {
 					want.Results[j].Reason = got.Results[j].Reason // the twin gives no reasons
+				}
+				if want.Results[j].Reason == twinCycle && got.Results[j].Reason != "" {
+					want.Results[j].Reason = got.Results[j].Reason
+					extras["cycle, "+got.Results[j].Code.String()]++
+				}
+				if got.Results[j].Code == Skipped {
+					extras["skipped at once"]++
 				}
 				// For a Break by fence alone, the table also returns the owner. The twin does
 				// not.
@@ -737,6 +777,10 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					granted++
 				case EventQueued:
 					queued++
+				case EventWithdrawn:
+					if v.Cause == CauseSkipped {
+						extras["skipped after a wait"]++
+					}
 				case EventBack:
 					reconnected++
 				case EventSuspended:
@@ -765,6 +809,11 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait"} {
+		if extras[what] < 20 {
+			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
+		}
+	}
 	if revoked < 30 {
 		t.Errorf("got %d revoked tokens: too few for a useful test", revoked)
 	}
@@ -792,6 +841,14 @@ func compareTables(t *testing.T, m *Machine, simple *twin) {
 		if !reflect.DeepEqual(*w, simple.waits[i]) {
 			t.Fatalf("wait %+v\ntwin %+v", *w, simple.waits[i])
 		}
+	}
+	for _, name := range []string{"a", "b", "c", "d"} {
+		if !slices.EqualFunc(m.Runs(name), simple.lastRuns(name), func(a *Run, b Run) bool { return *a == b }) {
+			t.Fatalf("runs of %s: %+v\ntwin %+v", name, m.Runs(name), simple.lastRuns(name))
+		}
+	}
+	if again, err := Restore(encode(t, m)); err != nil || again.Digest() != m.Digest() {
+		t.Fatalf("the restored table differs: %v", err)
 	}
 	if !slices.Equal(m.Nodes(), simple.nodes) {
 		t.Fatalf("nodes %v\ntwin %v", m.Nodes(), simple.nodes)

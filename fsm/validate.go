@@ -45,6 +45,9 @@ func Validate(c Command) error {
 	case Acquire:
 		return c.Validate()
 	case Release:
+		if c.Exit > maxExit {
+			return errors.New("the exit status is above 255")
+		}
 		return firstError(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
 	case Break:
 		return firstError(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
@@ -118,7 +121,7 @@ func (a Acquire) Validate() error {
 	case a.Mode != Slots && a.Slots != 0:
 		return errSlots
 	}
-	return firstError(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process))
+	return firstError(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.validateExtras())
 }
 
 func checkNames(names []string) error {

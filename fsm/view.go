@@ -107,7 +107,7 @@ func (m *Machine) Holders(name string) []*Hold {
 	return holds
 }
 
-// Queue returns the waiters for a lock, sorted by ticket. This includes waiters that are
+// Queue returns the waiters for a lock, in the order of its queue. This includes waiters that are
 // passed over. The loop must end before the next Apply.
 func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 	return func(yield func(*Wait) bool) {
@@ -119,10 +119,10 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 		for s := l.aside.head; s != nil; s = s.next {
 			aside = append(aside, s.claim)
 		}
-		slices.SortFunc(aside, byAge)
+		slices.SortFunc(aside, byRank)
 		for s := l.queue.head; s != nil || len(aside) > 0; {
 			var w *Wait
-			if s == nil || len(aside) > 0 && byAge(aside[0], s.claim) < 0 {
+			if s == nil || len(aside) > 0 && byRank(aside[0], s.claim) < 0 {
 				w, aside = aside[0].wait, aside[1:]
 			} else {
 				w, s = s.claim.wait, s.next
@@ -133,6 +133,9 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 		}
 	}
 }
+
+// PassedOver reports whether a waiter is set aside.
+func (m *Machine) PassedOver(w *Wait) bool { return m.belongsAside(w) }
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.
 func (m *Machine) QueueLen(name string) int {

@@ -14,9 +14,9 @@ var (
 	ErrCorrupt = errors.New("corrupt")
 )
 
-// version is the version of every encoding in this package, except for some snapshots. A
-// snapshot has a higher version if it has suspensions, or if the cluster uses format 2 or
-// later. It must be raised for a change that earlier releases cannot read.
+// version is the version of every encoding in this package, except for some snapshots and
+// entries. A snapshot has a higher version if it has suspensions, or if the cluster uses format
+// 2 or later, and an entry if it has a Unix time. It must be raised for a change that earlier releases cannot read.
 const version = 1
 
 func appendString(b []byte, s string) []byte {
@@ -77,6 +77,7 @@ type reader struct {
 	err error
 
 	suspensions bool // the snapshot's holds may have suspensions
+	runs        bool // the snapshot's holds may be runs, and its waits have Extras
 }
 
 func (r *reader) fail(format string, args ...any) {

@@ -123,8 +123,8 @@ func (s *Snapshot) held() uint64 {
 		Name: "last-come", About: "the newest waiter gets the lock first",
 		Check: "first come, first served",
 		Patches: []Patch{{
-			"fsm/lock.go", "	l.row(s.claim).push(s)\n",
-			"	if r := l.row(s.claim); r == &l.queue && r.head != nil {\n		s.prev, s.next = nil, r.head\n		r.head.prev, r.head = s, s\n		r.n++\n	} else {\n		r.push(s)\n	}\n",
+			"fsm/lock.go", "		r.insert(s, nil)\n",
+			"		if r.head != nil {\n			s.prev, s.next = nil, r.head\n			r.head.prev, r.head = s, s\n			r.n++\n		} else {\n			r.push(s)\n		}\n",
 		}},
 		Workload: "fifo", Nodes: 3,
 	},

@@ -1,0 +1,195 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// maxSearch bounds the search for a deadlock, in edges of its graph. Claims that the search has
+// not reached count as able to end. So a huge deadlock may be missed, but none is invented.
+const maxSearch = 8192
+
+// step is a node in the graph of a search. It is stuck if enough of the steps that it depends on
+// are stuck.
+type step struct {
+	stepKey
+	need     int     // how many are enough
+	on       []*step // the steps that it depends on
+	users    []*step // the steps that depend on it
+	stuck    int     // how many of the steps in the field on may be stuck
+	expanded bool
+	from     *step // on the shortest path from the new waiter
+}
+
+type stepKey struct {
+	kind  stepKind
+	claim *claim // stepClaim
+	seat  *seat  // stepSeat, stepQueue
+	lock  *lock  // stepHolders
+	mode  Mode   // stepHolders
+}
+
+type stepKind uint8
+
+const (
+	stepClaim   stepKind = iota // a hold cannot end, or a waiter cannot be granted
+	stepSeat                    // a waiter cannot get one of its locks
+	stepQueue                   // a waiter at this seat, or before it, cannot be granted
+	stepHolders                 // the holders of a lock never leave room for this mode
+)
+
+func (s *step) isStuck() bool { return s.expanded && s.stuck >= s.need }
+
+// deadlock describes the cycle that a waiter is part of, or returns "".
+func (m *Machine) deadlock(c *claim) string {
+	if len(c.wait.Request.Inside) == 0 {
+		return "" // no hold depends on this waiter
+	}
+	steps := m.explore(c)
+	// All steps begin as stuck. Those that lack enough stuck causes are freed, until none is left.
+	free := slices.DeleteFunc(slices.Clone(steps), (*step).isStuck)
+	for i := 0; i < len(free); i++ {
+		for _, user := range free[i].users {
+			was := user.isStuck()
+			if user.stuck--; was && !user.isStuck() {
+				free = append(free, user)
+			}
+		}
+	}
+	root := steps[0]
+	for next := []*step{root}; len(next) > 0 && root.isStuck() && root.from == nil; next = next[1:] {
+		for _, s := range next[0].on {
+			if s.isStuck() && s.from == nil {
+				s.from = next[0]
+				next = append(next, s)
+			}
+		}
+	}
+	if root.from == nil {
+		return ""
+	}
+	return describeCycle(root)
+}
+
+// explore builds the graph of all that a waiter depends on, the nearest first. The first step is
+// the waiter's.
+func (m *Machine) explore(c *claim) []*step {
+	steps := []*step{{stepKey: stepKey{claim: c}}}
+	known := map[stepKey]*step{steps[0].stepKey: steps[0]}
+	for i, left := 0, maxSearch; i < len(steps) && left > 0; i++ {
+		s := steps[i]
+		s.need = m.causes(s.stepKey, func(key stepKey) bool {
+			cause := known[key]
+			if cause == nil {
+				cause = &step{stepKey: key}
+				known[key] = cause
+				steps = append(steps, cause)
+			}
+			s.on, cause.users = append(s.on, cause), append(cause.users, s)
+			left--
+			return left > 0
+		})
+		s.stuck, s.expanded = len(s.on), true
+	}
+	return steps
+}
+
+// causes passes the steps that a step depends on to add, until add returns false. It returns how
+// many of them must be stuck for this step to be stuck.
+func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
+	switch {
+	case s.kind == stepClaim && s.claim.hold != nil:
+		h := s.claim.hold
+		for _, inner := range m.inner[Outer{h.Fence, h.ID}] {
+			if !add(stepKey{claim: inner}) {
+				break
+			}
+		}
+	case s.kind == stepClaim:
+		for i := range s.claim.seats {
+			add(stepKey{kind: stepSeat, seat: &s.claim.seats[i]})
+		}
+		if s.claim.wait.Request.Choice == Any {
+			return len(s.claim.seats)
+		}
+	case s.kind == stepHolders:
+		l := s.lock
+		if l.holders.head == nil {
+			break
+		}
+		held, slots := l.holders.head.claim.mode()
+		if held == Shared && s.mode == Shared {
+			break
+		}
+		for holder := l.holders.head; holder != nil && add(stepKey{claim: holder.claim}); {
+			holder = holder.next
+		}
+		if held == Slots && s.mode == Slots {
+			return int(min(uint64(slots), maxSearch+1))
+		}
+	default:
+		c := s.seat.claim
+		if s.kind == stepSeat {
+			add(stepKey{kind: stepHolders, lock: s.seat.lock, mode: c.wait.Request.Mode})
+		} else {
+			add(stepKey{claim: c})
+		}
+		if !c.away && s.seat.prev != nil {
+			add(stepKey{kind: stepQueue, seat: s.seat.prev})
+		}
+	}
+	return 1
+}
+
+// describeCycle names every hold and every wait of the cycle that leads from root back to root.
+// The text fits into Result.Reason.
+func describeCycle(root *step) string {
+	path := []*step{root.from}
+	for s := root.from; s != root; s = s.from {
+		path = append(path, s.from)
+	}
+	slices.Reverse(path)
+	var parts []string
+	for i, s := range path {
+		if s.kind != stepSeat {
+			continue
+		}
+		// Before a seat comes its waiter, and before the waiter comes a hold or a queue.
+		waiter, before := path[i-1], path[(i-2+len(path))%len(path)]
+		who := brief(waiter.claim.claimant().owner) + " is earlier in the queue"
+		if before.kind == stepClaim {
+			who = brief(before.claim.hold.Owner) + " holds " + brief(before.from.lock.name)
+		}
+		parts = append(parts, who+" and waits for "+brief(s.seat.lock.name))
+	}
+	for n := min(len(parts), MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
+		text := strings.Join(parts[:n], "; ")
+		if n < len(parts) {
+			text += fmt.Sprintf("; and %d more", len(parts)-n)
+		}
+		if len(text) <= MaxReason {
+			return text
+		}
+	}
+}
+
+// addInner enters a waiter in the index of the holds that it has inherited.
+func (m *Machine) addInner(c *claim) {
+	for _, o := range c.wait.Request.Inside {
+		if i, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {
+			m.inner[o] = slices.Insert(m.inner[o], i, c)
+		}
+	}
+}
+
+func (m *Machine) removeInner(c *claim) {
+	for _, o := range c.wait.Request.Inside {
+		if i, found := slices.BinarySearchFunc(m.inner[o], c, byAge); found {
+			m.inner[o] = slices.Delete(m.inner[o], i, i+1)
+		}
+		if len(m.inner[o]) == 0 {
+			delete(m.inner, o)
+		}
+	}
+}

@@ -1,0 +1,119 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// Extras are the terms of an [Acquire] that need [FormatRuns]. The package comment explains them
+// under Priorities, Runs and Deadlocks.
+type Extras struct {
+	Priority int32 // from -MaxPriority to MaxPriority
+
+	Record bool   // the hold is a run, which the table remembers when it has ended
+	Once   Millis // skip the request if a run with Once began less than this time before it, or later; implies Record
+	Retry  bool   // with Once: only a run that has succeeded counts
+	Age    Millis // with Once: how long ago the client began to ask
+
+	Inside     []Outer // the holds whose commands have made this request
+	NoDeadlock bool    // answer Deadlocked instead of closing a cycle
+}
+
+// Outer names a hold that a request has inherited. The fence alone is not enough, because the
+// hold may belong to another cluster.
+type Outer struct {
+	Fence Fence
+	ID    RequestID
+}
+
+// Bounds of Extras.
+const (
+	MaxPriority = 10_000
+	MaxInside   = 16
+)
+
+func (x *Extras) isZero() bool {
+	return x.Priority == 0 && !x.Record && x.Once == 0 && !x.Retry && x.Age == 0 && len(x.Inside) == 0 && !x.NoDeadlock
+}
+
+func (a *Acquire) validateExtras() error {
+	switch {
+	case a.Priority < -MaxPriority || a.Priority > MaxPriority:
+		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", a.Priority, MaxPriority)
+	case a.Once != 0 && (len(a.Locks) != 1 || a.Mode != Exclusive):
+		return errors.New("a request to run once needs exactly one lock, in exclusive mode")
+	case a.Once == 0 && (a.Retry || a.Age != 0):
+		return errors.New("a retry and an age are allowed only in a request to run once")
+	case len(a.Inside) > MaxInside:
+		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", len(a.Inside), MaxInside)
+	}
+	return nil
+}
+
+// NeedsRuns reports whether a command has parts that need [FormatRuns]. A node must pass such a
+// command through [WithoutRuns] while the cluster uses an earlier format, because the leader may
+// be unable to read it.
+func NeedsRuns(c Command) bool {
+	switch c := c.(type) {
+	case Acquire:
+		return !c.isZero()
+	case Release:
+		return c.Exit != ExitUnknown
+	}
+	return false
+}
+
+// WithoutRuns returns a command for a cluster whose format is below [FormatRuns]. It drops the
+// parts that only inform people. It returns an error if the command would mean something else
+// without its new parts.
+func WithoutRuns(c Command) (Command, error) {
+	switch c := c.(type) {
+	case Acquire:
+		if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && len(c.Inside) > 0 {
+			return nil, errors.New("priorities, running once and failing on a deadlock work when all nodes are upgraded and connected: lockctl status names the others")
+		}
+		c.Extras = Extras{}
+		return c, nil
+	case Release:
+		c.Exit = ExitUnknown
+		return c, nil
+	}
+	return c, nil
+}
+
+// Flags of Extras.
+const (
+	flagRecord = 1 << iota
+	flagRetry
+	flagNoDeadlock
+)
+
+func appendExtras(b []byte, x Extras) []byte {
+	var flags byte
+	for i, set := range [...]bool{x.Record, x.Retry, x.NoDeadlock} {
+		if set {
+			flags |= flagRecord << i
+		}
+	}
+	b = append(b, flags)
+	for _, v := range [...]uint64{uint64(int64(x.Priority) + MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside))} {
+		b = binary.AppendUvarint(b, v)
+	}
+	for _, o := range x.Inside {
+		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)
+	}
+	return b
+}
+
+func (r *reader) extras() Extras {
+	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock, "flags")
+	x := Extras{
+		Record: flags&flagRecord != 0, Retry: flags&flagRetry != 0, NoDeadlock: flags&flagNoDeadlock != 0,
+		Priority: int32(r.upTo(2*MaxPriority, "priority")) - MaxPriority, Once: r.millis(), Age: r.millis(),
+	}
+	for range r.count(MaxInside, 2, "inherited holds") {
+		x.Inside = append(x.Inside, Outer{Fence: Fence(r.uvarint()), ID: r.id()})
+	}
+	return x
+}

@@ -1,0 +1,43 @@
+package fsm
+
+import "cmp"
+
+// PriorityStep is the waiting time that one step of priority is worth.
+const PriorityStep = Millis(60_000)
+
+// rank is the position of a waiter in all its queues. It never changes.
+type rank struct {
+	since  int64 // when the wait began, moved back by its priority
+	ticket Ticket
+}
+
+func (w *Wait) rank() rank {
+	return rank{int64(min(w.Since, maxTime)) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
+}
+
+// maxTime is millions of years. Sums and differences of such times fit into an int64.
+const maxTime = Millis(1 << 60)
+
+func (a rank) compare(b rank) int {
+	return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.ticket, b.ticket))
+}
+
+func (a rank) before(b rank) bool { return a.compare(b) < 0 }
+
+// byRank orders waiters as the queues do.
+func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
+
+func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
+
+// place returns the position of a waiter's seat among the waiters of its lock, counted from 1.
+// It walks from the end of the queue, where a new waiter without a priority is. All waiters that
+// are set aside count as earlier ones.
+func (s *seat) place() int {
+	n := s.lock.waiting()
+	if !s.claim.away {
+		for behind := s.next; behind != nil; behind = behind.next {
+			n--
+		}
+	}
+	return n
+}

@@ -1,0 +1,279 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+const (
+	// MaxRuns is the number of runs that the table remembers for a lock.
+	MaxRuns = 10
+
+	maxHistories = 2048   // locks with runs, not counting the schedules
+	maxSchedules = 16_384 // locks that were requested with Once
+)
+
+// Moment is a time on both clocks of the table.
+type Moment struct {
+	Table Millis
+	Unix  Millis // on the leader's wall clock, since 1970; 0 if the entry had no such time
+}
+
+// Until returns the time from a to b, or 0 if b is not later. The table's clock loses time, and a
+// wall clock may be set back, so the clock that has counted more is the better one.
+func (a Moment) Until(b Moment) Millis {
+	span := b.Table - min(a.Table, b.Table)
+	if a.Unix != 0 && b.Unix > a.Unix {
+		span = max(span, b.Unix-a.Unix)
+	}
+	return span
+}
+
+// ago returns the moment that was a span before the present entry.
+func (m *Machine) ago(span Millis) Moment {
+	return Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
+}
+
+// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited].
+type Exit uint16
+
+const (
+	ExitUnknown Exit = iota
+	ExitNotRun       // the command never started, so the hold does not count as a run
+
+	exitSuccess
+	maxExit = exitSuccess + 255
+)
+
+// Exited returns the Exit for an exit status.
+func Exited(status uint8) Exit { return exitSuccess + Exit(status) }
+
+// Status returns the exit status, if it is known.
+func (e Exit) Status() (status uint8, known bool) {
+	return uint8(max(e, exitSuccess) - exitSuccess), e >= exitSuccess
+}
+
+// Undone returns the Exit for the release of a grant that the client has never used. It is
+// ExitUnknown if the hold is not a run, so that the release does not need [FormatRuns].
+func (x Extras) Undone() Exit {
+	if x.Record || x.Once != 0 {
+		return ExitNotRun
+	}
+	return ExitUnknown
+}
+
+// Start is the beginning of a run.
+type Start struct {
+	At   Moment
+	Once bool // its request had Once
+}
+
+// Run is a hold with a [Start] that has ended. It is never changed.
+type Run struct {
+	Start
+	Fence Fence
+	Owner string
+	Host  string
+	Took  Millis
+	Cause Cause
+	Exit  Exit
+}
+
+// history has the last runs of a lock. It is never changed, so snapshots share it. A history with
+// a window is called a schedule.
+type history struct {
+	name   string
+	runs   []*Run // in the order of their ends
+	window Millis // the longest Once of all requests
+
+	// The latest run with Once, and the latest such run that has succeeded. Other runs may have
+	// pushed them out of the list.
+	last, good *Run
+}
+
+// histories are the histories of all locks.
+type histories struct {
+	byName    map[string]*history
+	schedules int
+}
+
+// Runs returns the last runs of a lock that have ended, the latest one last. The caller must not
+// change the list.
+func (m *Machine) Runs(name string) []*Run { return m.histories.get(name).runs }
+
+// get returns a copy of a lock's history, which may be empty.
+func (hs *histories) get(name string) history {
+	if h := hs.byName[name]; h != nil {
+		return *h
+	}
+	return history{name: name}
+}
+
+func (hs *histories) put(h history) {
+	if h.window != 0 && hs.get(h.name).window == 0 {
+		hs.schedules++
+	}
+	hs.byName[h.name] = &h
+}
+
+// unsorted returns the histories in no order.
+func (hs *histories) unsorted() []*history {
+	list := make([]*history, 0, len(hs.byName))
+	for _, h := range hs.byName {
+		list = append(list, h)
+	}
+	return list
+}
+
+// trim forgets the histories whose last runs are oldest, if there are too many. It forgets a
+// quarter at a time, so that it rarely has to sort. It keeps all schedules.
+func (hs *histories) trim() {
+	if len(hs.byName)-hs.schedules <= maxHistories {
+		return
+	}
+	list := slices.DeleteFunc(hs.unsorted(), func(h *history) bool { return h.window != 0 })
+	slices.SortFunc(list, func(a, b *history) int {
+		return cmp.Or(cmp.Compare(a.runs[len(a.runs)-1].Fence, b.runs[len(b.runs)-1].Fence), cmp.Compare(a.name, b.name))
+	})
+	for _, h := range list[:len(list)/4] {
+		delete(hs.byName, h.name)
+	}
+}
+
+// schedule makes sure that the table can remember the run of a request with Once. If there are
+// too many schedules, it forgets those that are unused and whose windows have passed. If that
+// makes no room, it returns the reason to refuse the request.
+func (m *Machine) schedule(a Acquire) (refusal string) {
+	hs := &m.histories
+	h := hs.get(a.Locks[0])
+	if h.window == 0 && hs.schedules >= maxSchedules {
+		for _, old := range hs.unsorted() {
+			if old.window != 0 && m.locks[old.name] == nil && (old.last == nil || old.last.At.Until(m.ago(0)) >= old.window) {
+				delete(hs.byName, old.name)
+				hs.schedules--
+			}
+		}
+		if hs.schedules >= maxSchedules {
+			return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", maxSchedules)
+		}
+	}
+	if a.Once > h.window {
+		h.window = a.Once
+		hs.put(h)
+	}
+	return ""
+}
+
+// ranFor reports whether a request with Once must be skipped, and returns the owner of the run
+// that is the reason. The request was made at the moment asked.
+func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
+	if a.Once == 0 {
+		return "", false
+	}
+	if l := m.locks[a.Locks[0]]; l != nil && l.holders.head != nil && !a.Retry {
+		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && h.Run.At.Until(asked) < a.Once {
+			return h.Owner, true
+		}
+	}
+	h := m.histories.get(a.Locks[0])
+	run := h.last
+	if a.Retry {
+		run = h.good
+	}
+	if run != nil && run.At.Until(asked) < a.Once {
+		return run.Owner, true
+	}
+	return "", false
+}
+
+// skipWaiters ends the waiters of a lock whose work a run has taken over. The caller must call
+// grantWaiters.
+func (m *Machine) skipWaiters(name string) {
+	for _, w := range slices.Collect(m.Queue(name)) {
+		if owner, skip := m.ranFor(&w.Request, w.Asked); skip {
+			m.endWait(m.waits.byKey[uint64(w.Ticket)], EventWithdrawn, CauseSkipped)
+			m.events[len(m.events)-1].By = owner
+		}
+	}
+}
+
+// record remembers the run of a hold that has ended. The caller must call grantWaiters.
+func (m *Machine) record(h *Hold, cause Cause, exit Exit) {
+	if h.Run == nil || exit == ExitNotRun {
+		return
+	}
+	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
+	for _, name := range h.Locks {
+		hist := m.histories.get(name)
+		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
+		m.noteRun(hist, run)
+	}
+	m.histories.trim()
+}
+
+// recordLate adds the exit status to a run whose hold has ended before the release came. The
+// node of a host often reports the end of a command sooner than the command's wrapper does.
+func (m *Machine) recordLate(c Release) {
+	if _, known := c.Exit.Status(); !known {
+		return
+	}
+	for _, name := range c.Locks {
+		hist := m.histories.get(name)
+		i := slices.IndexFunc(hist.runs, func(r *Run) bool { return r.Fence == c.Fence && r.Owner == c.Owner })
+		if i >= 0 && hist.runs[i].Exit == ExitUnknown {
+			run := *hist.runs[i]
+			run.Exit = c.Exit
+			hist.runs = slices.Clone(hist.runs)
+			hist.runs[i] = &run
+			m.noteRun(hist, &run)
+		}
+	}
+}
+
+// noteRun stores a history that has a new or changed run. The caller must call grantWaiters.
+func (m *Machine) noteRun(hist history, run *Run) {
+	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
+		hist.last = run
+	}
+	good := run.Once && run.Exit == exitSuccess && (hist.good == nil || hist.good.Fence < run.Fence)
+	if good {
+		hist.good = run
+	}
+	m.histories.put(hist)
+	if good {
+		m.skipWaiters(hist.name)
+	}
+}
+
+func (m *Machine) checkRuns() error {
+	hs, schedules := &m.histories, 0
+	for _, h := range hs.unsorted() {
+		if h.window != 0 {
+			schedules++
+		}
+		if checkName(h.name) != nil || len(h.runs) > MaxRuns || h.window == 0 && (len(h.runs) == 0 || h.last != nil || h.good != nil) {
+			return fmt.Errorf("I21: the history of %s is invalid", brief(h.name))
+		}
+		for _, r := range append([]*Run{h.last, h.good}, h.runs...) {
+			if r != nil && (r.Fence == 0 || r.Fence > m.fence || r.At.Table > m.now || r.Once && h.window == 0) {
+				return fmt.Errorf("I21: a run of %s is in the future, or has no schedule", brief(h.name))
+			}
+		}
+	}
+	if schedules != hs.schedules || schedules > maxSchedules || len(hs.byName)-schedules > maxHistories {
+		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
+	}
+	for _, c := range m.holds.claims {
+		if h := c.hold; h.Run != nil && (h.Run.At.Table > m.now || h.Run.Once && (len(h.Locks) > 1 || hs.get(h.Locks[0]).window == 0)) {
+			return fmt.Errorf("I21: the run of fence %d is in the future, or has no schedule", h.Fence)
+		}
+	}
+	for _, c := range m.waits.claims {
+		w := c.wait
+		if _, skip := m.ranFor(&w.Request, w.Asked); skip || w.Request.Once > hs.get(w.Request.Locks[0]).window {
+			return fmt.Errorf("I21: ticket %d should have been skipped, or has no schedule", w.Ticket)
+		}
+	}
+	return nil
+}
