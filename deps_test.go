@@ -103,7 +103,7 @@ var layers = map[string]layer{
 	"cluster/internal/raftnet": {
 		ours:    []string{},
 		modules: []string{"github.com/hashicorp/go-hclog", "github.com/hashicorp/raft"},
-		why:     "it only carries Raft's messages",
+		why:     "it only carries Raft's messages, and counts elections",
 	},
 	"cluster/backup": {
 		ours:    []string{"cluster/api", "cluster/internal/datadir", "cluster/internal/raftstore", "cluster/internal/replica", "cluster/internal/view", "fsm", "internal/atomicfile"},
@@ -148,7 +148,7 @@ var layers = map[string]layer{
 		why:     "it calls the node by an interface",
 	},
 	"cluster/internal/clientport": {
-		ours:    []string{"cluster/internal/access", "cluster/internal/view", "fsm", "internal/streams", "transport"},
+		ours:    []string{"cluster/api", "cluster/internal/access", "cluster/internal/view", "fsm", "internal/streams", "transport"},
 		modules: []string{"github.com/hashicorp/go-hclog", "golang.org/x/sys"},
 		why:     "it calls the node by an interface",
 	},
@@ -198,7 +198,7 @@ var layers = map[string]layer{
 		why:     "it only distributes the node's data",
 	},
 	"cluster/internal/nodetest": {
-		ours: []string{"cluster/internal/feed", "fsm", "transport"},
+		ours: []string{"cluster/api", "cluster/internal/feed", "cluster/internal/view", "fsm", "transport"},
 		why:  "tests of the ports use it as a fake node, so it must not import package cluster",
 	},
 	"cluster/internal/view": {
@@ -219,6 +219,14 @@ var layers = map[string]layer{
 		ours:    []string{"freezer/checkpoint", "freezer/checkpoint/fencefile", "freezer/checkpoint/self", "internal/atomicfile", "internal/batch", "job"},
 		modules: []string{"golang.org/x/sys"},
 		why:     "it runs and saves a command, and only gets the lock's name and fence",
+	},
+	"internal/explain": {
+		ours: []string{"cluster/api", "transport"},
+		why:  "it only makes text, for lockersh and lockctl",
+	},
+	"internal/local": {
+		modules: []string{"golang.org/x/sys"},
+		why:     "it only finds and starts a server; lockersh must not link that server",
 	},
 	"internal/jsonname": {why: "it only converts text, for several packages"},
 	"internal/product":  {why: "it only has constants"},
@@ -278,7 +286,7 @@ var layers = map[string]layer{
 		why:     "it has a test that several commands share",
 	},
 	"cmd/lockersh": {
-		ours:    []string{"client", "freezer/checkpoint/fencefile", "getopt", "internal/batch", "internal/product", "job", "pidprobe", "transport"},
+		ours:    []string{"client", "freezer/checkpoint/fencefile", "getopt", "internal/batch", "internal/explain", "internal/local", "internal/product", "job", "pidprobe", "transport"},
 		modules: []string{"github.com/spf13/pflag", "golang.org/x/sys"},
 		why:     "it starts with every job, so it must stay small; lockersh-checkpoint has the code for checkpoints",
 	},
@@ -289,7 +297,7 @@ var layers = map[string]layer{
 	"cmd/...": {
 		ours: []string{
 			"client", "cmd/internal/freezing", "cluster", "cluster/api", "cluster/backup", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
-			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/keys", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
+			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/explain", "internal/keys", "internal/local", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
 		},
 		modules: []string{"*"},
 		why:     "a command only parses options, calls packages and sets the exit status; shared code belongs in a package",

@@ -26,6 +26,9 @@ func (e endpoint) String() string { return e.addr }
 
 // endpoints returns the addresses of the servers of o, in the order in which to try them.
 func (o *Options) endpoints() ([]endpoint, error) {
+	if o.Dial != nil {
+		return []endpoint{{addr: "the local socket"}}, nil
+	}
 	hosts := o.Hosts
 	if len(hosts) == 0 {
 		env := os.Getenv("IPCLOCKER_HOST")

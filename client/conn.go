@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -65,6 +67,9 @@ func newConn(nc net.Conn, at endpoint) *conn {
 }
 
 func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
+	if o.Dial != nil {
+		return o.Dial(ctx)
+	}
 	if at.network == "unix" {
 		d := net.Dialer{Timeout: o.ConnectTimeout}
 		return d.DialContext(ctx, at.network, at.addr)
@@ -203,7 +208,17 @@ func (c *conn) handshake(ctx context.Context) error {
 	if c.proto != 0 {
 		return nil
 	}
-	if err := c.send([]byte("proto 2\nVERSION\n\n")); err != nil {
+	return c.require(ctx)
+}
+
+// require returns ErrUnsupported unless the server has all the features. An older server does not
+// answer FEATURES, so VERSION follows it.
+func (c *conn) require(ctx context.Context, features ...string) error {
+	question := "proto 2\nVERSION\n\n"
+	if len(features) > 0 {
+		question = "proto 2\nFEATURES\nVERSION\n\n"
+	}
+	if err := c.send([]byte(question)); err != nil {
 		return err
 	}
 	timeout := time.After(answerTime)
@@ -212,6 +227,10 @@ func (c *conn) handshake(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
+		case r.Kind == transport.ReplyFeatures:
+			features = slices.DeleteFunc(features, func(f string) bool { return slices.Contains(strings.Fields(r.Text), f) })
+		case r.Kind == transport.ReplyVersion && len(features) > 0:
+			return fmt.Errorf("%w: the server at %v lacks the feature %q: upgrade it", ErrUnsupported, c.at, features[0])
 		case r.Kind == transport.ReplyVersion:
 			return nil
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil: // the server is full or stopping

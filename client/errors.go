@@ -40,8 +40,14 @@ var (
 	// id has replaced this one.
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
-	// ErrUnsupported is returned when a request needs a feature that a server of IPC::Locker
-	// does not have. Anchor also returns it with Options.TLS.
+	// ErrSkipped is returned by Lock with Options.Once when another run does the work.
+	ErrSkipped = errors.New("skipped")
+
+	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text has the cycle.
+	ErrDeadlock = errors.New("deadlock")
+
+	// ErrUnsupported is returned when a request needs a feature that the server does not
+	// have. Anchor also returns it with Options.TLS.
 	ErrUnsupported = errors.New("not supported")
 
 	// ErrClosed is returned by calls after Close.
@@ -75,6 +81,10 @@ func fromFault(f *transport.Fault) error {
 		return fmt.Errorf("%w: %s", ErrLost, shown)
 	case transport.WordSuperseded:
 		return ErrSuperseded
+	case transport.WordSkipped:
+		return fmt.Errorf("%w: %s", ErrSkipped, shown)
+	case transport.WordDeadlock:
+		return fmt.Errorf("%w: %s", ErrDeadlock, shown)
 	case transport.WordRefused:
 		return fmt.Errorf("%w: %s", ErrRefused, shown)
 	}

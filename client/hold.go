@@ -61,7 +61,8 @@ type hold struct {
 	lost chan Loss // closed when the keeper has ended
 	loss atomic.Pointer[Loss]
 
-	released bool // an UNLOCK for this hold may have reached a server
+	released bool           // an UNLOCK for this hold may have reached a server
+	exit     transport.Exit // for that UNLOCK
 
 	stop context.CancelFunc
 	done chan struct{}

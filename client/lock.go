@@ -40,6 +40,9 @@ func (l *Locker) Lock(ctx context.Context) error {
 	}
 	l.waitedFor.Store(nil)
 	a := &attempt{Locker: l, retries: l.retries()}
+	if l.opts.Once > 0 {
+		a.began = bootTime()
+	}
 	if a.id = l.opts.Request; a.id == [16]byte{} {
 		rand.Read(a.id[:])
 		a.ownID = true
@@ -91,6 +94,7 @@ type attempt struct {
 	id      [16]byte
 	ownID   bool           // only this attempt uses this id; the field turn counts its requests
 	turn    uint64         // the number of the latest request; 0 without ownID
+	began   time.Duration  // with Options.Once: when Lock was called, on CLOCK_BOOTTIME
 	until   time.Time      // end of the wait; zero if there is no limit
 	queued  bool           // our request is, or may be, queued at the current server
 	waited  bool           // Hooks.Waiting has been called
@@ -124,6 +128,11 @@ func (a *attempt) closeSilent() {
 // ask asks one server and waits for its answer. After a grant, a.hold owns the connection.
 // Otherwise the caller owns it.
 func (a *attempt) ask(ctx context.Context, c *conn) error {
+	if features := a.opts.features(); features != nil {
+		if err := c.require(ctx, features...); err != nil {
+			return err
+		}
+	}
 	if a.opts.needProto2() {
 		if err := c.handshake(ctx); err != nil {
 			return err
@@ -179,6 +188,10 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			if a.opts.Hooks.Place != nil {
 				a.opts.Hooks.Place(r.Place)
 			}
+		case transport.ReplyDeadlock:
+			if a.opts.Hooks.Deadlock != nil {
+				a.opts.Hooks.Deadlock(transport.Printable(r.Text))
+			}
 		case transport.ReplyCheck:
 			a.reportIfDead(ctx, c, r)
 		case transport.ReplyMoved:
@@ -198,6 +211,11 @@ func (a *attempt) request() *transport.Request {
 	q.ID, q.Turn = a.id, a.turn
 	q.Start, q.Boot = a.start, a.boot
 	q.Lease = a.opts.Lease
+	o := &a.opts
+	q.Extras = transport.Extras{Priority: o.Priority, Record: o.Record, Once: o.Once, Retry: o.Retry, Inside: o.Inside, NoDeadlock: o.FailOnDeadlock}
+	if o.Once > 0 {
+		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
+	}
 	if a.opts.All {
 		q.Choice = transport.ChoiceAll
 	}
@@ -319,7 +337,7 @@ func (a *attempt) withdrawByNewConn() {
 	_ = a.tryEachOnce(ctx, dial, func(c *conn) error {
 		defer c.close()
 		q := a.newRequest(transport.VerbUnlock)
-		q.ID = a.id
+		q.ID, q.Exit.NotRun = a.id, a.opts.Record || a.opts.Once > 0
 		_, err := c.exchange(ctx, &q, nil)
 		return err
 	})

@@ -136,13 +136,31 @@ func (l *Locker) Lost() <-chan Loss {
 // had already ended. Another client may have had the lock since then. It returns ErrUncertain
 // if the hold has ended, but it is unknown whether Unlock ended it. After any other error, the
 // hold may or may not have ended. Locked then returns false, and Unlock can be called again.
-func (l *Locker) Unlock(ctx context.Context) error {
+func (l *Locker) Unlock(ctx context.Context) error { return l.unlockWith(ctx, transport.Exit{}) }
+
+// Finish is Unlock for a run (Options.Record or Options.Once). It also reports the exit status.
+func (l *Locker) Finish(ctx context.Context, status uint8) error {
+	return l.unlockWith(ctx, transport.Exit{Known: true, Status: status})
+}
+
+// Undo is Unlock for a run whose work has not begun. The hold then does not count as a run.
+func (l *Locker) Undo(ctx context.Context) error {
+	return l.unlockWith(ctx, transport.Exit{NotRun: true})
+}
+
+func (l *Locker) unlockWith(ctx context.Context, exit transport.Exit) error {
 	if err := l.lockMutex(ctx); err != nil {
 		return err
 	}
 	defer l.unlockMutex()
+	if l.held != nil && exit != (transport.Exit{}) {
+		l.held.exit = exit
+	}
 	return l.unlock(ctx)
 }
+
+// reportTime is how long Finish tries to report the exit status of a hold that has ended.
+const reportTime = time.Second
 
 func (l *Locker) unlock(ctx context.Context) error {
 	h := l.held
@@ -152,6 +170,12 @@ func (l *Locker) unlock(ctx context.Context) error {
 	l.current.Store(nil)
 	h.stopKeeper()
 	if h.hasLost() {
+		if h.exit.Known && h.loss.Load().Cause == CauseProcess {
+			// The cluster has noticed the end of the command, but does not know its status.
+			ctx, cancel := context.WithTimeout(ctx, reportTime)
+			defer cancel()
+			_ = l.release(ctx, h)
+		}
 		if h.conn != nil {
 			h.conn.close() // normally the connection that reported the loss
 		}
@@ -184,7 +208,7 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 			}
 		}()
 		q := l.newRequest(transport.VerbUnlock)
-		q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
+		q.Locks, q.Fence, q.ID, q.Exit = h.Locks, h.Fence, h.ID, h.exit
 		if h.proto == 1 {
 			q.Proto = 1
 		}

@@ -2,11 +2,13 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"os"
 	"time"
 
@@ -57,6 +59,8 @@ type Options struct {
 	KeyFile string
 	// TLS, if not nil, encrypts TCP connections with the caller's own settings.
 	TLS *tls.Config
+	// Dial, if not nil, opens all connections. Hosts, Port, Family and all keys are then ignored.
+	Dial func(context.Context) (net.Conn, error)
 
 	// ConnectTries is how often the client tries the whole list of servers. Between two tries
 	// it pauses for a random time from ConnectDelay to twice ConnectDelay. If ConnectTries is
@@ -105,6 +109,22 @@ type Options struct {
 	// With NeedFence, Lock returns ErrUnsupported if the server gives no fencing tokens.
 	NeedFence bool
 
+	// Priority is from -10,000 to 10,000. The request is queued as if it had come that many
+	// minutes earlier.
+	Priority int32
+	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
+	Record bool
+	// If Once is not 0, Lock returns ErrSkipped if another run with Once began less than that
+	// time before the call of Lock, or later. It needs one exclusive lock, and implies Record.
+	// With Retry, only a run that has finished with status 0 counts.
+	Once  time.Duration
+	Retry bool
+	// Inside names up to 16 holds that cannot end before this request is granted. If the request
+	// closes a cycle of such holds, Hooks.Deadlock is called. With FailOnDeadlock, Lock returns
+	// ErrDeadlock instead.
+	Inside         []transport.Outer
+	FailOnDeadlock bool
+
 	// With KeepOnClose, the lock stays held after Close. It ends with its process if
 	// Autounlock is set, or when its limit or lease has passed.
 	KeepOnClose bool
@@ -129,6 +149,7 @@ type Hooks struct {
 	Broke    func(owner string)                   // owner's hold has been broken
 	Retry    func(delay time.Duration, err error) // no server is available; the client tries again after delay
 	Down     func(err error)                      // no server is available; the client gives up
+	Deadlock func(cycle string)                   // the request waits in a cycle: see Options.Inside
 
 	// Renewed gets the time at which the lease ends, on CLOCK_BOOTTIME. It is called after the
 	// grant and after each renewal. It runs in the goroutine that renews the lease, so it must
@@ -158,6 +179,9 @@ func (o *Options) setDefaults() error {
 	if err := o.validate(); err != nil {
 		return err
 	}
+	if o.Dial != nil {
+		return nil
+	}
 	return o.loadCredentials()
 }
 
@@ -180,6 +204,14 @@ func (o *Options) validate() error {
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
 	case o.HoldLimit < 0 || o.Lease < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
 		return errors.New("a time limit, a pause or a number of tries is negative")
+	case o.Priority < -transport.MaxPriority || o.Priority > transport.MaxPriority:
+		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", o.Priority, transport.MaxPriority)
+	case o.Once < 0 || o.Once == 0 && o.Retry:
+		return errors.New("running once needs a time above 0")
+	case o.Once > 0 && (len(o.Locks) > 1 || o.Shared || o.Slots > 0):
+		return errors.New("running once needs exactly one lock, which is neither shared nor has slots")
+	case len(o.Inside) > transport.MaxInside:
+		return fmt.Errorf("%d inherited holds are too many: one request can name at most %d", len(o.Inside), transport.MaxInside)
 	case o.Lease > 0 && o.Lease < minLease:
 		return fmt.Errorf("a lease of %v is too short, because an election may take longer: use at least %v", o.Lease, minLease)
 	}
@@ -204,6 +236,20 @@ func checkWord(what, s string) error {
 // skips the lines of version 2, and would understand a different request.
 func (o *Options) needProto2() bool {
 	return o.Shared || o.Slots > 0 || (o.All && len(o.Locks) > 1) || o.Lease > 0 || o.NeedFence
+}
+
+// features returns the features without which a server would understand a different request.
+func (o *Options) features() (list []string) {
+	if o.Priority != 0 {
+		list = append(list, transport.FeaturePriority)
+	}
+	if o.Once > 0 {
+		list = append(list, transport.FeatureRuns)
+	}
+	if o.FailOnDeadlock && len(o.Inside) > 0 {
+		list = append(list, transport.FeatureDeadlock)
+	}
+	return list
 }
 
 // printTo sets the hooks Waiting, Obtained, Broke and Retry if they are nil. They then print

@@ -135,6 +135,36 @@ func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 	return fences, nil
 }
 
+// Why describes the holders, the queue and the last runs of a lock. Names that are not UTF-8 are in
+// the form of [transport.ToUTF8]. It may be called while Lock waits.
+func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) {
+	if err := checkWord("lock name", lock); err != nil {
+		return why, err
+	}
+	q := l.newRequest(transport.VerbWhy)
+	q.Locks = []string{lock}
+	err = l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
+		defer c.close()
+		if err := c.require(ctx, transport.FeatureWhy); err != nil {
+			return err
+		}
+		if err := c.request(&q); err != nil {
+			return err
+		}
+		for timeout := time.After(answerTime); ; {
+			switch r, err := c.next(ctx, timeout); {
+			case err != nil:
+				return err
+			case r.Kind == transport.ReplyWhy:
+				return json.Unmarshal([]byte(r.Text), &why)
+			case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
+				return fromFault(r.Status.Fault)
+			}
+		}
+	})
+	return why, err
+}
+
 // BreakLock ends all holds of the locks, and returns their owners. If the answer is lost,
 // BreakLock does not ask again, because a second request could break the lock of the next
 // owner. The error then says that the locks may have been broken.

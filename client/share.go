@@ -61,6 +61,9 @@ var errNoStreams = errors.New("the server does not know streams")
 // connect opens a connection for requests of a Locker, or a stream of the connection that the
 // Lockers of this process share.
 func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
+	if o.Dial != nil {
+		return dial(ctx, at, o)
+	}
 	p := place{at, o.TLS, o.creds}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()

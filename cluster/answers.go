@@ -82,6 +82,10 @@ func (n *Node) answerers() map[byte]answerer {
 		peerwire.AskReport: inJSON(n.ReportOf),
 		peerwire.AskHolds:  inJSON(n.holds),
 		peerwire.AskToken:  inJSON(n.token),
+		peerwire.AskFormat: server(inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return n.usedFormat(ctx) })),
+		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
+			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
+		}),
 
 		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
 		peerwire.AskRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),

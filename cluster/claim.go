@@ -17,6 +17,7 @@ import (
 type Claim struct {
 	pending     *pendingRequests
 	request     fsm.Acquire // for an attached hold, only Owner is set
+	made        time.Time   // when the request arrived
 	attach      bool        // made by Attach: the hold belongs to an earlier request, so the node must not end it if this request is refused
 	ask         fsm.Ask     // the number of the latest request; it changes when the node joins again
 	notify      func(fsm.Event)
@@ -28,13 +29,13 @@ type Claim struct {
 	undone      chan struct{} // closed when the cluster has undone the request; nil until the cluster is asked to
 }
 
-// Acquire asks for locks. The result is Granted, Queued, Busy, Superseded or Refused. After
-// Queued, notify is called once, with EventGranted, EventWithdrawn or EventSuperseded. After a
-// grant, it is called at most once, with EventReleased, EventSuspended or EventSuperseded. It
-// is not called when the owner itself releases the lock. notify must not block, and it may be
-// called before Acquire returns. If err is not nil, the node undoes the request.
+// Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
+// Refused. After Queued, notify is called once, with EventGranted, EventWithdrawn or
+// EventSuperseded. After a grant, it is called at most once, with EventReleased, EventSuspended or
+// EventSuperseded. It is not called when the owner itself releases the lock. notify must not
+// block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
 func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
-	c := &Claim{pending: n.pending, request: a, notify: notify}
+	c := &Claim{pending: n.pending, request: a, made: time.Now(), notify: notify}
 	res, err := n.submit(ctx, a, c)
 	if err != nil {
 		c.Cancel()
@@ -115,7 +116,7 @@ func (p *pendingRequests) undo(c *Claim) {
 	c.undone = undone
 	undo := &call{command: fsm.Withdraw{Ask: c.ask}, finish: func(fsm.Ask, fsm.Result) { close(undone) }}
 	if c.renewed {
-		undo.command = fsm.Release{Owner: c.request.Owner, ID: c.request.ID, Fence: c.fence}
+		undo.command = fsm.Release{Owner: c.request.Owner, ID: c.request.ID, Fence: c.fence, Exit: c.request.Undone()}
 	}
 	p.unnumbered = append(p.unnumbered, undo)
 }
@@ -229,11 +230,14 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
+	c.request.NoDeadlock = false // it has waited before, so another request has closed the cycle
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
 			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence})
 		case fsm.Queued:
+		case fsm.Skipped:
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
 		case fsm.Superseded:
 			c.notify(fsm.Event{Kind: fsm.EventSuperseded, Ask: ask, Owner: c.request.Owner})
 		default:
@@ -418,6 +422,15 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	// would reconnect and send the command again, without end.
 	if err := fsm.Validate(cmd); err != nil {
 		return fsm.Result{Code: fsm.Refused, Reason: err.Error()}, nil
+	}
+	if fsm.NeedsRuns(cmd) {
+		var refusal error
+		if cmd, refusal, err = n.fitFormat(ctx, cmd); refusal != nil {
+			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error()}, err
+		}
+		if a, ok := cmd.(fsm.Acquire); ok && claim != nil {
+			claim.request = a
+		}
 	}
 	if d := n.pending.leaderless(); d > n.cfg.NoLeaderGrace {
 		return fsm.Result{}, n.noLeader()

@@ -7,9 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // commandWait bounds the wait for another node's answer about commands. Older releases give none.
@@ -47,22 +50,23 @@ func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	return lines
 }
 
-// ownCommands returns the command lines of the processes on this host. The kernel makes the read
-// of a command line wait while the memory of its process is locked, possibly for ever. So the
-// reads have a goroutine that nothing waits for, and there is only one such goroutine at a time.
+// ownCommands returns the command lines of the processes on this host.
 func (n *Node) ownCommands(list []fsm.Process) []string {
-	timeout := time.NewTimer(commandWait / 2)
-	defer timeout.Stop()
-	select {
-	case n.readsCommands <- struct{}{}:
-		read := make(chan []string, 1)
-		go func() { read <- n.liveness.Place().Commands(list); <-n.readsCommands }()
-		select {
-		case lines := <-read:
-			return lines
-		case <-timeout.C:
-		}
-	case <-timeout.C:
+	return n.commandLines.Read(n.liveness.Place(), list, commandWait/2)
+}
+
+// Why describes the holders, the queue and the last runs of a lock. Of a long queue, it lists the
+// first waiters, and those whose owners end with the text in asker. The read is linearizable.
+func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
+	if n.replica == nil {
+		q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}
+		return decoded[api.Why](n.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
 	}
-	return make([]string, len(list))
+	r, err := n.catchUp(ctx)
+	if err != nil {
+		return api.Why{}, err
+	}
+	var l *view.Lock
+	n.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.now, lock, asker) })
+	return l.Why(time.Now(), func(list []fsm.Process) []string { return n.Commands(ctx, list) }), nil
 }

@@ -163,6 +163,8 @@ type Config struct {
 
 	// Logger is required.
 	Logger hclog.Logger
+
+	wallClock func() time.Time // tests give each node its own
 }
 
 // The values of Config.LogStore.
@@ -226,6 +228,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.LogStore == "" {
 		c.LogStore = LogStoreWAL
+	}
+	if c.wallClock == nil {
+		c.wallClock = time.Now
 	}
 	c.LongWait = cmp.Or(c.LongWait, time.Hour)
 	c.Backups.Every, c.Backups.Keep = cmp.Or(c.Backups.Every, time.Hour), cmp.Or(c.Backups.Keep, 48)

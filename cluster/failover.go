@@ -2,44 +2,15 @@ package cluster
 
 import (
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-const (
-	// electionEvery is the shortest time between two elections that this node starts because
-	// the leader's process has ended.
-	electionEvery = 5 * time.Second
-
-	// candidateGap is how much longer each voter waits than the voter before it, until it starts
-	// an election. So the voters do not split the vote. The gap is long enough for an election
-	// on a busy machine.
-	candidateGap = 150 * time.Millisecond
-)
-
-// electionLimiter keeps the node from starting elections too often.
-type electionLimiter struct {
-	mu   sync.Mutex
-	last time.Time
-
-	lost   string // id of the last leader that Raft has forgotten
-	lostAt time.Time
-}
-
-func (s *electionLimiter) noteLost(leader string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lost, s.lostAt = leader, time.Now()
-}
-
-// justLost reports whether a server was the leader until a moment ago.
-func (s *electionLimiter) justLost(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.lost == id && time.Since(s.lostAt) < candidateGap
-}
+// candidateGap is how much longer each voter waits than the voter before it, until it starts an
+// election. So the voters do not split the vote. The gap is long enough for an election on a busy
+// machine.
+const candidateGap = 150 * time.Millisecond
 
 // serverDied is called when a server's process has ended. The node knows that because the
 // server's port refuses connections, or because another process answers there. If that server
@@ -52,7 +23,7 @@ func (s *electionLimiter) justLost(id string) bool {
 func (n *Node) serverDied(id string) {
 	// Another voter may have noticed the death first. Its request for votes makes Raft forget
 	// the leader. That voter may lose, so this one must still stand.
-	if lead := n.leader().ID; n.raft == nil || lead != id && (lead != "" || !n.elections.justLost(id)) {
+	if lead := n.leader().ID; n.raft == nil || lead != id && (lead != "" || !n.elections.LostWithin(id, candidateGap)) {
 		return
 	}
 	var voters []string
@@ -69,16 +40,6 @@ func (n *Node) serverDied(id string) {
 	n.run(func() { n.standForElection(id, time.Duration(rank)*candidateGap) })
 }
 
-func (s *electionLimiter) allow() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.last.IsZero() && time.Since(s.last) < electionEvery {
-		return false
-	}
-	s.last = time.Now()
-	return true
-}
-
 // standForElection waits, and then makes this node a candidate if there is no new leader.
 func (n *Node) standForElection(dead string, delay time.Duration) {
 	timer := time.NewTimer(delay)
@@ -88,7 +49,7 @@ func (n *Node) standForElection(dead string, delay time.Duration) {
 		return
 	case <-timer.C:
 	}
-	if _, id := n.raft.LeaderWithID(); id != "" && string(id) != dead || n.raft.State() != raft.Follower || !n.elections.allow() {
+	if _, id := n.raft.LeaderWithID(); id != "" && string(id) != dead || n.raft.State() != raft.Follower || !n.elections.Allow() {
 		return
 	}
 	n.log.Info("the leader's process has ended: starting an election", "leader", dead)

@@ -3,9 +3,12 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -20,6 +23,7 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
+	lead.stamps.Store(shared >= fsm.FormatRuns) // first, because a follower may use the format before this node does
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
 	} // after an error, the next round tries again
@@ -31,6 +35,42 @@ func (n *Node) format() (f uint64) {
 		n.replica.View(func(m *fsm.Machine) { f = m.Format() })
 	}
 	return f
+}
+
+// formatWait is how long a request waits for the format that it needs. The leader begins to use a
+// format a second or two after the last node was upgraded.
+const formatWait = 3 * time.Second
+
+// fitFormat returns a command that the leader can read, or the reason to refuse the command.
+func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
+	plain, refusal := fsm.WithoutRuns(c)
+	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
+		switch format, err := n.usedFormat(ctx); {
+		case format >= fsm.FormatRuns:
+			return c, nil, nil
+		case refusal == nil:
+			return plain, nil, nil
+		case err != nil || ctx.Err() != nil || time.Now().After(until):
+			return nil, refusal, cmp.Or(err, ctx.Err())
+		}
+	}
+}
+
+// usedFormat returns the format that the cluster uses. A cluster never returns to an earlier
+// format, so usedFormat asks the leader only until the format is the latest.
+func (n *Node) usedFormat(ctx context.Context) (uint64, error) {
+	if f := max(n.format(), n.heardFormat.Load()); f == fsm.LatestFormat {
+		return f, nil
+	}
+	if n.replica != nil {
+		_, err := n.catchUp(ctx)
+		return n.format(), err
+	}
+	f, err := decoded[uint64](n.askServer(ctx, peerwire.AskFormat, nil))
+	if n.heardFormat.Store(f); errors.As(err, new(remoteError)) {
+		return 1, nil // the leader's release does not know the question
+	}
+	return f, err
 }
 
 // closeOutdated closes the connections of nodes that do not know the format that the cluster uses.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -102,6 +101,8 @@ func (n *Node) serveTerm(ctx context.Context) {
 	n.replica.View(func(m *fsm.Machine) { base = m.Now() })
 	known := n.syncConnected(base)
 	lead := newLeaderTerm(n.raft, term, base)
+	lead.wallClock = n.cfg.wallClock
+	lead.stamps.Store(n.format() >= fsm.FormatRuns)
 	lead.refuse = func(c fsm.Command) (string, bool) { return n.refuse(lead, c) }
 	lead.reads = &readindex.Checker{
 		Committed: n.committed,
@@ -115,6 +116,9 @@ func (n *Node) serveTerm(ctx context.Context) {
 	jobs.Go(func() { n.trackConnections(ctx, lead, known) })
 	jobs.Go(func() { n.reconcileMembers(ctx, lead) })
 	jobs.Go(func() { n.poll(ctx, lead) })
+	if base == 0 { // a new cluster: its first requests should not have to do without the latest format
+		n.useLatestFormat(ctx, lead)
+	}
 	n.leading.Store(lead)
 	n.reroute()
 	n.log.Info("leading", "term", term)
@@ -225,24 +229,15 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 }
 
 // refuse returns the reason why this leader cannot accept a command now, or "" if it can: see
-// veto.
+// veto. It accepts a repeated request even with a full disk. Otherwise a waiter whose node has
+// stopped could not ask again at another node, and would lose its place in the queue.
 func (n *Node) refuse(lead *leaderTerm, c fsm.Command) (reason string, soon bool) {
-	if a, ok := c.(fsm.Acquire); !ok || !n.space.IsLow() || n.isRepeated(a) {
+	accept := true
+	if a, ok := c.(fsm.Acquire); ok && n.space.IsLow() {
+		n.replica.View(func(m *fsm.Machine) { accept = m.Repeats(a) })
+	}
+	if accept {
 		return "", false
 	}
 	return fmt.Sprintf("the disk of leader %s is nearly full: new locks are refused until it has space", n.cfg.Name), n.space.MayHandOver(lead.from)
-}
-
-// isRepeated reports whether the client already holds one of the locks, or already waits with the
-// same request. The request then adds no hold and no waiter to the table. A waiter whose node has
-// stopped must be able to ask again at another node: otherwise it loses its place in the queue.
-func (n *Node) isRepeated(a fsm.Acquire) (repeated bool) {
-	n.replica.View(func(m *fsm.Machine) {
-		if ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks); ok {
-			hold, wait := m.Claim(ask)
-			repeated = hold != nil || a.Block && a.Choice == wait.Request.Choice && a.Mode == wait.Request.Mode &&
-				a.Slots == wait.Request.Slots && slices.Equal(a.Locks, wait.Request.Locks)
-		}
-	})
-	return repeated
 }

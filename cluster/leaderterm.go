@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,8 +23,8 @@ const (
 	// snapshot is taken.
 	maxEntry = 64 << 10
 
-	// entryHead is the largest size of an entry without its commands: a version and two numbers.
-	entryHead = 1 + 2*binary.MaxVarintLen64
+	// entryHead is the largest size of an entry without its commands: a version and three numbers.
+	entryHead = 1 + 3*binary.MaxVarintLen64
 
 	// maxBatch is the largest number of commands in one entry. The table's decoder has the
 	// same limit.
@@ -57,6 +58,9 @@ type leaderTerm struct {
 	term uint64
 	base fsm.Millis // the table's time when the term began
 	from time.Time  // when the term began, on the monotonic clock
+
+	wallClock func() time.Time
+	stamps    atomic.Bool // all servers can read entries with a Unix time
 
 	refuse  veto
 	reads   *readindex.Checker
@@ -214,7 +218,11 @@ func (t *leaderTerm) entry(batch []proposal) []byte {
 	for _, p := range batch {
 		size += len(p.encoded)
 	}
-	b := fsm.AppendEntryHead(make([]byte, 0, size), t.now(), len(batch))
+	var unix fsm.Millis
+	if t.stamps.Load() {
+		unix = fsm.Millis(max(t.wallClock().UnixMilli(), 0))
+	}
+	b := fsm.AppendUnixEntryHead(make([]byte, 0, size), t.now(), unix, len(batch))
 	for _, p := range batch {
 		b = append(b, p.encoded...)
 	}

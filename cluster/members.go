@@ -81,7 +81,7 @@ func (m *membership) addServers(ctx context.Context) {
 	m.commit = n.raft.CommitIndex()
 	for _, g := range near {
 		id, addr := raft.ServerID(g.ID), raft.ServerAddress(g.Addr)
-		if _, removed := gone.get(g.ID); removed || ctx.Err() != nil {
+		if _, removed := gone.Get(g.ID); removed || ctx.Err() != nil {
 			continue
 		}
 		var err error

@@ -101,7 +101,8 @@ type Node struct {
 	routeChanged  chan struct{} // closed and replaced when knownLeader or route changes
 	endReload     func()        // ends the latest comparison with the table: see reload
 	rests         atomic.Bool   // some link may rest: see pings.go
-	readsCommands chan struct{} // holds a token while command lines are read
+	commandLines  liveness.CommandReader
+	heardFormat   atomic.Uint64 // an agent: the format that the cluster uses, or an earlier one
 	openQuestions atomic.Int64  // questions to servers that are not answered yet
 
 	timers  sync.Pool // for submit, which reuses them; each node has its own pool, because a simulation has its own clock, and its timers do not work outside it
@@ -136,7 +137,7 @@ type Node struct {
 	snapshotting  atomic.Bool                 // a snapshot is being taken
 	space         raftstore.Space
 	diskWrites    health.Mean
-	elections     electionLimiter
+	elections     raftnet.Elections
 	adminBusy     chan struct{} // holds a token while a command about membership or leadership runs
 }
 
@@ -158,23 +159,22 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("get this host's name: %w", err)
 	}
 	n := &Node{
-		cfg:           cfg,
-		log:           cfg.Logger,
-		boot:          datadir.NewID(),
-		host:          host,
-		started:       time.Now(),
-		opened:        make(chan struct{}),
-		done:          make(chan struct{}),
-		links:         make(map[string]*linkRun),
-		routeChanged:  make(chan struct{}),
-		pending:       newPendingRequests(cfg.Name),
-		peers:         newPeers(),
-		events:        feed.New(),
-		applied:       make(chan struct{}, 1),
-		termsOver:     make(chan struct{}),
-		endReload:     func() {},
-		readsCommands: make(chan struct{}, 1),
-		adminBusy:     make(chan struct{}, 1),
+		cfg:          cfg,
+		log:          cfg.Logger,
+		boot:         datadir.NewID(),
+		host:         host,
+		started:      time.Now(),
+		opened:       make(chan struct{}),
+		done:         make(chan struct{}),
+		links:        make(map[string]*linkRun),
+		routeChanged: make(chan struct{}),
+		pending:      newPendingRequests(cfg.Name),
+		peers:        newPeers(),
+		events:       feed.New(),
+		applied:      make(chan struct{}, 1),
+		termsOver:    make(chan struct{}),
+		endReload:    func() {},
+		adminBusy:    make(chan struct{}, 1),
 	}
 	n.answers = n.answerers()
 	n.ctx, n.cancel = context.WithCancelCause(context.WithoutCancel(ctx))

@@ -45,7 +45,7 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		n := &Node{
 			log: testLogger("fuzz"), pending: newPendingRequests("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
-			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), readsCommands: make(chan struct{}, 1), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
+			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
 		}
 		n.ctx, n.cancel = context.WithCancelCause(context.Background())
 		must(t, n.openLiveness())

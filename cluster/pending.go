@@ -121,14 +121,16 @@ func (p *pendingRequests) abandon(c *call) {
 }
 
 func (p *pendingRequests) send(c *call) {
-	if p.route != nil {
-		c.sent++
-		p.route.send(fsm.Proposal{
-			Ask:     fsm.Ask{Node: p.node, Seq: c.seq},
-			Floor:   p.floor,
-			Command: c.command,
-		})
+	if p.route == nil {
+		return
 	}
+	command := c.command
+	if a, ok := command.(fsm.Acquire); ok && a.Once != 0 && c.claim != nil {
+		a.Age += fsm.Millis(time.Since(c.claim.made).Milliseconds())
+		command = a
+	}
+	c.sent++
+	p.route.send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})
 }
 
 func (p *pendingRequests) sendJoin() {

@@ -272,19 +272,7 @@ func (n *Node) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &endingConn{Conn: conn, stop: context.AfterFunc(n.ctx, func() { _ = conn.Close() })}, nil
-}
-
-// endingConn is a connection that is also closed when the node stops.
-type endingConn struct {
-	net.Conn
-	stop func() bool
-}
-
-// Close implements net.Conn.
-func (c *endingConn) Close() error {
-	c.stop()
-	return c.Conn.Close()
+	return raftnet.CloseWith(n.ctx, conn), nil
 }
 
 // serverAddress returns the present address of a server. The server may have moved since addr

@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -50,13 +51,13 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 		return adminReply{AskNext: errNotLeading.Error()}
 	}
 	gone := n.removed()
-	list := slices.DeleteFunc(n.namedServers(), func(s namedServer) bool { return !s.Member && gone.isComplete(string(s.ID)) })
+	list := slices.DeleteFunc(n.namedServers(), func(s namedServer) bool { return !s.Member && gone.IsComplete(string(s.ID)) })
 	target, err := n.toRemove(list, gone, q.Node)
 	if err != nil {
 		return adminReply{Refused: err.Error()}
 	}
 	reply := adminReply{ID: string(target.ID), Name: target.Name, Addr: string(target.Address)}
-	if !target.Member && gone.isComplete(reply.ID) {
+	if !target.Member && gone.IsComplete(reply.ID) {
 		return reply
 	}
 	if target.Member {
@@ -90,7 +91,7 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 }
 
 // toRemove finds the server that an operator wants to remove. It may be removed already.
-func (n *Node) toRemove(list []namedServer, gone removals, what string) (namedServer, error) {
+func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) (namedServer, error) {
 	target, err := findServer(list, what)
 	if err == nil {
 		return target, nil
@@ -99,7 +100,7 @@ func (n *Node) toRemove(list []namedServer, gone removals, what string) (namedSe
 	for _, s := range list {
 		ambiguous = ambiguous || s.hasName(what)
 	}
-	if c, ok := gone.find(what); ok && !ambiguous {
+	if c, ok := gone.Find(what); ok && !ambiguous {
 		s := raft.Server{ID: raft.ServerID(c.ID), Address: raft.ServerAddress(c.Addr)}
 		return namedServer{Server: s, Name: c.Name}, nil
 	}
@@ -159,40 +160,10 @@ func (t *leaderTerm) recordRemoval(ctx context.Context, c fsm.RemoveServer) erro
 	return err
 }
 
-// removals are the servers that were removed from the cluster, or are still to be removed.
-type removals []fsm.RemoveServer
-
 // removed returns the removals that this server's replica knows. On an agent, there are none.
-func (n *Node) removed() (list removals) {
+func (n *Node) removed() (list replica.Removals) {
 	if n.replica != nil {
 		n.replica.View(func(m *fsm.Machine) { list = m.Removed() })
 	}
 	return list
-}
-
-func (r removals) get(id string) (fsm.RemoveServer, bool) {
-	i := slices.IndexFunc(r, func(c fsm.RemoveServer) bool { return c.ID == id })
-	if i < 0 {
-		return fsm.RemoveServer{}, false
-	}
-	return r[i], true
-}
-
-func (r removals) isComplete(id string) bool {
-	c, ok := r.get(id)
-	return ok && c.Out
-}
-
-// find returns a removed server. The parameter what is the server's id, name or address. If
-// several removed servers had that name or address, find returns the latest.
-func (r removals) find(what string) (fsm.RemoveServer, bool) {
-	if c, ok := r.get(what); ok {
-		return c, true
-	}
-	for _, c := range slices.Backward(r) {
-		if what != "" && (c.Name == what || c.Addr == what) {
-			return c, true
-		}
-	}
-	return fsm.RemoveServer{}, false
 }

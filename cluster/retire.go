@@ -27,7 +27,7 @@ func (n *Node) tellRemoved() {
 	n.peers.mu.Lock()
 	defer n.peers.mu.Unlock()
 	for p := range n.peers.all {
-		if gone.isComplete(p.hello.ID) {
+		if gone.IsComplete(p.hello.ID) {
 			p.out.Send(peerwire.FrameRemoved, cluster)
 		}
 	}

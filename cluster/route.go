@@ -46,7 +46,7 @@ func (n *Node) setLeader(p peerwire.Leader) {
 		return
 	}
 	if p.ID == "" && n.knownLeader.ID != "" {
-		n.elections.noteLost(n.knownLeader.ID)
+		n.elections.NoteLost(n.knownLeader.ID)
 	}
 	n.knownLeader = p
 	n.mu.Unlock()
@@ -126,6 +126,7 @@ func (n *Node) leaderLink() *link {
 
 // linkUp is called by a link when it has connected.
 func (n *Node) linkUp(l *link, w peerwire.Welcome) {
+	n.heardFormat.Store(0) // the server may belong to a cluster that was restored from an old backup
 	n.heardLeader(w.Leader)
 	n.reroute()
 	n.reloadIfAgent()

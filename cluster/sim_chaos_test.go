@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport/pipenet"
@@ -120,6 +121,7 @@ func (c *chaos) boot(id string) {
 			cfg.Servers, cfg.BootstrapExpect, cfg.Join = nil, 1, []string{"any server"}
 		}
 		cfg.liveServers = c.nearby
+		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(id)) }
 	}
 	n.Node = c.start(id)
 	if n.raft != nil {
@@ -333,7 +335,10 @@ func (c *chaos) settle() {
 	written := c.leader().replica.AppliedIndex()
 	time.Sleep(3 * time.Second)
 	if now := c.leader().replica.AppliedIndex(); now != written {
-		c.check.fail("the idle cluster wrote %d log entries in 3 s, want none", now-written)
+		var last raft.Log
+		_ = c.leader().entries.GetLog(now, &last) // if it fails, the message has an empty entry
+		e, _ := fsm.DecodeEntry(last.Data)
+		c.check.fail("the idle cluster wrote %d log entries in 3 s, want none; the last one is %#v", now-written, e)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -236,7 +236,7 @@ func TestSimulatedRemovalIsCompleted(t *testing.T) {
 			done()
 			n := c.nodes[victim]
 			c.await(victim+" to end", func() bool { return hasEnded(n) })
-			if _, member := c.vote(victim); member || !c.leader().removed().isComplete(victim) {
+			if _, member := c.vote(victim); member || !c.leader().removed().IsComplete(victim) {
 				t.Errorf("after %d steps: %s is a member: %v, want false; removed servers: %+v", steps, victim, member, c.leader().removed())
 			}
 			c.boot(lead.id)

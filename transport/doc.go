@@ -35,6 +35,10 @@
 //	HOLDS    "hold JSON" and "waiter JSON" lines, and a blank line
 //	PING     "pong"
 //	ANCHOR   "anchored FENCE": see below
+//	FEATURES "features WORD ...": what the server can do beyond this; older servers do not answer
+//	WHY      "why JSON": the holders, the queue and the last runs of the first lock
+//
+// The settings of [Extras] apply to the next verb only. docs/protocol.md lists them.
 //
 // TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered
 // with "superseded" if one of these has arrived before it: a LOCK of the same request with a
@@ -73,8 +77,8 @@
 //	moved HOST:PORT ...    the node stops; waiters keep their place in the queue if they soon ask one of these servers
 //
 // The error words are no_leader, too_long, too_many, bad_request, no_user, refused, timeout,
-// cancelled, lost, superseded, stopping and elsewhere. After no_leader and stopping, another
-// server may be able to carry out the request.
+// cancelled, lost, superseded, stopping, elsewhere, skipped and deadlock. After no_leader and
+// stopping, another server may be able to carry out the request.
 //
 // # Bounds and faults
 //

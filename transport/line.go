@@ -31,6 +31,8 @@ const (
 	WordStopping   = "stopping"
 	WordElsewhere  = "elsewhere"
 	WordNoUser     = "no_user"
+	WordSkipped    = "skipped"
+	WordDeadlock   = "deadlock"
 )
 
 // SuspendedText is the start of the text after WordLost if the hold is suspended: its job was

@@ -58,6 +58,19 @@ func AppendWaiting(dst []byte, owner string, place int) []byte {
 	return dst
 }
 
+// AppendDeadlock tells the client that its waiting LOCK is part of a cycle.
+func AppendDeadlock(dst []byte, cycle string) []byte {
+	return appendLine(dst, "deadlock", oneLine(cycle))
+}
+
+// AppendFeatures answers FEATURES.
+func AppendFeatures(dst []byte) []byte {
+	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy)
+}
+
+// AppendWhy answers WHY. The parameter json must not contain a newline.
+func AppendWhy(dst, json []byte) []byte { return appendLine(dst, "why", string(json)) }
+
 // AppendBroke tells the client that its BREAK_LOCK has ended a hold of owner.
 func AppendBroke(dst []byte, owner string) []byte {
 	return appendLine(dst, "print_broke", owner)

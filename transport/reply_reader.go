@@ -29,6 +29,9 @@ const (
 	ReplyAnchored                      // Fence
 	ReplyStreams                       // no fields; from now on, the connection carries streams
 	ReplyBlank                         // a blank line; two of them end a LOCK_LIST, and one ends HOLDS
+	ReplyDeadlock                      // Text: the cycle
+	ReplyFeatures                      // Text: words
+	ReplyWhy                           // Text: JSON
 )
 
 // Reply is one line of a reply, or a status block.
@@ -172,6 +175,12 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		return Reply{Kind: ReplyHold, Text: string(rest)}, nil
 	case "waiter":
 		return Reply{Kind: ReplyWaiter, Text: string(rest)}, nil
+	case "deadlock":
+		return Reply{Kind: ReplyDeadlock, Text: string(rest)}, nil
+	case "features":
+		return Reply{Kind: ReplyFeatures, Text: string(rest)}, nil
+	case "why":
+		return Reply{Kind: ReplyWhy, Text: string(rest)}, nil
 	case "lost":
 		fence, rest := word(rest)
 		cause, by := word(rest)

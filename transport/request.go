@@ -28,25 +28,29 @@ const (
 	VerbCancel
 	VerbHolds
 	VerbAnchor
+	VerbFeatures
+	VerbWhy
 )
 
 var verbNames = [...]string{
-	VerbNone:    "",
-	VerbLock:    "LOCK",
-	VerbUnlock:  "UNLOCK",
-	VerbBreak:   "BREAK_LOCK",
-	VerbStatus:  "STATUS",
-	VerbList:    "LOCK_LIST",
-	VerbDeadPID: "DEAD_PID",
-	VerbVersion: "VERSION",
-	VerbRestart: "RESTART",
-	VerbEOF:     "EOF",
-	VerbProto:   "proto",
-	VerbRenew:   "RENEW",
-	VerbPing:    "PING",
-	VerbCancel:  "CANCEL",
-	VerbHolds:   "HOLDS",
-	VerbAnchor:  "ANCHOR",
+	VerbNone:     "",
+	VerbLock:     "LOCK",
+	VerbUnlock:   "UNLOCK",
+	VerbBreak:    "BREAK_LOCK",
+	VerbStatus:   "STATUS",
+	VerbList:     "LOCK_LIST",
+	VerbDeadPID:  "DEAD_PID",
+	VerbVersion:  "VERSION",
+	VerbRestart:  "RESTART",
+	VerbEOF:      "EOF",
+	VerbProto:    "proto",
+	VerbRenew:    "RENEW",
+	VerbPing:     "PING",
+	VerbCancel:   "CANCEL",
+	VerbHolds:    "HOLDS",
+	VerbAnchor:   "ANCHOR",
+	VerbFeatures: "FEATURES",
+	VerbWhy:      "WHY",
 }
 
 // String returns the verb as clients send it.
@@ -100,6 +104,7 @@ type Request struct {
 	Boot   string
 	Wait   time.Duration // longest wait of a LOCK; 0 = no limit
 	Fence  uint64        // 0 = none
+	Extras
 
 	Streams bool // VerbVersion: the client wants to use the connection for streams
 
@@ -137,7 +142,7 @@ func (q *Request) AppendAgain(dst []byte) []byte {
 		dst = q.appendLockSettings(dst)
 	}
 	if q.Proto >= 2 {
-		dst = q.appendProto2(dst)
+		dst = q.Extras.appendTo(q.appendProto2(dst))
 	}
 	if q.Verb == VerbDeadPID {
 		dst = appendLine(dst, q.Verb.String(), q.DeadHost, strconv.Itoa(int(q.DeadPID)))

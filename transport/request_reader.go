@@ -104,6 +104,7 @@ func (r *Reader) TakeCancel() bool {
 				line, _ := r.in.next()
 				r.take(line)
 			}
+			r.set.Extras, r.faults[setExtras] = Extras{}, nil
 			return true
 		default:
 			return false
@@ -136,6 +137,7 @@ const (
 	setWait
 	setFence
 	setDead
+	setExtras // the first invalid one
 	settingCount
 )
 
@@ -153,7 +155,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor:
+		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -229,6 +231,8 @@ func (r *Reader) takeProto2(key string, rest []byte) {
 		r.set.Streams = true
 	case "fence":
 		r.set.Fence, r.faults[setFence] = number("fence", firstWord(rest))
+	default:
+		r.faults[setExtras] = cmp.Or(r.faults[setExtras], r.set.Extras.take(key, rest))
 	}
 }
 
@@ -247,13 +251,14 @@ func (r *Reader) takeDeadPID(rest []byte) {
 // settingsOf lists the settings that each verb depends on. A LOCK with autounlock also depends
 // on processSettings.
 var settingsOf = [...][]int{
-	VerbLock:    {setUser, setLocks, setTimeout, setID, setChoice, setMode, setLease, setWait},
-	VerbUnlock:  {setUser, setLocks, setID, setFence},
+	VerbLock:    {setUser, setLocks, setTimeout, setID, setChoice, setMode, setLease, setWait, setExtras},
+	VerbUnlock:  {setUser, setLocks, setID, setFence, setExtras},
 	VerbBreak:   {setUser, setLocks, setFence},
 	VerbStatus:  {setUser, setLocks},
 	VerbRenew:   {setUser, setFence},
 	VerbDeadPID: {setDead},
 	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot},
+	VerbWhy:     {setUser, setLocks},
 }
 
 var processSettings = []int{setHost, setPID, setStart, setBoot}
@@ -267,6 +272,7 @@ func (r *Reader) request(verb Verb) Request {
 	if int(verb) < len(settingsOf) {
 		q.Fault = r.fault(settingsOf[verb])
 	}
+	r.set.Extras, r.faults[setExtras] = Extras{}, nil
 	switch {
 	case q.Fault != nil:
 	case verb == VerbLock && q.User == "":

@@ -46,6 +46,8 @@ type Waiter struct {
 	Host   string   `json:"host,omitempty"`
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`
+
+	Priority int32 `json:"priority,omitempty"`
 }
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.

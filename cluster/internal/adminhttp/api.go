@@ -106,6 +106,40 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	_ = b.Flush() // an error means that the client has gone, so there is no one to report it to
 }
 
+// why answers GET /v1/why?lock=NAME[&user=USER].
+func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.reader(w, r)
+	if !ok {
+		return
+	}
+	node, ok := p.node.(interface {
+		Why(ctx context.Context, lock, asker string) (api.Why, error)
+	})
+	if !ok {
+		fail(w, http.StatusNotImplemented, errors.New("this node cannot explain locks"))
+		return
+	}
+	lock, user := transport.FromUTF8(r.URL.Query().Get("lock")), transport.FromUTF8(r.URL.Query().Get("user"))
+	if err := fsm.Validate(fsm.Acquire{Locks: []string{lock}, Owner: user}); err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	if failDenied(w, p.access.MayAsk(who, []string{lock})) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	why, err := node.Why(ctx, lock, user)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
+	if !who.IsAdmin() {
+		view.HideArguments(why)
+	}
+	answer(w, http.StatusOK, why)
+}
+
 // encodeList writes the elements of a JSON list, each on its own line.
 func encodeList[T any](b *bufio.Writer, e *json.Encoder, list []T) {
 	for i := range list {

@@ -122,6 +122,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/status", p.status)
 	m.HandleFunc("GET /v1/members", p.members)
 	m.HandleFunc("GET /v1/locks", p.locks)
+	m.HandleFunc("GET /v1/why", p.why)
 	m.HandleFunc("GET /v1/events", p.events)
 	m.HandleFunc("POST /v1/break", p.breakLocks)
 	m.HandleFunc("POST /v1/transfer", p.transfer)

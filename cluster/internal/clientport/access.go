@@ -33,7 +33,7 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 	switch q.Verb {
 	case transport.VerbLock:
 		err = s.cfg.Access.MayTake(s.caller(q), q.Locks)
-	case transport.VerbStatus:
+	case transport.VerbStatus, transport.VerbWhy:
 		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)
 	case transport.VerbUnlock, transport.VerbRenew, transport.VerbAnchor:
 		err = s.checkHold(q)

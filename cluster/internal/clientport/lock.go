@@ -52,7 +52,7 @@ func (s *session) lock(q transport.Request) bool {
 	if q.Wait > 0 {
 		s.waitEnd = time.Now().Add(q.Wait)
 	}
-	h := &sessionHold{request: q}
+	h := &sessionHold{request: q, arrived: time.Now()}
 	res, err := s.requestLock(h)
 	if errors.Is(err, errHungUp) {
 		return false
@@ -72,6 +72,9 @@ func (s *session) lock(q transport.Request) bool {
 			place = res.Place
 		}
 		s.out = transport.AppendWaiting(s.out, res.Owner, place)
+		if res.Reason != "" {
+			s.out = transport.AppendDeadlock(s.out, res.Reason)
+		}
 		s.waiting = true
 		goesOn := s.await(h)
 		s.waiting = false
@@ -82,6 +85,12 @@ func (s *session) lock(q transport.Request) bool {
 	case fsm.Superseded:
 		h.claim.Forget()
 		return s.refuse(errSuperseded)
+	case fsm.Skipped:
+		h.claim.Forget()
+		return s.refuse(skippedFault(res.Owner))
+	case fsm.Deadlocked:
+		h.claim.Forget()
+		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", res.Reason)})
 	}
 	h.claim.Forget()
 	return s.answer(transport.Status{Owner: res.Owner, Fault: refusedFault(res)})
@@ -277,7 +286,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		}
 		if p := acquireCommand(h.request).Process; s.node.Stopped(p) {
 			h.claim.Cancel()
-			return s.waitWhileStopped(h.request, p)
+			return s.waitWhileStopped(h, p)
 		}
 		return s.answerGranted(h, n.event.Fence, n.event.Locks, true)
 	}
@@ -289,8 +298,11 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		}
 		return s.answer(transport.Status{Owner: s.holder(h.request), Fault: f})
 	}
-	if n.event.Cause == fsm.CauseNone {
+	switch n.event.Cause {
+	case fsm.CauseNone:
 		return s.refuse(transport.Faultf(transport.WordRefused, "%s", n.event.By))
+	case fsm.CauseSkipped:
+		return s.refuse(skippedFault(n.event.By))
 	}
 	return s.refuse(transport.Faultf(transport.WordLost, "the request was withdrawn: %s", causeWord(n.event.Cause)))
 }
@@ -301,11 +313,11 @@ const stoppedEvery = 100 * time.Millisecond
 // waitWhileStopped waits until a stopped process runs again, and then asks for its lock again.
 // A stopped process (for example after Ctrl-Z) cannot use a grant, and would block all other
 // waiters.
-func (s *session) waitWhileStopped(q transport.Request, p fsm.Process) bool {
-	end := s.waitEnd
+func (s *session) waitWhileStopped(h *sessionHold, p fsm.Process) bool {
+	q, end := h.request, s.waitEnd
 	for s.node.Stopped(p) {
 		if !end.IsZero() && time.Now().After(end) {
-			return s.refuse(waitTimeout(&sessionHold{request: q}))
+			return s.refuse(waitTimeout(h))
 		}
 		s.waitEnd = time.Now().Add(stoppedEvery)
 		err := s.in.Fill()
@@ -326,6 +338,7 @@ func (s *session) waitWhileStopped(q transport.Request, p fsm.Process) bool {
 	if !end.IsZero() {
 		q.Wait = max(time.Until(end), time.Millisecond)
 	}
+	q.Age += time.Since(h.arrived)
 	return s.lock(q)
 }
 
@@ -405,6 +418,13 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 		Limit: millis(q.Timeout), Lease: millis(q.Lease), Slots: q.Slots,
 		Process:    fsm.Process{Host: q.Host, PID: q.PID, Start: q.Start, Boot: q.Boot},
 		Autounlock: q.Autounlock,
+		Extras:     fsm.Extras{Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock},
+	}
+	if q.Once > 0 {
+		a.Age = millis(q.Age)
+	}
+	for _, o := range q.Inside {
+		a.Inside = append(a.Inside, fsm.Outer{Fence: fsm.Fence(o.Fence), ID: o.ID})
 	}
 	if q.Choice == transport.ChoiceAll {
 		a.Choice = fsm.All
@@ -425,6 +445,10 @@ func millis(d time.Duration) fsm.Millis {
 		m++
 	}
 	return m
+}
+
+func skippedFault(owner string) *transport.Fault {
+	return transport.Faultf(transport.WordSkipped, "%s has begun a run within the window", owner)
 }
 
 func refusedFault(res fsm.Result) *transport.Fault {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/streams"
@@ -28,6 +29,7 @@ type Node interface {
 	Status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	Ended(ctx context.Context, fence fsm.Fence) (fsm.Cause, error)
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Dead(ctx context.Context, p fsm.Process) error
 	Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error)
 	Name() string
@@ -87,6 +89,7 @@ type session struct {
 // from the request on.
 type sessionHold struct {
 	request transport.Request
+	arrived time.Time // of a LOCK
 	claim   Claim
 	fence   fsm.Fence
 	locks   []string

@@ -54,6 +54,25 @@ func (s *session) holds(q transport.Request) bool {
 	return s.flush() == nil
 }
 
+// why answers WHY.
+func (s *session) why(q transport.Request) bool {
+	if len(q.Locks) == 0 {
+		return s.refuse(transport.Faultf(transport.WordBadRequest, "WHY names no lock"))
+	}
+	if s.flush() != nil {
+		return false
+	}
+	why, err := s.node.Why(s.ctx, q.Locks[0], q.User)
+	if err != nil {
+		return s.refuse(fault(err))
+	}
+	if !s.caller(q).IsAdmin() {
+		view.HideArguments(why)
+	}
+	s.out = transport.AppendWhy(s.out, encode(why))
+	return s.flush() == nil
+}
+
 // encode returns an answer as JSON. For these types, this cannot fail.
 func encode(v any) []byte {
 	b, err := json.Marshal(v)

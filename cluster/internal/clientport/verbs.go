@@ -26,6 +26,9 @@ func (s *session) execute(q transport.Request) bool {
 	case transport.VerbPing:
 		s.out = transport.AppendPong(s.out)
 		return s.flushIfFull()
+	case transport.VerbFeatures:
+		s.out = transport.AppendFeatures(s.out)
+		return s.flushIfFull()
 	case transport.VerbVersion:
 		if q.Streams && s.admit != nil && len(s.held) == 0 {
 			return s.carryStreams()
@@ -68,6 +71,8 @@ func (s *session) execute(q transport.Request) bool {
 		return s.cancelLast()
 	case transport.VerbHolds:
 		return s.holds(q)
+	case transport.VerbWhy:
+		return s.why(q)
 	case transport.VerbAnchor:
 		return s.anchor(q)
 	}
@@ -98,7 +103,7 @@ func (s *session) unlock(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	res, err := s.node.Submit(s.ctx, fsm.Release{Owner: q.User, ID: q.ID, Locks: q.Locks, Fence: fsm.Fence(q.Fence)})
+	res, err := s.node.Submit(s.ctx, fsm.Release{Owner: q.User, ID: q.ID, Locks: q.Locks, Fence: fsm.Fence(q.Fence), Exit: exitOf(q.Exit)})
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
@@ -111,6 +116,16 @@ func (s *session) unlock(q transport.Request) bool {
 		return s.answer(transport.Status{Owner: res.Owner, Fault: notHeldFault(q, res)})
 	}
 	return s.answerAfter(q, res)
+}
+
+func exitOf(e transport.Exit) fsm.Exit {
+	switch {
+	case e.Known:
+		return fsm.Exited(e.Status)
+	case e.NotRun:
+		return fsm.ExitNotRun
+	}
+	return fsm.ExitUnknown
 }
 
 // tellCause tells the client what ended a hold, if that is known. A client that retries a
@@ -266,7 +281,7 @@ func (s *session) cancelLast() bool {
 	if s.flush() != nil {
 		return false
 	}
-	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence})
+	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence, Exit: acquireCommand(h.request).Undone()})
 	if err != nil && !errors.Is(err, ErrUnsure) {
 		return s.refuse(fault(err))
 	}

@@ -2,13 +2,11 @@ package console
 
 import (
 	"context"
-	"path"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -55,7 +53,7 @@ func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin boo
 	for _, r := range rows {
 		line := lines[r.Process]
 		if !admin {
-			line = program(withoutShell(line))
+			line = view.Program(line)
 		}
 		r.Command = transport.Printable(line)
 	}
@@ -79,26 +77,4 @@ func (c *commands) known(rows []*party) (lines map[fsm.Process]string, missing [
 		}
 	}
 	return lines, missing
-}
-
-var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)`)
-
-// withoutShell returns the first word of a command that /bin/sh -c runs, as it does for lockersh.
-// It returns the whole line unless that word is a plain name: TOKEN=x could be a secret.
-func withoutShell(line string) string {
-	if m := shellCommand.FindStringSubmatch(line); m != nil {
-		return m[1]
-	}
-	return line
-}
-
-// program returns the name of the program in a command line, without directory and arguments.
-func program(line string) string {
-	if end := strings.IndexFunc(line, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }); end >= 0 {
-		line = line[:end]
-	}
-	if line == "" {
-		return ""
-	}
-	return path.Base(line)
 }

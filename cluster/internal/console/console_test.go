@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -99,7 +100,7 @@ func FuzzProgram(f *testing.F) {
 	f.Add("", "secret")
 	f.Fuzz(func(t *testing.T, name, args string) {
 		for _, between := range []string{" ", "\x00"} {
-			if got, want := program(name+between+args), program(name); got != want {
+			if got, want := view.Program(name+between+args), view.Program(name); got != want {
 				t.Fatalf("got %q, want %q", got, want)
 			}
 		}
@@ -134,7 +135,7 @@ func TestProgramOfAShellIsItsFirstPlainWord(t *testing.T) {
 		"/bin/sh -c ./bin/backup --all": "backup", "/bin/sh -c exec make": "make",
 		"/bin/sh -c TOKEN=secret make": "sh", "/bin/sh -c 'secret word'": "sh", "/bin/sh": "sh",
 	} {
-		if got := program(withoutShell(line)); got != want {
+		if got := view.Program(line); got != want {
 			t.Errorf("%q: got %q, want %q", line, got, want)
 		}
 	}

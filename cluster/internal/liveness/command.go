@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -34,4 +36,31 @@ func (p Place) Commands(list []fsm.Process) []string {
 		}
 	}
 	return lines
+}
+
+// CommandReader calls [Place.Commands] with a time limit. The kernel makes the read of a command
+// line wait while the memory of its process is locked, possibly for ever. So the reads have a
+// goroutine that nothing waits for, and there is only one such goroutine at a time.
+type CommandReader struct {
+	once sync.Once
+	busy chan struct{} // holds a token while command lines are read
+}
+
+// Read returns the command lines, or empty lines if that takes longer than limit.
+func (r *CommandReader) Read(p Place, list []fsm.Process, limit time.Duration) []string {
+	r.once.Do(func() { r.busy = make(chan struct{}, 1) })
+	timeout := time.NewTimer(limit)
+	defer timeout.Stop()
+	select {
+	case r.busy <- struct{}{}:
+		read := make(chan []string, 1)
+		go func() { read <- p.Commands(list); <-r.busy }()
+		select {
+		case lines := <-read:
+			return lines
+		case <-timeout.C:
+		}
+	case <-timeout.C:
+	}
+	return make([]string, len(list))
 }

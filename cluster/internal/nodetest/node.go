@@ -7,11 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -181,6 +184,16 @@ func (n *Node) Table(context.Context, bool) (fsm.Table, error) {
 	defer n.Mu.Unlock()
 	s := n.m.Snapshot()
 	return s.Table(n.m.Now()), nil
+}
+
+// Why gives every holder the same command line.
+func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
+	n.Mu.Lock()
+	l := view.LockOf(n.m, 0, lock, asker)
+	n.Mu.Unlock()
+	return l.Why(n.Started(), func(list []fsm.Process) []string {
+		return slices.Repeat([]string{"/usr/bin/job --password secret"}, len(list))
+	}), n.Failure()
 }
 
 // Dead treats the process as dead without a check.

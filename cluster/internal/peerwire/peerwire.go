@@ -99,6 +99,8 @@ const (
 	AskReport      = 'p' // name of a node -> api.Status
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
+	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
+	AskFormat      = 'a' // -> the format that the cluster uses
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader

@@ -87,7 +87,7 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 	return api.Waiter{
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
-		Place: v.places[i], Away: v.table.Away[w.Ticket],
+		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority,
 		Mode: w.Request.Mode.String(), Choice: choice,
 		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Now - w.Since),
 	}

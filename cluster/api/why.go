@@ -1,0 +1,36 @@
+package api
+
+// Why is the answer to GET /v1/why: all that the cluster knows about one lock. Its holders and
+// waiters name only this lock, even if they have others too.
+type Why struct {
+	Lock    string   `json:"lock"`
+	Holds   int      `json:"holds"`
+	Holders []Holder `json:"holders"` // the oldest 20
+	Queue   int      `json:"queue"`   // the number of waiters
+	Waiters []Waiter `json:"waiters"` // the first 20, and up to 20 more of the user who asks
+	Runs    []Run    `json:"runs"`    // the last 10 that have ended, the latest first
+
+	// Usual is the median duration of Runs. If some of them have succeeded, only these count.
+	Usual  *int64  `json:"usual_ms,omitempty"`
+	Paused *Pauses `json:"paused,omitempty"` // what may keep this lock from being granted
+}
+
+// Holder is a hold with its command.
+type Holder struct {
+	Hold
+	Command string `json:"command,omitempty"` // only administrators get the arguments; absent if no node watches the process
+	Began   int64  `json:"began_unix_ms"`
+	Once    bool   `json:"once,omitempty"`
+}
+
+// Run is a command that has held a lock.
+type Run struct {
+	Fence  uint64 `json:"fence"`
+	Owner  string `json:"owner"`
+	Host   string `json:"host,omitempty"`
+	Began  int64  `json:"began_unix_ms"`
+	Took   int64  `json:"took_ms"`
+	Status *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
+	Cause  string `json:"cause"`            // why the hold ended, as in Event
+	Once   bool   `json:"once,omitempty"`   // it counts for lockersh --once
+}

@@ -1,0 +1,44 @@
+package raftnet
+
+import (
+	"sync"
+	"time"
+)
+
+// electionEvery is the shortest time between two elections that a node starts because the leader's
+// process has ended.
+const electionEvery = 5 * time.Second
+
+// Elections keeps a node from starting elections too often. The zero value is ready for use.
+type Elections struct {
+	mu   sync.Mutex
+	last time.Time
+
+	lost   string // id of the last leader that Raft has forgotten
+	lostAt time.Time
+}
+
+// NoteLost notes that Raft has forgotten its leader.
+func (e *Elections) NoteLost(leader string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.lost, e.lostAt = leader, time.Now()
+}
+
+// LostWithin reports whether a server was the leader until less than d ago.
+func (e *Elections) LostWithin(id string, d time.Duration) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.lost == id && time.Since(e.lostAt) < d
+}
+
+// Allow reports whether the node may start an election now. If so, it counts the election.
+func (e *Elections) Allow() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.last.IsZero() && time.Since(e.last) < electionEvery {
+		return false
+	}
+	e.last = time.Now()
+	return true
+}

@@ -1,0 +1,127 @@
+package view
+
+import (
+	"cmp"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxListed is how many holders, first waiters and own waiters an [api.Why] lists.
+const maxListed = 20
+
+// Lock is a copy of the part of the table that explains one lock.
+type Lock struct {
+	name         string
+	table        fsm.Table // with the listed holds and waiters only
+	places       []int
+	holds, queue int
+	runs         []*fsm.Run
+}
+
+// LockOf copies a lock from the table. The parameter now is the table's present time. asker is the
+// owner or the user whose waiters are listed wherever they are in the queue.
+func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
+	holds := m.Holders(name)
+	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
+		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[fsm.Ticket]bool{}, Pauses: m.Pauses(), Settled: m.Settled(),
+	}}
+	for w := range m.Queue(name) {
+		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
+			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
+			l.table.Away[w.Ticket] = m.PassedOver(w)
+		}
+	}
+	return l
+}
+
+// Why describes the lock. The function commands returns the command lines of processes.
+func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
+	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
+	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
+	var processes []fsm.Process
+	for _, h := range l.table.Holds {
+		processes = append(processes, h.Process)
+	}
+	for i, command := range commands(processes) {
+		h := api.Holder{Hold: list.Holds[i], Command: command}
+		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
+		if run := l.table.Holds[i].Run; run != nil {
+			h.GrantedAgo, h.Once = int64(run.At.Until(fsm.Moment{Table: l.table.Now, Unix: fsm.Millis(now.UnixMilli())})), run.Once
+		}
+		h.Began = now.UnixMilli() - h.GrantedAgo
+		why.Holders = append(why.Holders, h)
+	}
+	for i, w := range list.Waiters {
+		w.Locks, w.Place = []string{name}, l.places[i]
+		why.Waiters = append(why.Waiters, w)
+	}
+	for _, r := range slices.Backward(l.runs) {
+		why.Runs = append(why.Runs, describeRun(r))
+	}
+	if p := list.Paused; p != nil {
+		p.Pauses = slices.DeleteFunc(p.Pauses, func(p api.Pause) bool { return p.Scope == api.ScopeHost && p.Waiters == 0 })
+		if len(p.Pauses) > 0 || p.SettleMS > 0 {
+			why.Paused = p
+		}
+	}
+	return why
+}
+
+func describeRun(r *fsm.Run) api.Run {
+	d := api.Run{
+		Fence: uint64(r.Fence), Owner: transport.ToUTF8(r.Owner), Host: r.Host,
+		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), Once: r.Once,
+	}
+	if status, known := r.Exit.Status(); known {
+		d.Status = new(int(status))
+	}
+	return d
+}
+
+// usual returns the median duration of runs, or nil. A run that fails often ends early, so
+// failed runs count only if there are no others.
+func usual(runs []*fsm.Run) *int64 {
+	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Exit != fsm.Exited(0) })
+	if len(list) == 0 {
+		list = slices.Clone(runs)
+	}
+	if len(list) == 0 {
+		return nil
+	}
+	slices.SortFunc(list, func(a, b *fsm.Run) int { return cmp.Compare(a.Took, b.Took) })
+	return new(int64(list[(len(list)-1)/2].Took+list[len(list)/2].Took) / 2)
+}
+
+// HideArguments leaves only the name of the program in each holder's command. Arguments may have
+// secrets, so only administrators get them.
+func HideArguments(why api.Why) {
+	for i := range why.Holders {
+		why.Holders[i].Command = Program(why.Holders[i].Command)
+	}
+}
+
+var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)`)
+
+// Program returns the name of the program in a command line, without directory and arguments. For
+// /bin/sh -c, which lockersh uses, it returns the first word of the shell's command if that is a
+// plain name: TOKEN=x could be a secret.
+func Program(line string) string {
+	if m := shellCommand.FindStringSubmatch(line); m != nil {
+		line = m[1]
+	}
+	if end := strings.IndexFunc(line, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }); end >= 0 {
+		line = line[:end]
+	}
+	if line == "" {
+		return ""
+	}
+	return path.Base(line)
+}

@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// clockError is how far the wall clock of a simulated host is ahead: less than a second.
+func clockError(host string) time.Duration {
+	return time.Duration(crc32.ChecksumIEEE([]byte(host))%1000) * time.Millisecond
+}
+
+// TestSimulatedScheduleRunsOncePerFiring has five hosts with the same crontab, and with clocks up
+// to a second apart. At every tenth firing, the leader is killed. LOCKERD_SIM_FIRINGS=1000 runs
+// that many firings, and makes the pauses three hours long.
+func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
+	firings, idle := 20, time.Minute
+	if n, err := strconv.Atoi(os.Getenv("LOCKERD_SIM_FIRINGS")); err == nil {
+		firings, idle = n, 3*time.Hour
+	}
+	const window = 4 * time.Second
+	for _, tt := range []struct {
+		name              string
+		period, job, idle time.Duration
+	}{
+		{"short job", 10 * time.Second, 10 * time.Millisecond, 0},
+		{"job longer than the window", 10 * time.Second, 8500 * time.Millisecond, 0},
+		{"after a pause without traffic", 10 * time.Second, 10 * time.Millisecond, idle},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newChaos(t, 1, 3, 2)
+				defer c.close()
+				runs := make([]atomic.Int32, firings)
+				var hosts sync.WaitGroup
+				killLeader := func() {
+					id := c.leader().Name()
+					c.kill(id)
+					c.boot(id)
+				}
+				c.leader()
+				for i := range firings {
+					if tt.idle > 0 && i%(firings/4) == 1 {
+						time.Sleep(tt.idle)
+						killLeader() // the next leader knows nothing of the idle time
+					}
+					next := time.After(tt.period)
+					for k, host := range c.ids() {
+						hosts.Go(func() {
+							time.Sleep(time.Second - clockError(host))
+							c.runOnce(host, rand.New(rand.NewPCG(uint64(i), uint64(k))), window, func() {
+								runs[i].Add(1)
+								time.Sleep(tt.job)
+							})
+						})
+					}
+					if i%10 == 9 {
+						time.Sleep(time.Duration(c.rng.IntN(1100)) * time.Millisecond)
+						killLeader()
+					}
+					<-next
+				}
+				hosts.Wait()
+				total := 0
+				for i := range runs {
+					if total += int(runs[i].Load()); runs[i].Load() != 1 {
+						t.Errorf("firing %d: got %d runs, want 1", i, runs[i].Load())
+					}
+				}
+				t.Logf("%d firings, %d runs", firings, total)
+			})
+		})
+	}
+}
+
+// runOnce does what lockersh --once does. If its node dies, it asks another one.
+func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job func()) {
+	a := fsm.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: fsm.RequestID{1}, Locks: []string{"nightly"}, Block: true}
+	a.Once = fsm.Millis(window.Milliseconds())
+	var fence fsm.Fence
+	for began := time.Now(); fence == 0; time.Sleep(20 * time.Millisecond) {
+		a.Turn, a.Age = a.Turn+1, fsm.Millis(time.Since(began).Milliseconds())
+		n, events := c.pick(rng), make(chan fsm.Event, 4)
+		claim, res, err := n.Acquire(context.Background(), a, func(e fsm.Event) { events <- e })
+		if err == nil && res.Code == fsm.Queued {
+			select {
+			case e := <-events:
+				if res.Fence = e.Fence; e.Cause == fsm.CauseSkipped {
+					res.Code = fsm.Skipped
+				}
+			case <-n.dead:
+			}
+		}
+		if err == nil && res.Code == fsm.Skipped {
+			return
+		}
+		claim.Forget()
+		fence = res.Fence
+	}
+	job()
+	for {
+		if _, err := c.pick(rng).Submit(context.Background(), fsm.Release{Owner: a.Owner, Fence: fence, Exit: fsm.Exited(0)}); err == nil {
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}

@@ -1,0 +1,150 @@
+package transport
+
+import (
+	"encoding/hex"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Words in the answer to FEATURES. A server without a feature skips its settings and verbs.
+const (
+	FeatureDeadlock = "deadlock" // the settings inside and deadlock
+	FeaturePriority = "priority"
+	FeatureRuns     = "runs" // the settings record, once, age and exit
+	FeatureWhy      = "why"
+)
+
+// Limits of Extras.
+const (
+	MaxPriority = 10_000
+	MaxInside   = 16
+)
+
+// Extras are the settings of proto 2 that apply to the next verb only.
+type Extras struct {
+	Priority int32 // from -MaxPriority to MaxPriority
+
+	Record bool          // the cluster remembers the hold as a run
+	Once   time.Duration // skip the LOCK if such a run began less than this time before the request, or later
+	Retry  bool          // with Once: only a run that has succeeded counts
+	Age    time.Duration // with Once: how long ago the client began to ask
+
+	Inside     []Outer // the holds under which the client runs
+	NoDeadlock bool    // fail instead of closing a cycle
+
+	Exit Exit // for an UNLOCK
+}
+
+// Outer names a hold that a client has inherited, by its fence and the id of its request.
+type Outer struct {
+	Fence uint64
+	ID    [16]byte
+}
+
+// String returns FENCE:HEX32.
+func (o Outer) String() string {
+	return strconv.FormatUint(o.Fence, 10) + ":" + hex.EncodeToString(o.ID[:])
+}
+
+// ParseOuter is the inverse of [Outer.String].
+func ParseOuter(s string) (o Outer, ok bool) {
+	fence, digits, _ := strings.Cut(s, ":")
+	id, idErr := hex.DecodeString(digits)
+	n, err := strconv.ParseUint(fence, 10, 64)
+	if err != nil || idErr != nil || len(id) != len(o.ID) {
+		return Outer{}, false
+	}
+	return Outer{Fence: n, ID: [16]byte(id)}, true
+}
+
+// Exit says how the command of a run has ended. The zero value says nothing.
+type Exit struct {
+	Known  bool // the command has ended with Status
+	Status uint8
+	NotRun bool // the command never started
+}
+
+// appendTo writes the settings that are not zero.
+func (x *Extras) appendTo(dst []byte) []byte {
+	if x.Priority != 0 {
+		dst = appendLine(dst, "priority", strconv.Itoa(int(x.Priority)))
+	}
+	if x.Record {
+		dst = appendBool(dst, "record", true)
+	}
+	if x.Once != 0 {
+		dst = appendSeconds(appendSeconds(dst, "once", x.Once), "age", x.Age)
+	}
+	if x.Retry {
+		dst = appendBool(dst, "retry", true)
+	}
+	if len(x.Inside) > 0 {
+		dst = append(dst, "inside"...)
+		for _, o := range x.Inside {
+			dst = append(append(dst, ' '), o.String()...)
+		}
+		dst = append(dst, '\n')
+	}
+	if x.NoDeadlock {
+		dst = appendLine(dst, "deadlock", "fail")
+	}
+	switch {
+	case x.Exit.Known:
+		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
+	case x.Exit.NotRun:
+		dst = appendLine(dst, "exit", "none")
+	}
+	return dst
+}
+
+// take processes a line if it is one of these settings.
+func (x *Extras) take(key string, rest []byte) (fault *Fault) {
+	switch key {
+	case "priority":
+		n, err := strconv.Atoi(firstWord(rest))
+		if err != nil || n < -MaxPriority || n > MaxPriority {
+			return Faultf(WordBadRequest, "priority must be a whole number from -%[1]d to %[1]d, not %s", MaxPriority, quote(firstWord(rest)))
+		}
+		x.Priority = int32(n)
+	case "record":
+		x.Record = isTrue(rest)
+	case "once":
+		x.Once, fault = seconds("once", rest)
+	case "age":
+		x.Age, fault = seconds("age", rest)
+	case "retry":
+		x.Retry = isTrue(rest)
+	case "inside":
+		x.Inside, fault = outers(rest)
+	case "deadlock":
+		v := firstWord(rest)
+		if x.NoDeadlock = v == "fail"; !x.NoDeadlock && v != "warn" {
+			return Faultf(WordBadRequest, "deadlock must be warn or fail, not %s", quote(v))
+		}
+	case "exit":
+		v := firstWord(rest)
+		n, err := strconv.ParseUint(v, 10, 8)
+		if err != nil && v != "none" {
+			return Faultf(WordBadRequest, "exit must be a status from 0 to 255, or none, not %s", quote(v))
+		}
+		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil}
+	}
+	return fault
+}
+
+func outers(rest []byte) (list []Outer, _ *Fault) {
+	for len(rest) > 0 {
+		var w []byte
+		w, rest = word(rest)
+		o, ok := ParseOuter(string(w))
+		switch {
+		case !ok:
+			return nil, Faultf(WordBadRequest, "inside needs words of the form FENCE:HEX32, not %s", quote(string(w)))
+		case len(list) == MaxInside:
+			return nil, Faultf(WordTooLong, "inside can name at most %d holds", MaxInside)
+		}
+		list = append(list, o)
+	}
+	return list, nil
+}
