@@ -61,6 +61,8 @@ func AtGate() {
 		os.Exit(waitAtGate(sock, parent, args[2], args[3:]))
 	case name == launchName:
 		os.Exit(launch(sock, args[1:]))
+	case name == standbyName:
+		os.Exit(standbyMain(sock))
 	case name == guardName:
 		os.Exit(guardMain(sock, args[1]))
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/job"
 )
@@ -120,6 +121,7 @@ type program struct {
 	timeout time.Duration
 	json    bool
 	wide    bool
+	local   bool
 	credentials
 }
 
@@ -170,6 +172,8 @@ signal n ended the command. Otherwise:
  128+n  signal n ended lockctl while it waited for an answer`,
 		Example: `  lockctl status
   lockctl locks build
+  lockctl why build
+  lockctl runs nightly
   lockctl break build --fence 4711
   lockctl watch --json | jq .
   lockctl transfer lock2
@@ -202,6 +206,7 @@ signal n ended the command. Otherwise:
 	f := root.PersistentFlags()
 	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node, HOST or HOST:PORT; $LOCKERD_HTTP sets the default")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
+	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed")
 	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
@@ -216,14 +221,28 @@ signal n ended the command. Otherwise:
 		if given("key-file") && p.keyFile == "" || given("token-file") && p.tokenFile == "" {
 			return errors.New("--key-file or --token-file is empty: give the name of a file")
 		}
+		if p.local {
+			return p.useLocalServer(cmd)
+		}
 		return nil
 	}
 	root.AddCommand(p.checkpointCommand(), p.restartCommand())
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
-	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
+	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	return root
+}
+
+// useLocalServer acts as if --admin named the socket of the user's local server.
+func (p *program) useLocalServer(cmd *cobra.Command) (err error) {
+	if cmd.Flags().Changed("addr") || cmd.Flags().Changed("admin") {
+		return errors.New("--local cannot be used with --addr or --admin")
+	}
+	if p.socket, err = local.Admin(cmd.Context()); err != nil {
+		return fmt.Errorf("%w from the local server: %w", errNoAnswer, err)
+	}
+	return cmd.Flags().Set("admin", p.socket)
 }
 
 // userAtHost returns user@host, the default of --by when a lock is broken.

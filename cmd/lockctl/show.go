@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/transport"
+	"github.com/lockerd/lockerd/internal/explain"
 )
 
 func (p *program) statusCommand() *cobra.Command {
@@ -166,7 +166,7 @@ func (p *program) printRotation(list []api.Member) {
 
 // plain makes text from a node's JSON safe for a terminal. Any user may have written that
 // text.
-func plain(s string) string { return transport.Printable(transport.FromUTF8(s)) }
+func plain(s string) string { return explain.Name(s) }
 
 func names(list []string) string {
 	out := make([]string, len(list))
@@ -188,13 +188,7 @@ func process(host string, pid int32) string {
 	return plain(host) + ":" + strconv.Itoa(int(pid))
 }
 
-func duration[T int64 | uint64](ms T) string {
-	d := time.Duration(ms) * time.Millisecond
-	if d >= 10*time.Second {
-		return d.Round(time.Second).String()
-	}
-	return d.Round(10 * time.Millisecond).String()
-}
+func duration[T int64 | uint64](ms T) string { return explain.Duration(ms) }
 
 func left[T int64 | uint64](ms *T) string {
 	if ms == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/local"
 )
 
 // options are the settings of a node, from the command line, the environment and the file.
@@ -32,6 +33,10 @@ type options struct {
 	access           cluster.Access
 	backups          cluster.Backups
 	longWait         time.Duration
+
+	local    bool
+	idleExit time.Duration
+	server   *local.Server // with --local
 
 	executors, protect []string
 	hooks, admin       string
@@ -79,6 +84,8 @@ func flags(o *options) *pflag.FlagSet {
 	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
 	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
 	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
+	fs.BoolVar(&o.local, "local", false, "serve this user on this host alone, without any port; lockersh --local starts such a server. Ignores LOCKERD_* variables")
+	fs.DurationVar(&o.idleExit, "idle-exit", 10*time.Minute, "with --local: end when nothing has been held or requested for this `time`")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
@@ -89,7 +96,7 @@ func flags(o *options) *pflag.FlagSet {
 }
 
 // flagOnly are the options that make no sense in a file or in the environment.
-var flagOnly = map[string]bool{"help": true, "version": true, "nofork": true}
+var flagOnly = map[string]bool{"help": true, "version": true, "nofork": true, "local": true, "idle-exit": true}
 
 // usageError is an error in the options. lockerd then exits with exitUsage.
 type usageError struct{ error }
@@ -111,6 +118,12 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 		return nil, nil, usagef("unexpected argument %s: lockerd takes only options", getopt.Quote(words[0]))
 	}
 	fs.Visit(func(f *pflag.Flag) { o.set[f.Name] = "--" + f.Name })
+	switch {
+	case o.local:
+		return o, fs, o.checkLocal()
+	case o.set["idle-exit"] != "":
+		return nil, nil, usagef("--idle-exit needs --local")
+	}
 	o.settlePath()
 	if err := fromEnvironment(o, fs, getenv); err != nil {
 		return nil, nil, err
@@ -297,10 +310,10 @@ Options:
 `
 
 const helpTail = `
-Every option except --help, --version and --nofork can also be set by a
-variable (LOCKERD_DATA_DIR for --data-dir) or in the file that --config names
-(data-dir = "..."). The command line overrides the environment, and the
-environment overrides the file.
+Every option except --help, --version, --nofork, --local and --idle-exit can
+also be set by a variable (LOCKERD_DATA_DIR for --data-dir) or in the file that
+--config names (data-dir = "..."). The command line overrides the environment,
+and the environment overrides the file.
 
 lockerd stays in the foreground and logs to stderr. Under systemd it reports
 when it is ready (Type=notify). SIGTERM and SIGINT stop it within 5 s. It first
@@ -310,7 +323,7 @@ second signal ends this wait. SIGHUP makes lockerd read its keys, certificates
 and lock rules again. The rules are tables [[rule]] in the file of --config.
 
 Exit status:
-   0  stopped by a signal
+   0  stopped by a signal, or idle with --local
   64  wrong option, variable or file
   69  cannot serve, for example because the data directory cannot be used
   70  internal error, or lockerd did not stop cleanly

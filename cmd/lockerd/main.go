@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/net/netutil"
@@ -24,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/executor"
+	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -72,6 +74,12 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	if o.local {
+		if err := o.becomeLocal(ctx); err != nil {
+			return printError(stderr, err)
+		}
+		defer o.server.Close()
+	}
 	if err := o.validate(ctx); err != nil {
 		return printError(stderr, err)
 	}
@@ -134,6 +142,9 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 	if ports.pidstatPort == 0 {
 		cfg.PidstatPort = -1 // in Config, 0 means the default port
 	}
+	if o.local {
+		cfg.Advertise, cfg.Dial = "local:1", o.dialPeerSocket // the socket's path may differ at the next start
+	}
 	if o.gossip != off {
 		cfg.Gossip = o.gossip
 	}
@@ -167,6 +178,11 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 		log.Info("this node carries out orders of the cluster", "executors", strings.Join(o.executors, ","), "hooks", o.hooks)
 	}
 	tellSystemd(log, socket, "READY=1\n")
+	if o.local {
+		if err := local.Detach(); err != nil {
+			log.Warn("cannot close the descriptors that this server has inherited", "error", err)
+		}
+	}
 
 	code := o.awaitEnd(node, signals, failed, log)
 	tellSystemd(log, socket, "STOPPING=1\n")
@@ -224,11 +240,21 @@ func (o *options) webNames() []string {
 	return names
 }
 
-// awaitEnd waits until a signal tells the node to stop, or until the node, its HTTP port or
-// its admin socket has failed. It returns the exit code.
+// awaitEnd waits until a signal tells the node to stop, until a local server is no longer
+// needed, or until the node, its HTTP port or its admin socket has failed. It returns the exit code.
 func (o *options) awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed <-chan error, log hclog.Logger) int {
+	var idle idleWatch
+	var look <-chan time.Time
+	if o.local {
+		look = time.Tick(min(o.idleExit, time.Second))
+	}
 	for {
 		select {
+		case <-look:
+			if reason := idle.reasonToEnd(o, node); reason != "" {
+				log.Info("stopping", "reason", reason)
+				return exitOK
+			}
 		case s := <-signals:
 			if s == syscall.SIGHUP {
 				o.reload(node, log)

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -33,6 +35,7 @@ type keptLock struct {
 	Hosts   []string
 	Port    string
 	Family  client.Family
+	Local   bool
 	Locks   []string
 	Fence   uint64
 	Request [16]byte
@@ -42,6 +45,7 @@ type keptLock struct {
 	LostSignal syscall.Signal
 	Grace      time.Duration
 	WaitAll    bool
+	OnLostRun  string
 }
 
 // runInPlace takes the lock for this process and executes the command in it, as IPC::Locker
@@ -87,7 +91,7 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 		return 0, signalled(sig.(syscall.Signal))
 	default:
 	}
-	err = job.Replace(s.job.Argv, environment(l, id, nil), anchor)
+	err = job.Replace(s.job.Argv, s.environment(l, id, os.Getpid()), anchor)
 	return job.StartCode(err), err
 }
 
@@ -96,7 +100,7 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 	if l, err = client.New(s.locker); err != nil {
 		return nil, exitUsage, misuse{err}
 	}
-	code, err = awaitLock(l, signals, nil, nil)
+	code, err = s.awaitLock(l, signals, nil, nil)
 	return l, code, err
 }
 
@@ -109,7 +113,7 @@ func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor 
 		PID: os.Getpid(), ID: id, User: transport.ToUTF8(l.User()),
 		Hosts: transport.ListToUTF8(s.locker.Hosts), Port: transport.ToUTF8(s.locker.Port), Family: s.locker.Family,
 		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Since: g.Since, Limit: s.locker.HoldLimit,
-		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
+		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll, OnLostRun: transport.ToUTF8(s.onLostRun), Local: s.local,
 	}
 	text, err := json.Marshal(c)
 	if err == nil {
@@ -150,6 +154,9 @@ func keeperMain(socket string) int {
 		Locks: transport.ListFromUTF8(c.Locks), All: len(c.Locks) > 1, HoldLimit: c.Limit,
 		Autounlock: true, KeepOnClose: true,
 	}
+	if c.Local {
+		o.Dial = local.Dial
+	}
 	l, err := client.Adopt(o, client.Grant{Locks: o.Locks, Fence: c.Fence, ID: c.Request, Since: c.Since})
 	if err != nil {
 		return exitInternal
@@ -170,6 +177,14 @@ func keeperMain(socket string) int {
 			// Without a node on this host, the lock ends with the command's own process. The
 			// processes that it left running do not count.
 			return 0
+		}
+		var hook sync.WaitGroup
+		defer hook.Wait()
+		if c.OnLostRun != "" && loss.Cause != client.CauseSuspended {
+			// The keeper has no output, so it cannot report a failure.
+			hook.Go(func() {
+				_ = job.RunShell(transport.FromUTF8(c.OnLostRun), lostVariables(l, loss.Cause, c.PID), os.Stderr)
+			})
 		}
 		if command.End(c.LostSignal, c.Grace) > 0 {
 			return exitLost

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -36,6 +35,8 @@ lockersh joins the words of COMMAND with spaces, and runs the result with
 them on unchanged, without a shell.
 
 Examples:
+  lockersh --local --lock build -- make                   needs no server
+  lockersh --lock nightly --once 10m -- ./job             on one host of many
   lockersh --lock nightly 'cd /data && make'
   lockersh --lock nightly --try -- rsync -a 'My Files' backup:
   lockersh --lock lic1:lic2:lic3 --timeout 600 simulate   any one of 3 locks
@@ -63,6 +64,7 @@ The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
   LOCKER_ID       a mark by which lockersh finds the command's descendants
+  LOCKER_HOLDS    the holds that it runs under, for a lockersh inside it
 The command also inherits a connection to the node. It keeps the lock for the
 command's descendants.
 
@@ -108,6 +110,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
        command's checkpoint cannot be restored now
    76  the lock was lost, and lockersh ended the command; or --release found
        that the process does not hold the lock
+   77  deadlock: lockersh runs inside a hold that it would wait for forever
    79  the command was saved to disk, and the cluster keeps its lock for it
   126  the command cannot be executed
   127  the command does not exist
@@ -124,7 +127,7 @@ const (
 // settings are the checked command line, in the form that the other packages expect.
 type settings struct {
 	getopt.Standard
-	list, json, verbose bool
+	list, json, verbose, quiet bool
 
 	locker  client.Options
 	job     job.Options
@@ -134,6 +137,18 @@ type settings struct {
 	exec    bool
 	process int32 // the process that gets the lock; 0 if the command gets it
 	release bool
+
+	localGiven bool   // the command line has --local
+	local      bool   // and IPCLOCKER_HOST does not override it
+	suspect    string // see nameList
+	busyStatus int
+	onLostRun  string
+	reentrant  bool
+	outer      []outerHold
+
+	// The hooks of the client send to these channels.
+	queued   chan int
+	deadlock chan string
 }
 
 // lockNames returns the names of the wanted locks, with colons between.
@@ -152,7 +167,7 @@ func guardMargin(lease time.Duration) time.Duration { return lease / 10 }
 type raw struct {
 	getopt.Standard
 	hosts, port, path      string
-	locks                  []string
+	locks                  nameList
 	timeout, hold, lease   getopt.Seconds
 	grace, connectDelay    getopt.Seconds
 	slots                  uint32
@@ -166,24 +181,39 @@ type raw struct {
 	checkpointable, zstd   bool
 	trust                  bool
 	checkpoint             string
-	every, wait            getopt.Seconds
+	every, wait, once      getopt.Seconds
+	local, quiet           bool
+	onceRetry, reentrant   bool
+	failOnDeadlock         bool
+	priority, busyStatus   int
+	onLostRun              string
 }
 
 func flags(r *raw) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("lockersh", pflag.ContinueOnError)
 	fs.SortFlags = false
-	fs.StringArrayVar(&r.locks, "lock", nil, "`NAME` of the lock. To get any one of several locks, repeat the option, or put colons between the names")
+	fs.Var(lockFlag{names: &r.locks}, "lock", "`NAME` of the lock. To get any one of several locks, repeat the option, or put colons between the names")
+	fs.Var(lockFlag{names: &r.locks, literal: true}, "name", "like --lock, but colons are part of the `NAME`")
+	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if IPCLOCKER_HOST is set")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
 	fs.BoolVar(&r.shared, "shared", false, "share the lock with other holders that use --shared")
 	fs.Uint32Var(&r.slots, "slots", 0, "share the lock among at most `N` holders; all of them must give the same N")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "wait no longer than this for the lock, and then end with status 75; 0 means no limit")
+	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
+	fs.BoolVar(&r.quiet, "quiet", false, "print nothing in that case, and no notices; errors are still printed")
+	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
+	fs.Var(&r.once, "once", "do nothing, and end with status 0, if a run with --once began less than this time before this call, or later")
+	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for a run that goes on, and run the command if that run fails")
+	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
+	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "end with status 77 instead of a warning if waiting would close a cycle of nested locks")
 	fs.Var(&r.hold, "hold", "lose the lock when it has been held for this time; 0 means no limit")
 	fs.Var(&r.lease, "lease", "lose the lock when the cluster has received no renewal from lockersh for this time. The command is killed before the time is over. 0 means no lease")
 	r.onLost = onLostDefault
 	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
+	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, beside that signal. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
 	r.grace = getopt.Seconds(graceDefault)
-	fs.Var(&r.grace, "grace", "time from that signal to SIGKILL; with --lease at most a tenth of the lease")
+	fs.Var(&r.grace, "grace", "time from the signal of --on-lost to SIGKILL; with --lease at most a tenth of the lease")
 	fs.StringVar(&r.checkpoint, "checkpoint", "", "save the command regularly to the directory `DIR`, which all hosts share. If DIR has a checkpoint of the command, continue from there")
 	r.every = getopt.Seconds(everyDefault)
 	fs.Var(&r.every, "checkpoint-every", "time between two checkpoints")
@@ -206,7 +236,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
-	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again")
+	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Say who holds the lock, and your place")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	r.Add(fs)
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
@@ -221,7 +251,7 @@ func read(args []string) (*settings, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w, see lockersh --help", err)
 	}
-	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, fenceFD: -1}
+	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, fenceFD: -1}
 	if s.Asked() {
 		return s, nil
 	}
@@ -254,20 +284,20 @@ func read(args []string) (*settings, error) {
 	if (r.try || r.list) && r.connectTries == 0 {
 		s.locker.ConnectTries = 1
 	}
+	if err := s.readLocal(&r, fs); err != nil {
+		return nil, err
+	}
 	if r.list {
 		return s, nil
 	}
-	for _, l := range r.locks {
-		for name := range strings.SplitSeq(l, ":") {
-			if name != "" && !slices.Contains(s.locker.Locks, name) {
-				s.locker.Locks = append(s.locker.Locks, name)
-			}
-		}
-	}
+	s.locker.Locks, s.suspect = r.locks.list, r.locks.suspect
 	if len(s.locker.Locks) == 0 {
 		return nil, errors.New("--lock not specified; see --help")
 	}
 	if err := checkSystem(runtime.GOOS, &r, fs.Changed("for")); err != nil {
+		return nil, err
+	}
+	if err := s.readTerms(&r, fs); err != nil {
 		return nil, err
 	}
 	if fs.Changed("for") || r.release {

@@ -25,9 +25,9 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 		err     string
 		check   func(*raw) bool
 	}{
-		{args: "--lock x cmd --lock y", words: "cmd --lock y", check: func(r *raw) bool { return len(r.locks) == 1 }},
-		{args: "--lock=x cmd", words: "cmd", check: func(r *raw) bool { return r.locks[0] == "x" }},
-		{args: "-lock x cmd", words: "cmd", check: func(r *raw) bool { return r.locks[0] == "x" }},
+		{args: "--lock x cmd --lock y", words: "cmd --lock y", check: func(r *raw) bool { return len(r.locks.list) == 1 }},
+		{args: "--lock=x cmd", words: "cmd", check: func(r *raw) bool { return r.locks.list[0] == "x" }},
+		{args: "-lock x cmd", words: "cmd", check: func(r *raw) bool { return r.locks.list[0] == "x" }},
 		{args: "-lock=x -- cmd", words: "cmd", literal: true},
 		{args: "--LOCK x --TimeOut 3 cmd", words: "cmd", check: func(r *raw) bool { return time.Duration(r.timeout) == 3*time.Second }},
 		{args: "--t 3 c", words: "c", check: func(r *raw) bool { return time.Duration(r.timeout) == 3*time.Second }},
@@ -40,7 +40,7 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 		{args: "--hold 1.5 --grace 2m c", words: "c", check: func(r *raw) bool {
 			return time.Duration(r.hold) == 1500*time.Millisecond && time.Duration(r.grace) == 2*time.Minute
 		}},
-		{args: "--lock -x c", words: "c", check: func(r *raw) bool { return r.locks[0] == "-x" }},
+		{args: "--lock -x c", words: "c", check: func(r *raw) bool { return r.locks.list[0] == "-x" }},
 		{args: "--lock x - c", words: "- c"},
 		{args: "--", literal: true},
 		{args: ""},

@@ -44,6 +44,7 @@ type lockedCommand struct {
 	batch   *batchCommand
 	signals <-chan os.Signal
 	guard   *guard
+	onLost  *lostHook
 	job     *job.Job
 	lock    *client.Locker
 	anchor  *os.File
@@ -79,7 +80,9 @@ func hold(s *settings) (code int, err error) {
 			fmt.Fprintf(os.Stderr, "lockersh: %d processes of the command cannot be killed\n", left)
 		}
 	}
-	return h.batch.status(h.finish(exit)), nil
+	code = h.finish(exit)
+	h.onLost.wait(h.settings.job.Signals)
+	return h.batch.status(code), nil
 }
 
 // start prepares the command, takes the lock and lets the command run. With an error, the code
@@ -93,20 +96,23 @@ func (h *lockedCommand) start() (code int, err error) {
 	if h.guard, err = startGuard(h.settings, id); err != nil {
 		return exitInternal, err
 	}
+	if h.onLost, err = prepareLostHook(h.onLostRun); err != nil {
+		return exitInternal, err
+	}
 	if h.job, err = job.Prepare(h.settings.job); err != nil {
 		return job.StartCode(err), err
 	}
 	h.undo = append(h.undo, h.job.Abandon)
 	h.locker.PID = h.job.PID()
-	if h.settings.job.WaitAll {
-		// The hold has to last longer than the command. So it belongs to the lockersh process,
-		// which ends last.
+	if h.settings.job.WaitAll || h.locker.Retry {
+		// The hold has to last longer than the command: for its descendants, or until the
+		// cluster has its exit status. So it belongs to the lockersh process, which ends last.
 		h.locker.PID = os.Getpid()
 	}
 	if h.lock, err = client.New(h.locker); err != nil {
 		return exitUsage, misuse{err}
 	}
-	if code, err := awaitLock(h.lock, h.signals, h.job.Done(), nil); err != nil {
+	if code, err := h.awaitLock(h.lock, h.signals, h.job.Done(), nil); err != nil {
 		return code, err
 	}
 	h.undo = append(h.undo, func() { release(h.lock) })
@@ -126,7 +132,7 @@ func (h *lockedCommand) start() (code int, err error) {
 	if err := h.guard.watch(h.job.PID(), h.anchor, h.lock.Grant().Since+h.locker.Lease, h.batch.mark()); err != nil {
 		return exitInternal, err
 	}
-	if err := h.job.Open(environment(h.lock, id, h.batch), h.anchor); err != nil {
+	if err := h.job.Open(h.environment(h.lock, id, h.job.PID()), h.anchor); err != nil {
 		if errors.Is(err, job.ErrGateEnded) {
 			if sig := delayedSignal(h.signals); sig != 0 {
 				return 0, signalled(sig)
@@ -135,75 +141,6 @@ func (h *lockedCommand) start() (code int, err error) {
 		return job.StartCode(err), err
 	}
 	return 0, nil
-}
-
-// awaitLock waits for the lock. It gives up when a signal comes, or when the process that waits
-// to execute the command is killed. The parameter killed is a channel that is closed when that
-// process has ended, or nil if there is no such process. The parameter earlier has the
-// fences of holds that must stay if awaitLock gives up.
-func awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	answer := make(chan error, 1)
-	go func() { answer <- l.Lock(ctx) }()
-	giveUp := func() {
-		if len(earlier) > 0 {
-			// An earlier lockersh took the lock for this process with the same request id, so
-			// cancelling the request could end that hold. Wait for the answer first: it is
-			// probably on its way.
-			select {
-			case err := <-answer:
-				answer <- err
-			case <-time.After(anchorTime):
-			}
-		}
-		cancel()
-		if <-answer == nil {
-			releaseNew(l, earlier)
-		}
-	}
-	select {
-	case err := <-answer:
-		return lockCode(err), namingHolder(l, err)
-	case sig := <-signals:
-		giveUp()
-		return 0, signalled(sig.(syscall.Signal))
-	case <-killed:
-		giveUp()
-		if sig := delayedSignal(signals); sig != 0 {
-			return 0, signalled(sig)
-		}
-		return exitInternal, errors.New("the process that waited to execute the command has been killed")
-	}
-}
-
-// ownerTime bounds the question who holds the lock, after lockersh has given up waiting.
-const ownerTime = 500 * time.Millisecond
-
-// namingHolder adds the owner of the lock to the error of a wait that took too long. The lock may
-// have changed hands during the wait, so it asks again.
-func namingHolder(l *client.Locker, err error) error {
-	if !errors.Is(err, client.ErrTimeout) || l.WaitedFor() == "" {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), ownerTime)
-	defer cancel()
-	if owner, _ := l.Owner(ctx); owner != "" {
-		return fmt.Errorf("%w: held by %s", err, transport.Printable(owner))
-	}
-	return fmt.Errorf("%w: held by %s when the wait began", err, transport.Printable(l.WaitedFor()))
-}
-
-// delayedSignal is called when the process that waited to execute the command has ended. A
-// signal from the terminal may have ended it, and lockersh may get the same signal a moment
-// later. So delayedSignal waits for signalLag, and returns the signal, or 0 if none comes.
-func delayedSignal(signals <-chan os.Signal) syscall.Signal {
-	select {
-	case sig := <-signals:
-		return sig.(syscall.Signal)
-	case <-time.After(signalLag):
-		return 0
-	}
 }
 
 // takeAnchor gets an anchor: a file that keeps the lock while any process has it open. It
@@ -236,7 +173,7 @@ func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 		fmt.Errorf("%w has answered since the grant, and the lease of %v is over", client.ErrNoServer, o.Lease))
 	defer cancel()
 	bare, err := client.Acquire(ctx, o)
-	if errors.Is(err, client.ErrBusy) {
+	if errors.Is(err, client.ErrBusy) || errors.Is(err, client.ErrSkipped) {
 		err = client.ErrLost
 	}
 	if err != nil {
@@ -271,6 +208,7 @@ func (h *lockedCommand) watch() {
 				break
 			}
 			fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
+			h.onLost.start(lostVariables(h.lock, loss.Cause, h.job.PID()))
 			h.job.Lost()
 		case <-gone:
 			gone = nil
@@ -279,6 +217,7 @@ func (h *lockedCommand) watch() {
 			} else {
 				fmt.Fprintln(os.Stderr, "lockersh: its guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
 			}
+			h.onLost.start(lostVariables(h.lock, client.CauseLease, h.job.PID()))
 			h.job.Lost()
 		}
 	}
@@ -288,17 +227,20 @@ func (h *lockedCommand) watch() {
 // its processes running, finish first kills them or waits for them, or leaves the lock to
 // them.
 func (h *lockedCommand) finish(exit job.Exit) int {
-	suspended := false
+	suspended, status := false, exit.Code
+	if exit.Lost {
+		status = exitLost
+	}
 	switch {
 	case exit.Remains > 0 && h.guard != nil:
 		// lockersh ends now, and does not renew the lease for the remaining processes. So the
 		// guard kills them.
 		h.guard.killCommand()
-		suspended = release(h.lock)
+		suspended = endRun(h.lock, status)
 	case exit.Remains > 0:
-		h.awaitRemaining(exit.Remains)
+		h.awaitRemaining(exit.Remains, status)
 	default:
-		suspended = release(h.lock)
+		suspended = endRun(h.lock, status)
 	}
 	switch {
 	case exit.Left > 0:
@@ -319,10 +261,10 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 // awaitRemaining keeps the lock for the processes that a killed command has left running. If
 // all of them have the anchor, the lock ends with them, and awaitRemaining returns. Otherwise
 // it waits until they have ended or a signal comes.
-func (h *lockedCommand) awaitRemaining(remain int) {
+func (h *lockedCommand) awaitRemaining(remain, status int) {
 	for until := time.Now().Add(dyingTime); time.Now().Before(until); time.Sleep(time.Millisecond) {
 		if remain, _ = job.Remaining(h.anchor); remain == 0 {
-			release(h.lock)
+			endRun(h.lock, status)
 			return
 		}
 	}
@@ -334,7 +276,7 @@ func (h *lockedCommand) awaitRemaining(remain int) {
 		all, withoutAnchor := job.Remaining(h.anchor)
 		switch {
 		case all == 0:
-			release(h.lock)
+			endRun(h.lock, status)
 			return
 		case withoutAnchor == 0:
 			_ = h.lock.Close() // this does not end the hold
@@ -432,14 +374,22 @@ func newID() string {
 	return hex.EncodeToString(id[:])
 }
 
-// release releases the lock. If the command was saved to disk, the lock is kept for it, and
-// suspended is true. A failed release does not change the exit status. The cluster then ends
-// the hold: with the command, with this process, or with the lease.
-func release(l *client.Locker) (suspended bool) {
+// release releases a lock whose command has not started.
+func release(l *client.Locker) { releaseBy(l, l.Undo) }
+
+// endRun releases the lock after the command, and reports the command's exit status. If the
+// command was saved to disk, the lock is kept for it, and suspended is true.
+func endRun(l *client.Locker, status int) (suspended bool) {
+	return releaseBy(l, func(ctx context.Context) error { return l.Finish(ctx, uint8(status)) })
+}
+
+// releaseBy calls the function unlock. A failed release does not change the exit status. The
+// cluster then ends the hold: with the command, with this process, or with the lease.
+func releaseBy(l *client.Locker, unlock func(context.Context) error) (suspended bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 	defer cancel()
 	names := transport.Printable(strings.Join(l.LockNames(), ":"))
-	err := l.Unlock(ctx)
+	err := unlock(ctx)
 	if err != nil && !errors.Is(err, client.ErrLost) && !errors.Is(err, client.ErrUncertain) {
 		fmt.Fprintf(os.Stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command or of the lease\n", names, err)
 	}
@@ -452,6 +402,8 @@ func lockCode(err error) int {
 		return 0
 	case errors.Is(err, client.ErrLost):
 		return exitLost
+	case errors.Is(err, client.ErrDeadlock):
+		return exitDeadlock
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
 		return exitTempFail
 	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported):
@@ -460,16 +412,22 @@ func lockCode(err error) int {
 	return exitInternal
 }
 
-// environment returns the variables that describe the lock to the command, as changes to our
-// own environment. A name without = unsets the variable.
-func environment(l *client.Locker, id string, b *batchCommand) []string {
-	changes := []string{job.Mark(id), "LOCKER_LOCK=" + strings.Join(l.LockNames(), ":"), "LOCKER_FENCE"}
-	if mark := b.mark(); mark != "" {
-		changes[0] = job.Mark(id, mark)
-		changes = append(changes, fencefile.Variable+"="+fencefile.Path(b.Lock))
+// environment returns the variables that describe the lock to the command with a pid, as changes
+// to our own environment.
+func (s *settings) environment(l *client.Locker, id string, pid int) []string {
+	changes := append(lockVariables(l.LockNames(), l.Fence()), holdsVariable+"="+s.holdsValue(l, pid))
+	if mark := s.batch.mark(); mark != "" {
+		return append(changes, job.Mark(id, mark), fencefile.Variable+"="+fencefile.Path(s.batch.Lock))
 	}
-	if f := l.Fence(); f != 0 {
-		changes[2] += "=" + strconv.FormatUint(f, 10)
+	return append(changes, job.Mark(id))
+}
+
+// lockVariables returns LOCKER_LOCK and LOCKER_FENCE. Without a fence, the second one has no =,
+// which unsets it.
+func lockVariables(locks []string, fence uint64) []string {
+	changes := []string{"LOCKER_LOCK=" + strings.Join(locks, ":"), "LOCKER_FENCE"}
+	if fence != 0 {
+		changes[1] += "=" + strconv.FormatUint(fence, 10)
 	}
 	return changes
 }

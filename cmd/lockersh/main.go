@@ -4,12 +4,12 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
@@ -26,6 +26,7 @@ const (
 	exitUnavailable = 69
 	exitTempFail    = 75
 	exitLost        = 76
+	exitDeadlock    = 77
 	exitSuspended   = 79
 	exitInternal    = 70
 )
@@ -49,19 +50,21 @@ func run(args []string) int {
 	if s.Asked() {
 		return program.Answer(s.Standard, flags(&raw{}))
 	}
-	if s.verbose {
-		s.locker.Verbose = os.Stdout
-	} else {
-		s.locker.Hooks.Retry = func(delay time.Duration, err error) {
-			fmt.Fprintf(os.Stderr, "lockersh: no lock server yet: %v; trying again in %v s\n", err, delay.Round(time.Millisecond).Seconds())
-		}
-	}
+	s.setHooks()
 	if s.list {
 		l, err := client.New(s.locker)
 		if err != nil {
 			return failed(exitUsage, misuse{err})
 		}
-		return list(l, s.json)
+		return list(l, s)
+	}
+	if s.suspect != "" && !s.quiet {
+		fmt.Fprintf(os.Stderr, "lockersh: --lock %s names several locks, because colons separate names: for one lock with this name, use --name; for several, repeat --lock\n", transport.Excerpt(s.suspect))
+	}
+	if s.reentrant {
+		if code, err := reenter(s); err != nil {
+			return s.ended(code, err)
+		}
 	}
 	do := hold
 	switch {
@@ -70,11 +73,23 @@ func run(args []string) int {
 	case s.exec:
 		do = runInPlace
 	}
-	code, err := do(s)
-	if err != nil {
-		return failed(code, err)
+	return s.ended(do(s))
+}
+
+// ended prints what the options allow about the end of lockersh, and returns the exit status.
+func (s *settings) ended(code int, err error) int {
+	switch {
+	case errors.Is(err, client.ErrSkipped):
+		if s.verbose {
+			fmt.Fprintln(os.Stderr, "lockersh:", err)
+		}
+		return 0
+	case err == nil, s.quiet && errors.As(err, new(busy)):
+		return code
+	case errors.Is(err, client.ErrNoServer):
+		err = fmt.Errorf("%w%s", err, s.localHint())
 	}
-	return code
+	return failed(code, err)
 }
 
 // signalled is the error if a signal has ended the wait for the lock.
@@ -105,11 +120,11 @@ func failed(code int, err error) int {
 }
 
 // list prints the held locks and their owners.
-func list(l *client.Locker, asJSON bool) int {
+func list(l *client.Locker, s *settings) int {
 	ctx := context.Background()
 	var err error
 	var text strings.Builder
-	if asJSON {
+	if s.json {
 		var t client.Table
 		if t, err = l.Table(ctx); err == nil {
 			text.WriteString(getopt.JSON(t))
@@ -126,7 +141,7 @@ func list(l *client.Locker, asJSON bool) int {
 		}
 	}
 	if err != nil {
-		return failed(lockCode(err), err)
+		return s.ended(lockCode(err), err)
 	}
 	return program.Print(text.String())
 }

@@ -41,7 +41,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	if code, err := awaitLock(l, signals, nil, earlier); err != nil {
+	if code, err := s.awaitLock(l, signals, nil, earlier); err != nil {
 		return code, err
 	}
 	defer func() {
@@ -78,12 +78,8 @@ func lockForProcess(s *settings) (code int, err error) {
 // earlierFences returns the fences of the holds that the process has already. If a signal
 // arrives, it stops waiting for the server's answer, and returns an error.
 func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Signal) (fences []uint64, code int, err error) {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := withWaitLimit(limit)
 	defer cancel()
-	if limit > 0 {
-		ctx, cancel = context.WithTimeoutCause(ctx, limit, client.ErrTimeout)
-		defer cancel()
-	}
 	answer := make(chan error, 1)
 	go func() {
 		var err error

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
+)
+
+// oneLock checks the arguments of a command that takes the name of a lock.
+func oneLock(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || args[0] == "" {
+		return errors.New(cmd.Name() + " takes the name of one lock")
+	}
+	return nil
+}
+
+func (p *program) whyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "why LOCK",
+		Short: "Say who holds a lock, how long that usually takes, and who waits",
+		Args:  oneLock,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p.findAdminSocket(cmd, sameNode) // only administrators get the arguments of commands
+			user := "_" + os.Getenv("USER")  // the end of a default owner: see client.DefaultUser
+			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args, "user": {user}}, nil, func(why api.Why) {
+				for _, line := range explain.Lines(why, func(owner string) bool { return strings.HasSuffix(owner, user) }) {
+					fmt.Fprintln(p.out, line)
+				}
+				p.printQueue(why)
+			})
+			return err
+		},
+	}
+}
+
+func (p *program) printQueue(why api.Why) {
+	if why.Queue == 0 {
+		fmt.Fprintln(p.out, "nobody waits")
+		return
+	}
+	w := p.columns()
+	fmt.Fprintln(p.out)
+	fmt.Fprintln(w, "PLACE\tOWNER\tMODE\tPRIORITY\tWAITED")
+	for _, v := range why.Waiters {
+		note := ""
+		if v.Away {
+			note = "\tpassed over"
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s%s\n", v.Place, plain(v.Owner), plain(v.Mode), v.Priority, duration(v.Waited), note)
+	}
+	w.Flush()
+	if more := why.Queue - len(why.Waiters); more > 0 {
+		fmt.Fprintf(p.out, "and %d more: see lockctl locks\n", more)
+	}
+}
+
+func (p *program) runsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "runs LOCK",
+		Short: "List the last runs of a lock: host, start, duration and exit status",
+		Args:  oneLock,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args}, nil, p.printRuns)
+			return err
+		},
+	}
+}
+
+func (p *program) printRuns(why api.Why) {
+	if len(why.Runs)+len(why.Holders) == 0 {
+		fmt.Fprintf(p.out, "No run of %s is known.\n", plain(why.Lock))
+		return
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE")
+	row := func(r api.Run, status string) {
+		once := "-"
+		if r.Once {
+			once = "yes"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", dash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
+	}
+	for _, h := range why.Holders {
+		row(api.Run{Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, "running")
+	}
+	for _, r := range why.Runs {
+		switch {
+		case r.Status != nil:
+			row(r, strconv.Itoa(*r.Status))
+		case r.Cause == "owner" || r.Cause == "process":
+			row(r, "unknown")
+		default:
+			row(r, "lost: "+plain(r.Cause))
+		}
+	}
+	w.Flush()
+}

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/internal/local"
+)
+
+// checkLocal returns an error if --local has options that it would not obey.
+func (o *options) checkLocal() error {
+	for _, name := range slices.Sorted(maps.Keys(o.set)) {
+		if name != "local" && name != "idle-exit" && name != "debug" {
+			return usagef("--local chooses all its settings itself: leave out --%s", name)
+		}
+	}
+	if o.idleExit <= 0 {
+		return usagef("--idle-exit %v: wants a time above 0", o.idleExit)
+	}
+	return nil
+}
+
+// becomeLocal makes this process the user's local server, and sets the options for that.
+func (o *options) becomeLocal(ctx context.Context) (err error) {
+	if o.server, err = local.Claim(ctx); err != nil {
+		return err
+	}
+	o.name, o.dataDir, o.http, o.gossip, o.pidstat = "local", o.server.Data, off, off, "0"
+	o.path = filepath.Join(o.server.Sockets, local.ClientSocket)
+	o.admin, o.set["admin"] = filepath.Join(o.server.Sockets, local.AdminSocket), "--local"
+	return nil
+}
+
+// Even a single server connects to its own peer port. The local server has a socket for that,
+// because other users could connect to a TCP port.
+func (o *options) peerSocket() string { return filepath.Join(o.server.Sockets, local.PeerSocket) }
+
+func (o *options) dialPeerSocket(ctx context.Context, _ string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "unix", o.peerSocket())
+}
+
+// idleWatch decides when the local server ends.
+type idleWatch struct {
+	applied uint64    // the last log entry
+	since   time.Time // since when nothing has happened
+}
+
+// reasonToEnd returns why the local server should end now, or "".
+func (w *idleWatch) reasonToEnd(o *options, node *cluster.Node) string {
+	if !o.server.Reachable() {
+		return "its socket has been removed"
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	s, err := node.Report(ctx, false)
+	if err != nil || s.Applied != w.applied || s.Counts.Holds+s.Counts.Waits > 0 || w.since.IsZero() {
+		w.applied, w.since = s.Applied, time.Now()
+	}
+	if time.Since(w.since) >= o.idleExit {
+		return "it has been idle for " + o.idleExit.String()
+	}
+	return ""
+}

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/job"
+)
+
+// lostHook is the command of --on-lost-run. It is nil without that option.
+type lostHook struct {
+	command string
+	standby *job.Standby
+	done    chan struct{} // nil until the command is started
+}
+
+func prepareLostHook(command string) (*lostHook, error) {
+	if command == "" {
+		return nil, nil
+	}
+	standby, err := job.StartStandby()
+	if err != nil {
+		return nil, err
+	}
+	return &lostHook{command: command, standby: standby}, nil
+}
+
+// lostVariables describes a loss to the command of --on-lost-run. The parameter pid is that of the
+// command that has lost the lock.
+func lostVariables(l *client.Locker, cause string, pid int) []string {
+	return append(lockVariables(l.LockNames(), l.Fence()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
+}
+
+// start starts the command, unless it has been started before.
+func (h *lostHook) start(env []string) {
+	if h == nil || h.done != nil {
+		return
+	}
+	h.done = make(chan struct{})
+	go func() {
+		defer close(h.done)
+		if err := h.standby.Run(h.command, env); err != nil {
+			fmt.Fprintln(os.Stderr, "lockersh: the command of --on-lost-run has failed:", err)
+		}
+	}()
+}
+
+// wait waits for the end of the command, if it was started, or for a signal.
+func (h *lostHook) wait(signals <-chan os.Signal) {
+	if h != nil && h.done != nil {
+		select {
+		case <-h.done:
+		case <-signals:
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// nameList collects the names of --lock and --name, in the order of the command line.
+type nameList struct {
+	list    []string
+	suspect string // the first value of --lock that looks like one name with colons
+}
+
+// lockFlag is --lock, or --name if it is literal.
+type lockFlag struct {
+	names   *nameList
+	literal bool
+}
+
+func (lockFlag) String() string { return "" }
+func (lockFlag) Type() string   { return "stringArray" }
+
+// oneName matches a text in which a colon probably does not separate two locks: build:4.17,
+// db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. A list of numbers is no such text.
+var oneName = regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|[^:]::[^:]|^[^/:]+:[/\\]`)
+
+// Set implements pflag.Value.
+func (f lockFlag) Set(value string) error {
+	names := strings.Split(value, ":")
+	switch {
+	case f.literal && value == "":
+		return errors.New("must not be empty")
+	case f.literal:
+		names = []string{value}
+	case f.names.suspect == "" && looksLikeOneName(value):
+		f.names.suspect = value
+	}
+	for _, name := range names {
+		if name != "" && !slices.Contains(f.names.list, name) {
+			f.names.list = append(f.names.list, name)
+		}
+	}
+	return nil
+}
+
+// looksLikeOneName is false for a list whose names differ only in their numbers, such as v1:v2.
+func looksLikeOneName(value string) bool {
+	first, rest, _ := strings.Cut(value, ":")
+	second, _, _ := strings.Cut(rest, ":")
+	return oneName.MatchString(value) && strings.TrimRight(first, "0123456789") != strings.TrimRight(second, "0123456789")
+}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// The local server is started on demand, so lockersh has no reason to pause for long. A try fails
+// if the server is just ending.
+const (
+	localTries = 4
+	localDelay = 50 * time.Millisecond
+)
+
+// readLocal reads --local. IPCLOCKER_HOST overrides it, so that scripts can move to a cluster
+// unchanged.
+func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
+	s.localGiven = r.local
+	switch {
+	case !r.local:
+		return nil
+	case r.hosts != "" || r.port != "" || r.path != "":
+		return errors.New("--local starts its own server, so it cannot be used with --dhost, --port or --path")
+	case strings.TrimSpace(os.Getenv("IPCLOCKER_HOST")) != "":
+		return nil
+	case runtime.GOOS != "linux":
+		return errors.New("--local needs lockerd, which runs only on Linux: set IPCLOCKER_HOST")
+	}
+	s.local, s.locker.Dial = true, local.Dial
+	if r.connectTries == 0 {
+		s.locker.ConnectTries = localTries
+	}
+	if !fs.Changed("connect-delay") {
+		s.locker.ConnectDelay = localDelay
+	}
+	return nil
+}
+
+// localHint returns the end of a message that says that there is no server.
+func (s *settings) localHint() string {
+	if s.localGiven {
+		return ""
+	}
+	return " (a lock for this host alone needs no server: see --local)"
+}
+
+// readTerms reads the options that say when the command runs, and what happens if it cannot.
+func (s *settings) readTerms(r *raw, fs *pflag.FlagSet) error {
+	noCommand := fs.Changed("for") || r.release
+	switch {
+	case r.busyStatus < 0 || r.busyStatus > 255:
+		return fmt.Errorf("--busy-status %d: an exit status is a number from 0 to 255", r.busyStatus)
+	case r.priority < -transport.MaxPriority || r.priority > transport.MaxPriority:
+		return fmt.Errorf("--priority %d: must be a number from -%[2]d to %[2]d", r.priority, transport.MaxPriority)
+	case r.quiet && r.verbose:
+		return errors.New("--quiet and --verbose exclude each other")
+	case fs.Changed("once") && r.once == 0:
+		return errors.New("--once: the time must be more than 0")
+	case r.onceRetry && r.once == 0:
+		return errors.New("--once-retry needs --once")
+	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "":
+		return errors.New("--on-lost-run: the command is empty")
+	case noCommand && (r.once > 0 || r.reentrant || r.onLostRun != ""):
+		return errors.New("--once, --reentrant and --on-lost-run need a command, but --for and --release run no command")
+	case r.once > 0 && (len(s.locker.Locks) > 1 || r.shared || r.slots > 0):
+		return errors.New("--once takes exactly one lock, without --shared or --slots; for a name with colons, use --name")
+	case r.once > 0 && r.checkpoint != "":
+		return errors.New("--once cannot be used with --checkpoint: other hosts must wait, so that they can continue the command")
+	case r.onceRetry && r.exec:
+		return errors.New("--once-retry cannot be used with --exec: lockersh has to keep running to report the exit status")
+	case r.reentrant && (r.once > 0 || r.checkpoint != "" || r.checkpointable):
+		return errors.New("--reentrant cannot be used with --once, --checkpoint or --checkpointable: they need a hold of their own")
+	}
+	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
+	s.outer = outerHolds(os.Getenv(holdsVariable))
+	o := &s.locker
+	o.Record, o.Priority, o.FailOnDeadlock = true, int32(r.priority), r.failOnDeadlock
+	o.Once, o.Retry = time.Duration(r.once), r.onceRetry
+	for _, h := range s.outer {
+		o.Inside = append(o.Inside, h.Outer)
+	}
+	return nil
+}

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// busy is the error if lockersh has given up because others have the lock. A wait that ends
+// without any answer is not busy: --quiet and --busy-status must not hide a dead cluster.
+type busy struct{ error }
+
+// setHooks lets the client tell lockersh what happens during the wait.
+func (s *settings) setHooks() {
+	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
+	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
+	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
+	switch {
+	case s.verbose:
+		s.locker.Verbose = os.Stdout
+	case !s.quiet && !s.local:
+		s.locker.Hooks.Retry = func(delay time.Duration, err error) {
+			fmt.Fprintf(os.Stderr, "lockersh: no lock server yet: %v; trying again in %v s%s\n", err, delay.Round(time.Millisecond).Seconds(), s.localHint())
+		}
+	}
+}
+
+// offer sends a value if the channel has room.
+func offer[T any](c chan<- T, v T) {
+	select {
+	case c <- v:
+	default:
+	}
+}
+
+// withWaitLimit returns a context that ends after the time of --timeout, if there is one.
+func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
+	if limit == 0 {
+		return context.WithCancel(context.Background())
+	}
+	return context.WithTimeoutCause(context.Background(), limit, client.ErrTimeout)
+}
+
+// awaitLock waits for the lock. It gives up when a signal comes, or when the process that waits
+// to execute the command is killed. The parameter killed is a channel that is closed when that
+// process has ended, or nil if there is no such process. The parameter earlier has the
+// fences of holds that must stay if awaitLock gives up.
+func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
+	var observers sync.WaitGroup
+	defer observers.Wait()
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer cancel(nil)
+	if s.verbose {
+		observers.Go(func() {
+			select {
+			case <-s.queued:
+				s.explainWait(ctx, l)
+			case <-ctx.Done():
+			}
+		})
+	}
+	if len(s.outer) > 0 {
+		observers.Go(func() {
+			if err := s.watchDeadlock(ctx); err != nil {
+				cancel(err)
+			}
+		})
+	}
+	answer := make(chan error, 1)
+	go func() { answer <- l.Lock(ctx) }()
+	giveUp := func() {
+		if len(earlier) > 0 {
+			// An earlier lockersh took the lock for this process with the same request id, so
+			// cancelling the request could end that hold. Wait for the answer first: it is
+			// probably on its way.
+			select {
+			case err := <-answer:
+				answer <- err
+			case <-time.After(anchorTime):
+			}
+		}
+		cancel(nil)
+		if <-answer == nil {
+			releaseNew(l, earlier)
+		}
+	}
+	select {
+	case err := <-answer:
+		switch {
+		case errors.Is(err, client.ErrBusy) && s.verbose:
+			s.explainWait(ctx, l)
+		case errors.Is(err, client.ErrTimeout) && l.WaitedFor() != "":
+			return s.busyStatus, busy{namingHolder(l, err)}
+		}
+		if errors.Is(err, client.ErrBusy) {
+			return s.busyStatus, busy{err}
+		}
+		return lockCode(err), err
+	case sig := <-signals:
+		giveUp()
+		return 0, signalled(sig.(syscall.Signal))
+	case <-killed:
+		giveUp()
+		if sig := delayedSignal(signals); sig != 0 {
+			return 0, signalled(sig)
+		}
+		return exitInternal, errors.New("the process that waited to execute the command has been killed")
+	}
+}
+
+// ownerTime bounds the question who holds the lock, after lockersh has given up waiting.
+const ownerTime = 500 * time.Millisecond
+
+// namingHolder adds the owner of the lock to the error of a wait that took too long. The lock may
+// have changed hands during the wait, so it asks again.
+func namingHolder(l *client.Locker, err error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), ownerTime)
+	defer cancel()
+	if owner, _ := l.Owner(ctx); owner != "" {
+		return fmt.Errorf("%w: held by %s", err, transport.Printable(owner))
+	}
+	return fmt.Errorf("%w: held by %s when the wait began", err, transport.Printable(l.WaitedFor()))
+}
+
+// delayedSignal is called when the process that waited to execute the command has ended. A
+// signal from the terminal may have ended it, and lockersh may get the same signal a moment
+// later. So delayedSignal waits for signalLag, and returns the signal, or 0 if none comes.
+func delayedSignal(signals <-chan os.Signal) syscall.Signal {
+	select {
+	case sig := <-signals:
+		return sig.(syscall.Signal)
+	case <-time.After(signalLag):
+		return 0
+	}
+}
+
+// explainTime bounds the questions of --verbose.
+const explainTime = 2 * time.Second
+
+// explainWait prints what keeps the lock from being granted. It prints to standard error, because
+// scripts may parse the lines of IPC::Locker that --verbose prints to standard output.
+func (s *settings) explainWait(ctx context.Context, l *client.Locker) {
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	for _, name := range s.locker.Locks {
+		why, err := l.Why(ctx, name)
+		if err != nil {
+			return // an older server cannot tell, and the wait reports all other errors
+		}
+		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
+			fmt.Fprintln(os.Stderr, "lockersh:", line)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+// Package explain tells people why a lock is not granted. lockersh and lockctl share it.
+package explain
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Name returns a name of the HTTP API in a form that is safe to print.
+func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }
+
+// Duration returns a time in milliseconds, rounded for people.
+func Duration[T int64 | uint64](ms T) string {
+	d := time.Duration(ms) * time.Millisecond
+	if d >= 10*time.Second {
+		return d.Round(time.Second).String()
+	}
+	return d.Round(10 * time.Millisecond).String()
+}
+
+// Time returns a Unix time in milliseconds as local time.
+func Time(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
+
+// Lines describes the holders of a lock, its pauses, its usual time, and the places of those
+// waiters for whose owners the function yours returns true.
+func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
+	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	lock := Name(why.Lock)
+	for _, h := range why.Holders {
+		say("%s is held by %s since %s (%s ago)", lock, Name(h.Owner), Time(h.Began), Duration(h.GrantedAgo))
+		switch {
+		case h.Suspended != nil:
+			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
+		case h.Command != "":
+			say("  its command is %s", transport.Printable(h.Command))
+		}
+	}
+	if why.Holds == 0 {
+		say("%s is not held", lock)
+	} else if more := why.Holds - len(why.Holders); more > 0 {
+		say("%s has %d more holders", lock, more)
+	}
+	if p := why.Paused; p != nil {
+		if p.SettleMS > 0 {
+			say("the cluster was restored, and grants nothing for another %s", Duration(p.SettleMS))
+		}
+		for _, v := range p.Pauses {
+			say("%s has paused the %s %q: see lockctl pauses", Name(v.By), Name(v.Scope), transport.FromUTF8(v.Name))
+		}
+	}
+	if why.Usual != nil {
+		say("a run usually takes %s", Duration(*why.Usual))
+	}
+	for _, w := range why.Waiters {
+		if yours(transport.FromUTF8(w.Owner)) {
+			say("your place is %d of %d (%s)", w.Place, why.Queue, Name(w.Owner))
+		}
+	}
+	return lines
+}

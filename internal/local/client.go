@@ -1,0 +1,121 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+)
+
+// maxLog is the size above which the start of a server empties its log.
+const maxLog = 1 << 20
+
+// Dial connects to the server's client socket. If no server runs, it starts one.
+func Dial(ctx context.Context) (net.Conn, error) {
+	dir, err := stateDir()
+	if err != nil {
+		return nil, err
+	}
+	if c, err := connect(ctx, dir); err == nil {
+		return c, nil
+	}
+	ctx, cancel := withStartTime(ctx)
+	defer cancel()
+	if err := start(ctx, dir); err != nil {
+		return nil, fmt.Errorf("cannot start lockerd --local: %w", err)
+	}
+	return connect(ctx, dir)
+}
+
+// Admin returns the path of the server's admin socket. If no server runs, it starts one.
+func Admin(ctx context.Context) (string, error) {
+	c, err := Dial(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	return filepath.Join(filepath.Dir(c.RemoteAddr().String()), AdminSocket), nil
+}
+
+// start starts the server, unless another client does, and waits until it answers.
+func start(ctx context.Context, dir string) error {
+	needed := func() bool { return !answers(ctx, dir) }
+	turn, err := lockFile(ctx, filepath.Join(dir, "start.lock"), needed)
+	if turn == nil {
+		return err
+	}
+	defer turn.Close()
+	if !needed() {
+		return nil
+	}
+	log, err := os.OpenFile(filepath.Join(dir, "log"), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	earlier, err := log.Seek(0, io.SeekEnd)
+	if err == nil && earlier > maxLog {
+		earlier, err = 0, log.Truncate(0)
+	}
+	if err == nil {
+		err = launch(ctx, log)
+	}
+	if err != nil || !needed() {
+		return err
+	}
+	text, _ := io.ReadAll(io.NewSectionReader(log, earlier, maxLog)) // without it, the message still names the file
+	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	return fmt.Errorf("it has ended with the message %q; see %s", lines[len(lines)-1], log.Name())
+}
+
+// launch runs lockerd as a daemon, and waits until it is ready or has ended. In both cases, its
+// standard output is closed.
+func launch(ctx context.Context, log *os.File) error {
+	program, err := findServer()
+	if err != nil {
+		return err
+	}
+	ready, out, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer ready.Close()
+	// The shell ends at once, so the server is not our child. Our environment has the marks of
+	// locked commands, by which the server would be killed together with them.
+	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
+	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
+	sh.Env = []string{"HOME=" + os.Getenv("HOME"), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
+	withoutAdopting(func() {
+		if err = sh.Start(); err == nil {
+			_ = sh.Wait() // package job may reap the shell first
+		}
+	})
+	if err = errors.Join(err, out.Close()); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = ready.Close() })()
+	if _, err := io.Copy(io.Discard, ready); err != nil {
+		return fmt.Errorf("%w; see %s", context.Cause(ctx), log.Name())
+	}
+	return nil
+}
+
+// findServer looks for lockerd beside this program, and then in PATH.
+func findServer() (string, error) {
+	if own, err := os.Executable(); err == nil {
+		if path, err := exec.LookPath(filepath.Join(filepath.Dir(own), "lockerd")); err == nil {
+			return path, nil
+		}
+	}
+	path, err := exec.LookPath("lockerd")
+	if err != nil {
+		return "", errors.New("the program lockerd is neither beside this program nor in PATH: install it")
+	}
+	return filepath.Abs(path)
+}

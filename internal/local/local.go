@@ -1,0 +1,130 @@
+// Package local finds and starts the server of lockersh --local: a lockerd for one user on one
+// host, without any network port.
+//
+// All calls of a user must reach the same server, or two of them could hold "the" lock. Cron jobs
+// lack XDG_RUNTIME_DIR and XDG_STATE_HOME, so neither variable may choose the server. The state
+// directory chooses it, and depends only on the home directory and the host's name. It has:
+//
+//	data/        the server's data
+//	log          its log
+//	run          a link to the directory with its sockets
+//	server.lock  locked while the server runs, so there is only one
+//	start.lock   locked while a client starts the server, so the other clients start none
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Names of the sockets in the directory that [Server.Sockets] names.
+const (
+	ClientSocket = "sock"
+	AdminSocket  = "admin.sock"
+	PeerSocket   = "peer.sock"
+)
+
+const (
+	// startTime bounds the start of a server, which may first have to wait for the end of the
+	// last one.
+	startTime = 30 * time.Second
+
+	lockPause = 5 * time.Millisecond
+)
+
+// stateDir returns the state directory, and creates it. Hosts may share a home directory, so each
+// has its own.
+func stateDir() (string, error) {
+	home := os.Getenv("HOME")
+	if !isOurs(home) { // sudo may keep the variable of the calling user
+		if u, err := user.Current(); err == nil && isOurs(u.HomeDir) {
+			home = u.HomeDir
+		}
+	}
+	if !filepath.IsAbs(home) {
+		return "", errors.New("this user has no home directory for the data: set HOME")
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		return "", fmt.Errorf("get this host's name: %w", err)
+	}
+	dir := filepath.Join(home, ".local/state/lockerd-local", strings.ReplaceAll(host, "/", "_"))
+	return dir, makeOurs(dir)
+}
+
+// isOurs reports whether an absolute path leads to a directory of this user.
+func isOurs(dir string) bool {
+	info, err := os.Stat(dir)
+	return err == nil && filepath.IsAbs(dir) && info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+}
+
+// makeOurs creates a directory that only this user can enter.
+func makeOurs(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if !isOurs(dir) {
+		return fmt.Errorf("%s belongs to another user", dir)
+	}
+	return nil
+}
+
+// socketPath returns the path of a socket of the server that has run last.
+func socketPath(dir, name string) (string, error) {
+	sockets, err := os.Readlink(filepath.Join(dir, "run"))
+	if err == nil && !isOurs(sockets) {
+		err = fmt.Errorf("%s is gone, or belongs to another user", sockets)
+	}
+	return filepath.Join(sockets, name), err
+}
+
+func connect(ctx context.Context, dir string) (net.Conn, error) {
+	path, err := socketPath(dir, ClientSocket)
+	if err != nil {
+		return nil, err
+	}
+	return new(net.Dialer).DialContext(ctx, "unix", path)
+}
+
+// lockFile locks a file with flock(2), until the result is closed. While another process has the
+// lock, it asks the function needed whether to go on. If not, both results are nil.
+func lockFile(ctx context.Context, path string, needed func() bool) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		switch {
+		case err == nil:
+			return f, nil
+		case err == syscall.EWOULDBLOCK && !needed():
+			return nil, f.Close()
+		case err == syscall.EWOULDBLOCK:
+			err = context.Cause(ctx)
+		}
+		if err != nil {
+			_ = f.Close()
+			return nil, fmt.Errorf("lock %s: %w", path, err)
+		}
+		time.Sleep(lockPause)
+	}
+}
+
+// answers reports whether a server accepts connections.
+func answers(ctx context.Context, dir string) bool {
+	c, err := connect(ctx, dir)
+	return err == nil && c.Close() == nil
+}
+
+func withStartTime(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, startTime, fmt.Errorf("still not ready after %v", startTime))
+}

@@ -1,0 +1,37 @@
+package job
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// WaitsForUs looks whether a process can do nothing but wait for the end of this one. That is so
+// if it is this process, or an ancestor, and each process on the way has one thread and one child,
+// and sleeps in wait(2). If so, the result is a text that changes whenever one of these processes
+// runs. Otherwise it is "". The files of proc(5) cannot be read in one step, so only two equal
+// results in a row are proof.
+func WaitsForUs(ancestor int) (state string) {
+	read := func(pid int, name string) string {
+		b, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/%s", pid, name)) // without the file, nothing is proved
+		return strings.TrimSpace(string(b))
+	}
+	state = "waits"
+	for child := os.Getpid(); child != ancestor; {
+		s, err := procfs.Read(child)
+		if err != nil || s.Parent <= 1 {
+			return ""
+		}
+		parent := int(s.Parent)
+		status := read(parent, "status")
+		_, switches, _ := strings.Cut(status, "\nvoluntary_ctxt_switches:")
+		if !strings.Contains(status, "\nThreads:\t1\n") || switches == "" || read(parent, "children") != strconv.Itoa(child) || read(parent, "wchan") != "do_wait" {
+			return ""
+		}
+		state, child = state+switches, parent
+	}
+	return state
+}
