@@ -137,6 +137,15 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 				t.Errorf("%s at %s: %v\n%s", program, n.Name, err, out)
 			}
 		}
+		if i < 2 { // neither a released node nor a new one may ignore --once
+			for at, want := range map[*farm.Node]string{f.Nodes[0]: "lacks the feature", n: "when all nodes are upgraded"} {
+				cmd := exec.CommandContext(ctx, lockersh, "--dhost", at.Client(), "--lock", "short", "--once", "1m", "echo ran")
+				cmd.Env = farm.Environ()
+				if out, err := cmd.CombinedOutput(); exitCode(err) != 69 || !strings.Contains(string(out), want) {
+					t.Errorf("--once at %s: got %v, %q; want status 69 and %q", at.Name, err, out, want)
+				}
+			}
+		}
 	}
 	stop()
 	await(t, grantTime, "the new format", func() error {

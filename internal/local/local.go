@@ -63,7 +63,11 @@ func stateDir() (string, error) {
 // isOurs reports whether an absolute path leads to a directory of this user.
 func isOurs(dir string) bool {
 	info, err := os.Stat(dir)
-	return err == nil && filepath.IsAbs(dir) && info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+	return err == nil && filepath.IsAbs(dir) && isOurDir(info)
+}
+
+func isOurDir(info os.FileInfo) bool {
+	return info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
 // makeOurs creates a directory that only this user can enter.
@@ -80,10 +84,14 @@ func makeOurs(dir string) error {
 // socketPath returns the path of a socket of the server that has run last.
 func socketPath(dir, name string) (string, error) {
 	sockets, err := os.Readlink(filepath.Join(dir, "run"))
-	if err == nil && !isOurs(sockets) {
-		err = fmt.Errorf("%s is gone, or belongs to another user", sockets)
+	if err != nil {
+		return "", err
 	}
-	return filepath.Join(sockets, name), err
+	// If the directory was in /tmp and has been removed, another user may have taken its name.
+	if info, err := os.Lstat(sockets); err != nil || !isOurDir(info) {
+		return "", fmt.Errorf("%s is gone, or belongs to another user", sockets)
+	}
+	return filepath.Join(sockets, name), nil
 }
 
 func connect(ctx context.Context, dir string) (net.Conn, error) {

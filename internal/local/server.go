@@ -39,11 +39,9 @@ func Claim(ctx context.Context) (*Server, error) {
 		}
 		return nil, err
 	}
-	s := &Server{Data: filepath.Join(dir, "data"), Sockets: socketDir(dir), lock: lock}
-	link := filepath.Join(dir, "run")
-	if len(filepath.Join(s.Sockets, AdminSocket)) > maxSocketPath {
-		err = fmt.Errorf("the path %s is too long for a socket: set XDG_RUNTIME_DIR to a shorter one", s.Sockets)
-	} else if err = makeOurs(s.Sockets); err == nil {
+	s := &Server{Data: filepath.Join(dir, "data"), lock: lock}
+	if s.Sockets, err = makeSocketDir(dir); err == nil {
+		link := filepath.Join(dir, "run")
 		_ = os.Remove(link) // if it stays, Symlink fails
 		err = os.Symlink(s.Sockets, link)
 	}
@@ -53,15 +51,16 @@ func Claim(ctx context.Context) (*Server, error) {
 	return s, nil
 }
 
-// socketDir chooses a directory in the user's runtime directory, or else in the state directory.
-func socketDir(state string) string {
+// makeSocketDir creates a directory in the user's runtime directory, or else in the state
+// directory. If their paths are too long for a socket, it creates one in /tmp.
+func makeSocketDir(state string) (string, error) {
 	sum := sha256.Sum256([]byte(state))
-	for _, runtime := range []string{os.Getenv("XDG_RUNTIME_DIR"), "/run/user/" + strconv.Itoa(os.Geteuid())} {
-		if isOurs(runtime) {
-			return filepath.Join(runtime, fmt.Sprintf("lockerd-%x", sum[:4]))
+	for _, parent := range []string{os.Getenv("XDG_RUNTIME_DIR"), "/run/user/" + strconv.Itoa(os.Geteuid()), state} {
+		if dir := filepath.Join(parent, fmt.Sprintf("lockerd-%x", sum[:4])); isOurs(parent) && len(filepath.Join(dir, AdminSocket)) <= maxSocketPath {
+			return dir, makeOurs(dir)
 		}
 	}
-	return filepath.Join(state, "s")
+	return os.MkdirTemp("/tmp", "lockerd-")
 }
 
 // Reachable reports whether clients can still find the socket. The runtime directory is removed
@@ -97,5 +96,8 @@ func Detach() error {
 	return unix.Dup2(int(null.Fd()), 1)
 }
 
-// Close lets another process become the server.
-func (s *Server) Close() error { return s.lock.Close() }
+// Close lets another process become the server. The caller must have closed its sockets.
+func (s *Server) Close() error {
+	_ = os.Remove(s.Sockets) // the next server does not mind if it stays
+	return s.lock.Close()
+}

@@ -1,0 +1,65 @@
+package systest
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// TestExamplesInDocsPrintWhatTheyShow types the examples of some pages into a shell, one shell for
+// each page. An example is an indented line that begins with "$ ". The indented lines after it are
+// its whole output, in which "..." stands for any text, and the number of blanks does not count. A
+// lockctl command is repeated until its output matches, because it may look at background jobs.
+func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
+	t.Parallel()
+	f := start(t, farm.Options{})
+	for page, at := range map[string]*farm.Node{"local": nil, "once": f.Nodes[0], "waiting": f.Nodes[0], "nested": f.Nodes[0], "recipes": f.Nodes[0]} {
+		t.Run(page, func(t *testing.T) {
+			sh := newUser(t, f).prepare(at, "exec sh")
+			in, err := sh.StdinPipe()
+			must(t, err)
+			sh.startAt(at)
+			const end = "\x01\n"
+			typed := 0
+			run := func(command string) string {
+				typed++
+				fmt.Fprintf(in, "{ %s\n} </dev/null; printf '%s'\n", command, end)
+				sh.shows(fmt.Sprintf(`(?s)^(.*?%s){%d}`, end, typed))
+				return strings.Split(sh.output(), end)[typed-1]
+			}
+			for _, e := range examplesOf(t, "../docs/"+page+".md") {
+				err := matches(run(e.command), e.output)
+				for limit := time.Now().Add(time.Minute); err != nil && strings.HasPrefix(e.command, "lockctl") && time.Now().Before(limit); {
+					time.Sleep(100 * time.Millisecond)
+					err = matches(run(e.command), e.output)
+				}
+				if err != nil {
+					t.Fatalf("%s: %v", e.command, err)
+				}
+			}
+			must(t, in.Close())
+			must(t, sh.Wait())
+		})
+	}
+}
+
+// example is a command, and a regular expression for its output.
+type example struct{ command, output string }
+
+func examplesOf(t *testing.T, page string) (list []example) {
+	text := string(must1(os.ReadFile(page))(t))
+	for _, m := range regexp.MustCompile(`(?m)^    \$ (.*)\n((?:\n?    [^$\n].*\n)*)`).FindAllStringSubmatch(text, -1) {
+		output := regexp.QuoteMeta(regexp.MustCompile(`(?m)^    `).ReplaceAllString(m[2], ""))
+		output = regexp.MustCompile(` +`).ReplaceAllString(strings.ReplaceAll(output, `\.\.\.`, ".*"), " +")
+		list = append(list, example{m[1], "^" + output + "$"})
+	}
+	if len(list) == 0 || len(list) != strings.Count(text, "\n    $ ") {
+		t.Fatalf("%s: found %d examples, want all that the page has", page, len(list))
+	}
+	return list
+}

@@ -1,0 +1,133 @@
+package systest
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// localFiles returns the files of a name in the state directories of all hosts.
+func (u *user) localFiles(name string) []string {
+	paths, err := filepath.Glob(filepath.Join(u.home, ".local/state/lockerd-local/*", name))
+	must(u.t, err)
+	return paths
+}
+
+// localServers returns the processes of the user's local servers, on all hosts.
+func (u *user) localServers() (list []pidprobe.Process) {
+	for _, link := range u.localFiles("run") {
+		dir, _ := os.Readlink(link)
+		if c, err := net.Dial("unix", filepath.Join(dir, "sock")); err == nil {
+			cred, err := transport.PeerCredentials(c.(*net.UnixConn))
+			must(u.t, errors.Join(err, c.Close()))
+			list = append(list, must1(pidprobe.Lookup(cred.Pid))(u.t))
+		}
+	}
+	return list
+}
+
+func (u *user) killLocalServers() {
+	for _, p := range u.localServers() {
+		must(u.t, syscall.Kill(int(p.PID), syscall.SIGKILL))
+		for end := time.Now().Add(time.Minute); pidprobe.Check(p) != pidprobe.Dead && time.Now().Before(end); {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+}
+
+func TestFiftyFirstCallsStartOneLocalServer(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	// Half of the calls have the environment of cron.
+	u.start(nil, `for i in $(seq 25); do for env in "" "-u XDG_RUNTIME_DIR"; do
+		env $env lockersh --local --lock hello 'mkdir inside && echo $LOCKER_FENCE >>fences && rmdir inside' &
+	done; done; wait; seq 50 | cmp - fences`).want(0, "")
+	logs := u.localFiles("log")
+	if log := string(must1(os.ReadFile(logs[0]))(t)); len(logs) != 1 || strings.Count(log, " serving: ") != 1 || strings.Contains(log, "runs already") {
+		t.Errorf("want one start of a server, got the logs %v:\n%s", logs, log)
+	}
+}
+
+func TestLocalServerKeepsNothingOfItsFirstCaller(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	// cat ends only when all have closed the pipe, and --wait-all waits for all descendants.
+	u.start(nil, `LOCKERD_PORT=wrong lockersh --local --lock a --wait-all echo it works 2>&1 7>&1 | cat`).want(0, "it works\n")
+	proc := fmt.Sprint("/proc/", u.localServers()[0].PID)
+	u.start(nil, `readlink `+proc+`/cwd; grep -ac LOCKER `+proc+`/environ
+		for s in $(readlink `+proc+`/fd/* | sed -n 's/^socket:.\(.*\).$/\1/p'); do grep -w $s /proc/net/tcp* /proc/net/udp*; done; true`).want(0, "/\n0\n")
+}
+
+func TestLocalLocksOutliveTheirServer(t *testing.T) {
+	t.Parallel()
+	for name, remove := range map[string]func(u *user){
+		"killed": (*user).killLocalServers,
+		"logout": func(u *user) { must(u.t, os.Rename(filepath.Join(u.home, "run"), filepath.Join(u.home, "gone"))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			u := newUser(t, nil)
+			_, end := u.hold(nil, "--local --lock a --wait-all")
+			waiter := u.start(nil, `lockersh --local --lock a --wait-all 'echo $LOCKER_FENCE'`)
+			u.until(nil, "lockctl --local why a", "your place is 1 of 1")
+			remove(u)
+			u.start(nil, "lockersh --local --lock a --try echo twice").want(75, "lockersh: the lock is busy.*\n")
+			end()
+			waiter.want(0, "2\n")
+		})
+	}
+}
+
+func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	var server *shellRun
+	// The server may be idle before the first call reaches it. That call then starts another one.
+	await(t, 2*time.Minute, "a hold at the server with the short idle time", func() error {
+		u.killLocalServers()
+		server = u.start(nil, "exec lockerd --local --idle-exit 2s")
+		server.shows(" serving: ")
+		_, end := u.hold(nil, "--local --lock a")
+		defer end()
+		if int(u.localServers()[0].PID) != server.Process.Pid {
+			return errors.New("another server has the hold")
+		}
+		u.start(nil, "lockersh --local --lock nightly --once 1h true").want(0, "")
+		time.Sleep(4 * time.Second)
+		if strings.Contains(server.output(), "stopping") {
+			t.Errorf("the server has ended during a hold:\n%s", server.output())
+		}
+		return nil
+	})
+	server.want(0, `(?s).*stopping: reason="it has been idle for 2s".*`)
+	u.start(nil, "lockersh --local --lock nightly --once 1h echo twice").want(0, "")
+}
+
+func TestLocalSaysWhyItHasNoServer(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	u.start(nil, "mkdir alone; cp "+lockersh+" alone; PATH=/none alone/lockersh --local --lock a -- /bin/echo ran").
+		want(69, "lockersh: no lock server .*the program lockerd is neither beside this program nor in PATH: install it\n")
+	u.start(nil, "for d in .local/state/lockerd-local/*; do touch $d/data; done; lockersh --local --lock a echo ran").
+		want(69, `lockersh: no lock server .*it has ended with the message "lockerd: .*data.*"; see .*/log\n`)
+	u.start(nil, "lockersh --path none --lock a --try echo ran").want(69, `lockersh: no lock server .*see --local\)\n`)
+}
+
+func TestLocalWorksWithALongHomePath(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	u.home = filepath.Join(u.home, strings.Repeat("long home", 12))
+	must(t, os.Mkdir(u.home, 0o700))
+	u.start(nil, "lockersh --local --lock a echo it works").want(0, "it works\n")
+	sockets := must1(os.Readlink(u.localFiles("run")[0]))(t)
+	u.killLocalServers()
+	must(t, os.RemoveAll(sockets))
+}

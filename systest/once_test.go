@@ -1,0 +1,101 @@
+package systest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// firingsEnv sets the number of firings in each case of TestScheduleRunsOncePerFiring.
+const firingsEnv = "SYSTEST_FIRINGS"
+
+// TestScheduleRunsOncePerFiring starts lockersh --once on five hosts, up to a second apart, as cron
+// does with such clocks. During every tenth firing, it kills the leader. Several schedules with
+// locks of their own go on at the same time, because each must wait for its window.
+func TestScheduleRunsOncePerFiring(t *testing.T) {
+	t.Parallel()
+	const window = 10 * time.Second // a busy machine may take some seconds to start lockersh
+	for name, job := range map[string]time.Duration{"short": 0, "long": window + 2*time.Second} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if !inside(t, syscall.CLONE_NEWNET) {
+				return
+			}
+			f := start(t, farm.Options{Servers: 3, Agents: 2, Hosts: true})
+			u := newUser(t, f)
+			firings := number(firingsEnv, 10)
+			var (
+				schedules, calls sync.WaitGroup
+				next, kills      atomic.Int32
+				killing          sync.Mutex
+			)
+			fire := func(lock string, i int32) {
+				if i%10 == 0 {
+					killing.Lock()
+					defer killing.Unlock()
+				}
+				for _, n := range f.Nodes {
+					calls.Go(func() {
+						time.Sleep(rand.N(time.Second))
+						u.start(n, fmt.Sprintf("exec lockersh --lock %s --once %v --quiet --connect-delay 0.1 --connect-tries 1000 'echo >>run%d; sleep %v'", lock, window, i, job.Seconds())).want(0, "")
+					})
+				}
+				if i%10 == 0 {
+					time.Sleep(rand.N(time.Second))
+					n := leader(t, f)
+					n.Kill()
+					kills.Add(1)
+					must(t, n.Start())
+					ready(t, f)
+				}
+			}
+			runs := func(i int32) int {
+				b, _ := os.ReadFile(filepath.Join(u.home, fmt.Sprint("run", i))) // no file means no run
+				return strings.Count(string(b), "\n")
+			}
+			for s := range min(firings/2, 40) {
+				schedules.Go(func() {
+					for i := next.Add(1); int(i) <= firings; i = next.Add(1) {
+						fire(fmt.Sprint("schedule", s), i)
+						for limit := time.Now().Add(time.Minute); runs(i) == 0 && time.Now().Before(limit); {
+							time.Sleep(50 * time.Millisecond)
+						}
+						if int(next.Load()) < firings {
+							time.Sleep(window)
+						}
+					}
+				})
+			}
+			schedules.Wait()
+			calls.Wait()
+			total := 0
+			for i := int32(1); int(i) <= firings; i++ {
+				if total += runs(i); runs(i) != 1 {
+					t.Errorf("firing %d: got %d runs, want 1", i, runs(i))
+				}
+			}
+			t.Logf("%d firings, %d leaders killed, %d runs", firings, kills.Load(), total)
+		})
+	}
+}
+
+// The table's own clock stands still from the last log entry to the next leader.
+func TestIdleTimeBeforeAnElectionCountsForASchedule(t *testing.T) {
+	t.Parallel()
+	f := start(t, farm.Options{Servers: 3})
+	u := newUser(t, f)
+	const command = "lockersh --lock nightly --once 4s --quiet --connect-delay 0.1 --connect-tries 1000 echo ran"
+	u.start(f.Nodes[0], command).want(0, "ran\n")
+	time.Sleep(4 * time.Second)
+	leader(t, f).Kill()
+	u.start(f.Nodes[0], command).want(0, "ran\n")
+}
