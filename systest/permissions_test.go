@@ -150,6 +150,10 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 				t.Errorf("%q: got %q, %v; want a refusal", request, got, err)
 			}
 		}
+		if got, err := ask(n.Client(), "proto 2\nuser bob\nlocks a/x\nWHY", grantTime); err != nil || !strings.Contains(got, "error refused") || strings.Contains(got, "ann") {
+			t.Errorf("WHY: got %q, %v; want a refusal", got, err)
+		}
+		d.expect(1, "lock rule", "lockctl --key-file client.key why a/x")
 		if strings.Contains(seen, "a/x") {
 			t.Errorf("another team sees the lock:\n%s", seen)
 		}
@@ -158,6 +162,9 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 		t.Errorf("the owner breaks its lock: got %q, %v", got, err)
 	}
 	must(t, held.Unlock(t.Context()))
+
+	// Only administrators see the arguments of a command.
+	d.expect(0, "(?s)(command is sh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
 
 	n := f.Nodes[2]
 	both := must1(client.Acquire(t.Context(), client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: "u", Locks: []string{"a/z", "free"}, All: true}))(t)

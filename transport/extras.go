@@ -74,7 +74,10 @@ func (x *Extras) appendTo(dst []byte) []byte {
 		dst = appendBool(dst, "record", true)
 	}
 	if x.Once != 0 {
-		dst = appendSeconds(appendSeconds(dst, "once", x.Once), "age", x.Age)
+		dst = appendSeconds(dst, "once", x.Once)
+	}
+	if x.Age != 0 {
+		dst = appendSeconds(dst, "age", x.Age)
 	}
 	if x.Retry {
 		dst = appendBool(dst, "retry", true)

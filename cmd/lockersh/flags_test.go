@@ -125,6 +125,7 @@ func TestHelpNamesEveryOption(t *testing.T) {
 func FuzzOptions(f *testing.F) {
 	f.Add("--lock\x00x\x00true")
 	f.Add("--lock\x00x\x00--for\x005")
+	f.Add("--name\x00a:1\x00--once\x0010m\x00--priority\x00-3\x00--local\x00a")
 	f.Add("--slots\x004\x00--no-verbose\x00--\x00a")
 	f.Fuzz(func(t *testing.T, line string) {
 		s, err := read(strings.Split(line, "\x00"))

@@ -19,8 +19,8 @@ type lockFlag struct {
 	literal bool
 }
 
-func (lockFlag) String() string { return "" }
-func (lockFlag) Type() string   { return "stringArray" }
+func (f lockFlag) String() string { return strings.Join(f.names.list, ":") }
+func (lockFlag) Type() string     { return "stringArray" }
 
 // oneName matches a text in which a colon probably does not separate two locks: build:4.17,
 // db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. A list of numbers is no such text.

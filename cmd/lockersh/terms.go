@@ -59,6 +59,8 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet) error {
 	switch {
 	case r.busyStatus < 0 || r.busyStatus > 255:
 		return fmt.Errorf("--busy-status %d: an exit status is a number from 0 to 255", r.busyStatus)
+	case r.busyStatus == 0 && noCommand:
+		return errors.New("--busy-status 0 cannot be used with --for or --release: the caller could not tell whether it has the lock")
 	case r.priority < -transport.MaxPriority || r.priority > transport.MaxPriority:
 		return fmt.Errorf("--priority %d: must be a number from -%[2]d to %[2]d", r.priority, transport.MaxPriority)
 	case r.quiet && r.verbose:

@@ -61,6 +61,12 @@ func (s *session) checkHold(q transport.Request) error {
 		return err
 	}
 	if q.Verb == transport.VerbUnlock {
+		if q.Exit.Known {
+			// The table still wants the exit status. No later hold can get a fence that has ended.
+			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
+				return nil
+			}
+		}
 		s.tellCause(q)
 	}
 	return notHeldFault(q, fsm.Result{})

@@ -43,7 +43,7 @@ type Node struct {
 // New returns a fake node with an empty table. At the end of the test, the table is checked.
 func New(t testing.TB) *Node {
 	n := &Node{m: fsm.New(), ended: feed.NewEndings(), claims: make(map[uint64]*fakeClaim), anchors: make(map[fsm.Fence][]func())}
-	out := n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "n1", Nonce: [16]byte{1}}}}})
+	out := n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "n1", Nonce: [16]byte{1}}}, {Command: fsm.UseFormat{Format: fsm.LatestFormat}}}})
 	n.inc = out.Results[0].Node
 	t.Cleanup(func() {
 		if err := n.m.Check(); err != nil {
@@ -192,7 +192,7 @@ func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	l := view.LockOf(n.m, 0, lock, asker)
 	n.Mu.Unlock()
 	return l.Why(n.Started(), func(list []fsm.Process) []string {
-		return slices.Repeat([]string{"/usr/bin/job --password secret"}, len(list))
+		return slices.Repeat([]string{"job"}, len(list))
 	}), n.Failure()
 }
 
