@@ -93,6 +93,8 @@ func purpose(workload string) func(history.Op) bool {
 		return func(op history.Op) bool { return op.F == history.Break && op.Type == history.OK }
 	case "freeze":
 		return func(op history.Op) bool { return op.F == history.Frozen }
+	case "once":
+		return func(op history.Op) bool { return op.F == history.Acquire && op.Error == history.Skipped }
 	case "timeout":
 		return func(op history.Op) bool { return op.F == history.Lost }
 	}

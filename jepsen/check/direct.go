@@ -365,7 +365,7 @@ func refusals(in Input, pairs []history.Pair) Result {
 		}
 		r.Looked++
 		excused := slices.ContainsFunc(fills, func(t time.Duration) bool { return p.Call.Time >= t-time.Second && p.Return.Time <= t+fullDiskGrace })
-		if p.Type() == history.Fail && p.Return.Error != history.Busy && p.Return.Error != history.Unsent && !excused {
+		if p.Type() == history.Fail && !slices.Contains([]string{history.Busy, history.Unsent, history.Skipped}, p.Return.Error) && !excused {
 			r.problem(p.Return.Index, "op %d was refused at %v: %s", p.Return.Index, p.Return.Time, p.Return.Error)
 		}
 	}

@@ -28,10 +28,12 @@ const (
 )
 
 // Busy is the Error of an Acquire that did not get the lock at once. Unsent is the Error of one
-// that certainly reached no server.
+// that certainly reached no server. Skipped is the Error of one with a Window, if another run
+// does the work.
 const (
-	Busy   = "busy"
-	Unsent = "unsent"
+	Busy    = "busy"
+	Unsent  = "unsent"
+	Skipped = "skipped"
 )
 
 // Values of Op.F for clients that order freezes. Locks then has the targets, such as fs:n1.
@@ -76,6 +78,11 @@ type Op struct {
 	Value string        `json:"value,omitempty"`
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
+
+	Window time.Duration `json:"window,omitempty"` // Acquire is skipped if a run began less than this long before the call, or later
+	Retry  bool          `json:"retry,omitempty"`  // with Window: only a run that ends with Status 0 counts
+	Firing int           `json:"firing,omitempty"` // with Window: the number of the lock's firing, from 1
+	Status uint8         `json:"status,omitempty"` // Release of a run: the exit status of its job
 }
 
 // Pair is an operation: its call and its return.

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -40,12 +39,16 @@ type Config struct {
 
 // Validate returns what is wrong with the configuration, or nil.
 func (c Config) Validate() error {
-	if _, ok := workload.Named(c.Workload); !ok {
+	w, ok := workload.Named(c.Workload)
+	if !ok {
 		return fmt.Errorf("no workload %q", c.Workload)
 	}
 	for _, k := range c.Nemesis {
 		if !nemesis.Known(k) {
 			return fmt.Errorf("no fault %q", k)
+		}
+		if nemesis.NeedsClock(k) && w.TrueClocks {
+			return fmt.Errorf("workload %s cannot run under fault %s, because it needs servers whose clocks agree", c.Workload, k)
 		}
 		if nemesis.NeedsClock(k) && !c.Clocks {
 			return fmt.Errorf("fault %s needs servers with clocks that can be set", k)
@@ -57,8 +60,8 @@ func (c Config) Validate() error {
 	if !c.Far() && slices.ContainsFunc(c.Nemesis, nemesis.NeedsFar) {
 		return fmt.Errorf("%v needs a host without a node, but workload %s has none", c.Nemesis, c.Workload)
 	}
-	if c.Raw && c.Workload == "fenced" {
-		return errors.New("workload fenced cannot run with --retries off, because its clients always retry")
+	if c.Raw && (c.Workload == "fenced" || c.Workload == "once") {
+		return fmt.Errorf("workload %s cannot run with --retries off, because its clients always retry", c.Workload)
 	}
 	switch {
 	case c.Nodes < 1 || c.Nodes > 9:
@@ -79,6 +82,12 @@ func (c Config) Validate() error {
 func (c Config) Far() bool {
 	w, _ := workload.Named(c.Workload)
 	return w.Far
+}
+
+// UsualFaults returns all faults under which a workload can run, except those that damage files.
+func UsualFaults(name string) []string {
+	w, _ := workload.Named(name)
+	return slices.DeleteFunc(nemesis.Usual(w.Far), func(k string) bool { return w.TrueClocks && nemesis.NeedsClock(k) })
 }
 
 func needsOthers(kind string) bool {

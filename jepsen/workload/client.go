@@ -28,6 +28,7 @@ type Client struct {
 	process int
 	user    string
 	rng     *rand.Rand
+	firing  int // in the workload once: the firing to which its request belongs
 }
 
 // newIdentity gives the client a new process number and user.
@@ -69,6 +70,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	note := history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User,
 		Try: o.Try, All: o.All, Slots: int(o.Slots), Node: o.Hosts[0],
+		Window: o.Once, Retry: o.Retry, Firing: c.firing,
 	}
 	switch {
 	case o.Shared:
@@ -102,6 +104,10 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		c.env.Rec.Add(done)
 	case errors.Is(err, client.ErrBusy):
 		done.Type, done.Error = history.Fail, history.Busy
+		c.env.Rec.Add(done)
+		return nil, nil
+	case errors.Is(err, client.ErrSkipped):
+		done.Type, done.Error = history.Fail, history.Skipped
 		c.env.Rec.Add(done)
 		return nil, nil
 	case errors.Is(err, client.ErrRefused):
@@ -140,14 +146,20 @@ func (c *Client) release(h *Hold) {
 		c.unlockOnce(h)
 		return
 	}
+	c.end(h, 0, h.locker.Unlock)
+}
+
+// end releases a hold of the Go client with the function unlock. The parameter status is the
+// exit status that unlock reports, if the hold is a run.
+func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) {
 	note := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
-		Locks: h.locks, Owner: c.user, Fence: h.Fence, Limit: h.limit,
+		Locks: h.locks, Owner: c.user, Fence: h.Fence, Limit: h.limit, Status: status,
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)
 	defer cancel()
 	c.env.Rec.Add(note)
-	err := h.locker.Unlock(ctx)
+	err := unlock(ctx)
 	switch {
 	case err == nil:
 		note.Type = history.OK

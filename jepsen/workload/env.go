@@ -120,6 +120,9 @@ type Workload struct {
 	Mix func(m *gen.Mix)
 	// Act does one action. An error stops the run.
 	Act func(ctx context.Context, c *Client, a gen.Action) error
+	// Drive replaces Mix and Act in a workload whose clients follow a common schedule. It runs
+	// all clients until ctx ends.
+	Drive func(ctx context.Context, e *Env) error
 	// Far puts the clients on a host that has a pidstatd, but no node.
 	Far bool
 	// Loses says that holds may end without a release: by a limit, by a break, or with their
@@ -127,10 +130,15 @@ type Workload struct {
 	Loses bool
 	// Freezes gives the nodes executors, and volumes to freeze.
 	Freezes bool
+	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
+	TrueClocks bool
 }
 
 // Run runs all clients until ctx ends, and waits until each has finished its action.
 func (w Workload) Run(ctx context.Context, e *Env) error {
+	if w.Drive != nil {
+		return w.Drive(ctx, e)
+	}
 	mix := gen.Mix{Locks: e.Locks, Names: 1, Try: 0.25, Read: 0.1, Hold: 20 * time.Millisecond}
 	mix.Pause = time.Duration(float64(e.Clients) / e.Rate * float64(time.Second))
 	if w.Mix != nil {

@@ -160,6 +160,12 @@ var All = []Workload{
 			return c.add(ctx, a)
 		},
 	},
+	{
+		Name: "once", About: "all clients ask to run a job on a schedule, up to a second apart; only one runs it",
+		// The cluster promises one run only if the servers' clocks agree to well within the
+		// window. The clock faults change them by more.
+		Drive: fire, TrueClocks: true,
+	},
 }
 
 // Named returns the workload of that name.

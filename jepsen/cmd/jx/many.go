@@ -123,6 +123,7 @@ func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
 	for _, w := range workload.All {
 		for _, n := range sets {
 			able := w.Far || !slices.ContainsFunc(n, nemesis.NeedsFar)
+			able = able && !(w.TrueClocks && slices.ContainsFunc(n, nemesis.NeedsClock))
 			able = able && (len(*with) == 0 || slices.ContainsFunc(*with, func(k string) bool { return slices.Contains(n, k) }))
 			if able && (len(*only) == 0 || slices.Contains(*only, w.Name)) {
 				jobs = append(jobs, job{workload: w.Name, nemesis: n})
@@ -184,7 +185,7 @@ func cmdSoak(ctx context.Context, args []string, out io.Writer) (int, error) {
 	var jobs []job
 	for range int(*total/(o.Time+10*time.Second)) + 1 {
 		w := workload.All[rng.IntN(len(workload.All))]
-		jobs = append(jobs, job{workload: w.Name, nemesis: nemesis.Usual(w.Far)})
+		jobs = append(jobs, job{workload: w.Name, nemesis: run.UsualFaults(w.Name)})
 	}
 	if err := o.validate(jobs); err != nil {
 		return exitUsage, err

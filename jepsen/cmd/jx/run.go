@@ -60,7 +60,7 @@ func cmdRun(ctx context.Context, args []string, out io.Writer) (int, error) {
 	fs := newFlags("run", "[OPTION]...", out)
 	o := defaults()
 	fs.StringVar(&o.Workload, "workload", "mutex", "what clients do; see jx list")
-	fs.StringSliceVar(&o.Nemesis, "nemesis", nil, "faults, separated by commas; \"all\" means every fault except damaged files; default none")
+	fs.StringSliceVar(&o.Nemesis, "nemesis", nil, "faults, separated by commas; \"all\" means every fault that suits the workload, except damaged files; default none")
 	retries := fs.String("retries", "on", "on: clients retry until they know the outcome; off: they speak the line protocol, and ask only once")
 	fs.BoolVar(&o.NoGuard, "no-guard", false, "let the set accept writes with old fences, to show that the check finds lost elements")
 	o.flags(fs)
@@ -68,7 +68,7 @@ func cmdRun(ctx context.Context, args []string, out io.Writer) (int, error) {
 		return exitPass, err
 	}
 	if len(o.Nemesis) == 1 && o.Nemesis[0] == "all" {
-		o.Nemesis = nemesis.Usual(o.Far())
+		o.Nemesis = run.UsualFaults(o.Workload)
 	}
 	switch *retries {
 	case "on", "off":
