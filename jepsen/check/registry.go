@@ -54,6 +54,9 @@ var Checks = []Check{
 	{Name: "nothing stays frozen", needsData: true, applies: isFreezeRun, judge: func(s *runData) Result { return readFreezes(s).late() }},
 	{Name: "nothing thaws early", needsData: true, applies: isFreezeRun, judge: func(s *runData) Result { return readFreezes(s).early() }},
 	{Name: "nothing else is frozen", needsData: true, applies: isFreezeRun, judge: func(s *runData) Result { return readFreezes(s).stray() }},
+	{Name: "no job runs twice", needsData: true, applies: isOnceRun, judge: func(s *runData) Result { return repeatedRuns(readSchedules(s)) }},
+	{Name: "no skip without a run", applies: isOnceRun, judge: func(s *runData) Result { return baselessSkips(readSchedules(s), s.End.Nemesis) }},
+	{Name: "each firing has one run", needsData: true, applies: func(s *runData) bool { return isOnceRun(s) && !s.End.Nemesis }, judge: func(s *runData) Result { return firings(readSchedules(s)) }},
 	{Name: Linearizable, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},
 }
 

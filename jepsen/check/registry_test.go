@@ -104,7 +104,10 @@ var badHistories = map[string]func(s *script){
 		freezeFor(s, 5000)
 		addProbe(s, "fs:n2", 2*time.Second)
 	},
-	"faults were injected": func(s *script) { s.end.Nemesis = true },
+	"no job runs twice":       func(s *script) { addAsks(s, false, ran(1, 1.1), ran(2, 2.1)) },
+	"no skip without a run":   func(s *script) { addAsks(s, false, ran(1, 1.1), skip(20, 20.1)) },
+	"each firing has one run": func(s *script) { addAsks(s, false, skip(1, 1.1)) },
+	"faults were injected":    func(s *script) { s.end.Nemesis = true },
 	"the workload did what it is for": func(s *script) {
 		s.end.Workload = "timeout"
 		s.get(0, "a", 1)

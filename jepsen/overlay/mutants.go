@@ -336,4 +336,22 @@ func drift() Ticket {
 		}},
 		Workload: "freeze", Nodes: 3,
 	},
+	{
+		Name: "forgotten-run", About: "the table forgets a run when it ends",
+		Check:    "each firing has one run",
+		Patches:  []Patch{{"fsm/run.go", "if h.Run == nil || exit == ExitNotRun {", "if h.Run == nil || h.Run.Once || exit == ExitNotRun {"}},
+		Workload: "once", Nodes: 3,
+	},
+	{
+		Name: "waiter-runs", About: "a request that waits is never skipped",
+		Check:    "no job runs twice",
+		Patches:  []Patch{{"fsm/run.go", "m.ranFor(&w.Request, w.Asked); skip {", "m.ranFor(&w.Request, w.Asked); skip && false {"}},
+		Workload: "once", Nodes: 3,
+	},
+	{
+		Name: "long-window", About: "a run that has ended counts for three times the window",
+		Check:    "no skip without a run",
+		Patches:  []Patch{{"fsm/run.go", "if run != nil && run.At.Until(asked) < a.Once {", "if run != nil && run.At.Until(asked) < 3*a.Once {"}},
+		Workload: "once", Nodes: 3,
+	},
 }

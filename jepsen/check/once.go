@@ -1,0 +1,212 @@
+package check
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/jepsen/history"
+)
+
+const (
+	// clockError allows for the servers' rounding to milliseconds, and for the drift between the
+	// wall clock and the clock of the history.
+	clockError = 50 * time.Millisecond
+
+	// transitTime is how long a request may travel to the leader on a busy machine. The client
+	// and the node report how long they have kept a request, but neither can measure its time
+	// in transit. So the leader takes the request for that much younger.
+	transitTime = time.Second
+)
+
+// promptFaults are the faults that keep no request in transit. A request arrives at once, or
+// is lost and sent again with its new age. A slow disk keeps a request inside a server, which
+// can measure that time.
+var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "slowdisk"}
+
+// onceRequest is an acquire with a window, and the bounds that the clients know for it.
+type onceRequest struct {
+	history.Pair
+	madeBy time.Duration // the latest moment that the leader may take for the moment of the request
+	began  interval      // contains the beginning of its run, if it had one
+
+	// A run counts if it makes the cluster skip other requests. With Retry, that depends on the
+	// exit status, and on whether the cluster has learned it.
+	counts, mayCount bool
+}
+
+func (q onceRequest) skipped() bool {
+	return q.Type() == history.Fail && q.Return.Error == history.Skipped
+}
+
+// schedule has the requests with a window for one lock, in the order of their calls.
+type schedule []onceRequest
+
+func isOnceRun(s *runData) bool { return s.End.Workload == "once" }
+
+// readSchedules uses only the history of the clients and the times of the faults, and no
+// events of the servers.
+func readSchedules(s *runData) (all []schedule) {
+	releases := map[uint64]history.Pair{} // by fence
+	for _, p := range s.pairs {
+		if p.Call.F == history.Release {
+			releases[p.Call.Fence] = p
+		}
+	}
+	delays := transitDelays(s.Ops)
+	index := map[string]int{} // by lock
+	for _, p := range s.pairs {
+		if p.Call.F != history.Acquire || p.Call.Window == 0 || len(p.Call.Locks) != 1 {
+			continue
+		}
+		q := onceRequest{Pair: p, began: interval{p.Call.Time, p.End()}, madeBy: p.End()}
+		if p.Type() != history.Info {
+			q.madeBy = min(p.End(), p.Call.Time+transitTime+overlap(p.Call.Time, p.End(), delays))
+		}
+		if !p.Call.Retry {
+			q.counts, q.mayCount = granted(p), p.Type() != history.Fail
+		} else if end, ok := releases[p.Return.Fence]; ok && granted(p) && end.Call.Status == 0 {
+			q.counts, q.mayCount = end.Type() == history.OK, true
+		}
+		i, ok := index[p.Call.Locks[0]]
+		if !ok {
+			i, all = len(all), append(all, nil)
+			index[p.Call.Locks[0]] = i
+		}
+		all[i] = append(all[i], q)
+	}
+	// A run begins only after the client of the run before it has called its release.
+	for _, requests := range all {
+		var free time.Duration
+		for _, q := range requests.runs() {
+			q.began.from = min(max(q.began.from, free), q.began.to)
+			free = releases[q.Return.Fence].Call.Time
+		}
+	}
+	return all
+}
+
+// transitDelays returns the times in which a fault may keep a request in transit. TCP doubles
+// its pause between retransmissions, so the effect may last twice as long as the fault.
+func transitDelays(ops []history.Op) (all []interval) {
+	open := map[string]time.Duration{}
+	for _, op := range ops {
+		switch {
+		case op.Process != history.Nemesis || slices.Contains(promptFaults, op.F):
+		case op.Type == history.Invoke:
+			open[op.F] = op.Time
+		case op.Type == history.OK:
+			all = append(all, interval{open[op.F], 2*op.Time - open[op.F]})
+			delete(open, op.F)
+		}
+	}
+	for _, from := range open {
+		all = append(all, interval{from, history.Forever})
+	}
+	return all
+}
+
+// runs returns the granted requests in the order of their fences.
+func (s schedule) runs() (all []*onceRequest) {
+	for i := range s {
+		if granted(s[i].Pair) {
+			all = append(all, &s[i])
+		}
+	}
+	slices.SortFunc(all, func(a, b *onceRequest) int { return cmp.Compare(a.Return.Fence, b.Return.Fence) })
+	return all
+}
+
+// mayHaveRun says whether a run that counts may have begun in the window before the request q,
+// or later until the given time.
+func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
+	return slices.ContainsFunc(s, func(o onceRequest) bool {
+		return o.mayCount && o.began.from <= until && o.began.to > q.Call.Time-q.Call.Window-clockError
+	})
+}
+
+// repeatedRuns checks that no job runs for a request if an earlier run certainly began less
+// than the window before the request was made, or later.
+func repeatedRuns(all []schedule) Result {
+	r := Result{Verdict: Pass}
+	for _, s := range all {
+		var last *onceRequest // of the earlier runs that count, the one with the latest lower bound
+		for _, q := range s.runs() {
+			r.Looked++
+			if last != nil && last.began.from > q.madeBy-q.Call.Window+clockError {
+				r.problem(q.Return.Index, "op %d: %s asked for %s at %v with a window of %v and ran the job, but the run of %s (op %d) began between %v and %v",
+					q.Return.Index, q.Call.Owner, q.Call.Locks[0], q.Call.Time, q.Call.Window, last.Call.Owner, last.Return.Index, last.began.from, last.began.to)
+			}
+			if q.counts && (last == nil || q.began.from > last.began.from) {
+				last = q
+			}
+		}
+	}
+	return r
+}
+
+// baselessSkips checks that a request is skipped only if a run may have begun less than the
+// window before the request was made, or later, but before the answer.
+//
+// A fault may keep a grant from its client. The cluster then takes the run back, but has
+// already skipped other requests for it. The client asks again, and may itself be skipped for a
+// later run. So under faults, the run may begin until all requests that were open at the
+// answer have been skipped.
+func baselessSkips(all []schedule, faults bool) Result {
+	r := Result{Verdict: Pass}
+	for _, s := range all {
+		for _, q := range s {
+			if !q.skipped() {
+				continue
+			}
+			r.Looked++
+			until := q.Return.Time
+			for _, o := range s {
+				if faults && !q.Call.Retry && o.skipped() && o.Call.Time <= q.Return.Time {
+					until = max(until, o.Return.Time)
+				}
+			}
+			if !s.mayHaveRun(q, until) {
+				r.problem(q.Return.Index, "op %d: %s asked for %s at %v with a window of %v and was skipped, but no run that counts began between %v and %v",
+					q.Return.Index, q.Call.Owner, q.Call.Locks[0], q.Call.Time, q.Call.Window, q.Call.Time-q.Call.Window, until)
+			}
+		}
+	}
+	return r
+}
+
+// firings checks that each firing has exactly one run that counts. It is only for runs of the
+// harness without faults. It leaves out a firing that a slow machine has moved too close to
+// the run of another firing, or has spread over more than the window.
+func firings(all []schedule) Result {
+	r := Result{Verdict: Pass}
+	for _, s := range all {
+		var numbers []int
+		for _, q := range s {
+			numbers = append(numbers, q.Call.Firing)
+		}
+		slices.Sort(numbers)
+		for _, number := range slices.Compact(numbers) {
+			own := slices.DeleteFunc(slices.Clone(s), func(q onceRequest) bool { return q.Call.Firing != number })
+			others := slices.DeleteFunc(slices.Clone(s), func(q onceRequest) bool { return q.Call.Firing == number || !q.counts })
+			first, runs, spread, covered := own[0], 0, false, false
+			for _, q := range own {
+				if q.counts {
+					runs++
+					spread = spread || q.madeBy-first.Call.Time+clockError >= q.Call.Window
+				}
+				covered = covered || q.skipped() && others.mayHaveRun(q, q.Return.Time)
+			}
+			allFailed := runs == 0 && len(own.runs()) == len(own) // with Retry, each request has tried
+			if runs > 1 && spread || runs == 0 && (covered || allFailed) {
+				continue
+			}
+			r.Looked++
+			if runs != 1 {
+				r.problem(first.Call.Index, "firing %d of %s began at %v (op %d), and its %d requests had %d runs that count",
+					number, first.Call.Locks[0], first.Call.Time, first.Call.Index, len(own), runs)
+			}
+		}
+	}
+	return r
+}
