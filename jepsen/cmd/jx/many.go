@@ -40,6 +40,7 @@ var selection = []job{
 	{workload: "faraway", nemesis: []string{"mute"}},
 	{workload: "anyof", nemesis: []string{"restart", "loss", "reorder"}},
 	{workload: "timeout", nemesis: []string{"clockjump", "clockrate", "strobe", "killall"}},
+	{workload: "once", nemesis: []string{"kill", "isolate"}},
 }
 
 // sets has the sets of faults under which the command "jx all" runs each workload.
