@@ -19,6 +19,10 @@ const (
 
 	// minLease leaves time for an election between two renewals.
 	minLease = 2 * time.Second
+
+	// confirmTime is how long after its grant a hold with Options.Once is renewed. The renewal
+	// tells the cluster that the work has begun, so that it skips the waiting requests.
+	confirmTime = time.Second
 )
 
 // Causes of a loss, as servers name them.
@@ -161,6 +165,10 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	if limit := h.l.opts.HoldLimit; limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
 		wakeIn(interval) // a new hold with a long limit does without this, to save a system call
 	}
+	confirm := h.l.opts.Once > 0
+	if confirm {
+		wakeIn(min(interval, confirmTime))
+	}
 	var (
 		sent    time.Duration // when the unanswered ping or renewal was sent
 		pending bool
@@ -181,9 +189,10 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		case errors.Is(err, errSilent):
 			sent, pending = now, true
 			wakeIn(answer)
-			if h.sendPing(lease > 0) != nil {
+			if h.sendPing(lease > 0 || confirm) != nil {
 				return nil
 			}
+			confirm = false
 			continue
 		case err != nil:
 			return nil
@@ -217,7 +226,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	}
 }
 
-// sendPing sends a ping, or a renewal if there is a lease. The server answers both.
+// sendPing sends a ping, or a renewal. The server answers both.
 func (h *hold) sendPing(renew bool) error {
 	if !renew {
 		return h.conn.send([]byte("PING\n\n"))

@@ -39,6 +39,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 		}
 	}
 	l.waitedFor.Store(nil)
+	l.inQueue.Store(false)
 	a := &attempt{Locker: l, retries: l.retries()}
 	if l.opts.Once > 0 {
 		a.began = bootTime()
@@ -57,6 +58,9 @@ func (l *Locker) Lock(ctx context.Context) error {
 	ask := func(c *conn) error {
 		a.queued = false
 		err := a.ask(ctx, c)
+		if !errors.Is(err, ErrTimeout) {
+			l.inQueue.Store(false)
+		}
 		switch {
 		case errors.Is(err, errHostSilent):
 			a.silent = append(a.silent, c)
@@ -177,6 +181,7 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		switch r.Kind {
 		case transport.ReplyWaiting:
 			a.queued = true
+			a.inQueue.Store(true)
 			a.closeSilent()
 			if !a.waited {
 				owner := r.Owner

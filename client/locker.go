@@ -33,6 +33,7 @@ type Locker struct {
 	idle    atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
 
 	waitedFor atomic.Pointer[string] // see WaitedFor
+	inQueue   atomic.Bool            // see InQueue
 }
 
 // WaitedFor returns the owner that the latest call of Lock began to wait for. It is "" if that
@@ -43,6 +44,10 @@ func (l *Locker) WaitedFor() string {
 	}
 	return ""
 }
+
+// InQueue reports whether the latest call of Lock waits in a queue, or did so when it gave up. If
+// it is false after ErrTimeout, the call could reach no working server at that moment.
+func (l *Locker) InQueue() bool { return l.inQueue.Load() }
 
 // New prepares a Locker. It does not contact a server.
 func New(o Options) (*Locker, error) {

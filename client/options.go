@@ -114,8 +114,8 @@ type Options struct {
 	Priority int32
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
-	// If Once is not 0, Lock returns ErrSkipped if another run with Once began less than that
-	// time before the call of Lock, or later. It needs one exclusive lock, and implies Record.
+	// If Once is not 0, Lock returns ErrSkipped if another run with Once began within that
+	// time before the call, or while the call waits. It needs one exclusive lock, and implies Record.
 	// With Retry, only a run that has finished with status 0 counts.
 	Once  time.Duration
 	Retry bool

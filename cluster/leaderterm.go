@@ -43,6 +43,7 @@ var errNotLeading = readindex.ErrNotLeading
 // proposal is a command in the leader's queue.
 type proposal struct {
 	encoded []byte                  // as the log entry has it
+	aged    func() []byte           // replaces encoded for a request to run once: it adds the time in the queue
 	done    func(fsm.Result, error) // called once; must not block
 }
 
@@ -116,13 +117,20 @@ func (t *leaderTerm) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fs
 		go done(fsm.Result{Code: fsm.Refused, Reason: why}, nil)
 		return
 	}
+	queued := proposal{encoded: encoded, done: done}
+	if a, ok := p.Command.(fsm.Acquire); ok && a.Once != 0 {
+		since, ask, floor, c := t.now(), p.Ask, p.Floor, p.Command
+		queued.aged = func() []byte {
+			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, t.now()-since)})
+		}
+	}
 	t.mu.Lock()
 	if t.closed {
 		t.mu.Unlock()
 		go done(fsm.Result{}, errNotLeading)
 		return
 	}
-	t.queue = append(t.queue, proposal{encoded, done})
+	t.queue = append(t.queue, queued)
 	t.mu.Unlock()
 	select {
 	case t.wake <- struct{}{}:
@@ -224,6 +232,9 @@ func (t *leaderTerm) entry(batch []proposal) []byte {
 	}
 	b := fsm.AppendUnixEntryHead(make([]byte, 0, size), t.now(), unix, len(batch))
 	for _, p := range batch {
+		if p.aged != nil {
+			p.encoded = p.aged()
+		}
 		b = append(b, p.encoded...)
 	}
 	return b

@@ -195,7 +195,7 @@ func (n *Node) open() error {
 		return err
 	}
 	if n.cfg.PeerListener != nil {
-		n.addr = advertised(n.cfg.PeerListener.Addr().String(), n.cfg.Advertise)
+		n.addr = raftnet.Advertised(n.cfg.PeerListener.Addr().String(), n.cfg.Advertise)
 	}
 	if err := n.openIdentity(); err != nil {
 		return err
@@ -447,23 +447,6 @@ func (n *Node) Started() time.Time { return n.started }
 // applied. After an error it is not known whether the command takes effect.
 func (n *Node) Submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	return n.submit(ctx, c, nil)
-}
-
-// advertised returns the address at which other nodes reach a listener. The parameter listen is
-// the listener's own address, and host is the configured name or address. If host has no port,
-// the listener's port is added. If host is empty, the result is the listener's own address.
-func advertised(listen, host string) string {
-	if host == "" {
-		return listen
-	}
-	if _, _, err := net.SplitHostPort(host); err == nil {
-		return host
-	}
-	_, port, err := net.SplitHostPort(listen)
-	if err != nil {
-		return listen
-	}
-	return net.JoinHostPort(host, port)
 }
 
 func (n *Node) clusterID() string {

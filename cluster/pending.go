@@ -125,9 +125,8 @@ func (p *pendingRequests) send(c *call) {
 		return
 	}
 	command := c.command
-	if a, ok := command.(fsm.Acquire); ok && a.Once != 0 && c.claim != nil {
-		a.Age += fsm.Millis(time.Since(c.claim.made).Milliseconds())
-		command = a
+	if c.claim != nil && c.claim.request.Once != 0 {
+		command = fsm.Aged(command, fsm.Millis(time.Since(c.claim.made).Milliseconds()))
 	}
 	c.sent++
 	p.route.send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})

@@ -83,6 +83,19 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 	}
 }
 
+// A stalled disk keeps requests in the leader's queue.
+func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		term := newLeaderTerm(nil, 1, 0)
+		term.enqueue(fsm.Proposal{Command: fsm.Acquire{Locks: []string{"a"}, Extras: fsm.Extras{Once: 1, Age: 7}}}, nil)
+		time.Sleep(3 * time.Second)
+		e, err := fsm.DecodeEntry(term.entry(term.take()))
+		if must(t, err); e.Proposals[0].Command.(fsm.Acquire).Age != 3007 {
+			t.Errorf("got %+v, want an age of 3007 ms", e)
+		}
+	})
+}
+
 // runOnce does what lockersh --once does. If its node dies, it asks another one.
 func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job func()) {
 	a := fsm.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: fsm.RequestID{1}, Locks: []string{"nightly"}, Block: true}

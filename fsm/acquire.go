@@ -63,7 +63,6 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if locks := m.free(a); locks != nil {
 		checks := m.checks(a, locks[0])
 		h := m.grant(ask, a, locks, nil, nil)
-		m.grantWaiters()
 		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
@@ -131,14 +130,15 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		}
 		m.grantWaiters()
 	}
-	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: m.deadlock(c)}
+	cycle, locks := m.deadlock(c)
+	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle, Locks: locks}
 }
 
 func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	m.ticket++
 	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a, Asked: asked}
 	c := m.addWait(w)
-	if r.Reason = m.deadlock(c); r.Reason != "" && a.NoDeadlock {
+	if r.Reason, r.Locks = m.deadlock(c); r.Reason != "" && a.NoDeadlock {
 		m.remove(c)
 		m.grantWaiters() // there are none, but this empties the list of dirty locks
 		r.Code = Deadlocked

@@ -41,10 +41,11 @@ const (
 
 func (s *step) isStuck() bool { return s.expanded && s.stuck >= s.need }
 
-// deadlock describes the cycle that a waiter is part of, or returns "".
-func (m *Machine) deadlock(c *claim) string {
+// deadlock describes the cycle that a waiter is part of, and returns the locks that the text names.
+// Without a cycle, both results are empty.
+func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 	if len(c.wait.Request.Inside) == 0 {
-		return "" // no hold depends on this waiter
+		return "", nil // no hold depends on this waiter
 	}
 	steps := m.explore(c)
 	// All steps begin as stuck. Those that lack enough stuck causes are freed, until none is left.
@@ -67,13 +68,13 @@ func (m *Machine) deadlock(c *claim) string {
 		}
 	}
 	if root.from == nil {
-		return ""
+		return "", nil
 	}
 	return describeCycle(root)
 }
 
-// explore builds the graph of all that a waiter depends on, the nearest first. The first step is
-// the waiter's.
+// explore builds the graph of the holds and waiters that block a waiter, the nearest first. The
+// first step is the waiter's.
 func (m *Machine) explore(c *claim) []*step {
 	steps := []*step{{stepKey: stepKey{claim: c}}}
 	known := map[stepKey]*step{steps[0].stepKey: steps[0]}
@@ -144,13 +145,14 @@ func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 
 // describeCycle names every hold and every wait of the cycle that leads from root back to root.
 // The text fits into Result.Reason.
-func describeCycle(root *step) string {
+func describeCycle(root *step) (text string, locks []string) {
 	path := []*step{root.from}
 	for s := root.from; s != root; s = s.from {
 		path = append(path, s.from)
 	}
 	slices.Reverse(path)
 	var parts []string
+	var named [][]string // the locks in each part
 	for i, s := range path {
 		if s.kind != stepSeat {
 			continue
@@ -158,18 +160,22 @@ func describeCycle(root *step) string {
 		// Before a seat comes its waiter, and before the waiter comes a hold or a queue.
 		waiter, before := path[i-1], path[(i-2+len(path))%len(path)]
 		who := brief(waiter.claim.claimant().owner) + " is earlier in the queue"
+		named = append(named, []string{s.seat.lock.name})
 		if before.kind == stepClaim {
+			named[len(parts)] = append(named[len(parts)], before.from.lock.name)
 			who = brief(before.claim.hold.Owner) + " holds " + brief(before.from.lock.name)
 		}
 		parts = append(parts, who+" and waits for "+brief(s.seat.lock.name))
 	}
 	for n := min(len(parts), MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
-		text := strings.Join(parts[:n], "; ")
+		text = strings.Join(parts[:n], "; ")
 		if n < len(parts) {
 			text += fmt.Sprintf("; and %d more", len(parts)-n)
 		}
 		if len(text) <= MaxReason {
-			return text
+			var all names
+			all.add(slices.Concat(named[:n]...)...)
+			return text, all.list
 		}
 	}
 }

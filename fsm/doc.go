@@ -71,9 +71,10 @@
 // released with ExitNotRun, leaves no run. Without Once, only the 2,048 locks with the latest runs
 // are remembered.
 //
-// A request with Once is Skipped if a run with Once began less than that time before the request
-// was made, or later. A waiter is skipped as soon as such a run begins. With Retry, only a run
-// that has ended with status 0 counts, so the request waits for a run that is going on.
+// Once is a window of time before the request. The request is Skipped if a run with Once began
+// in that window, or after it. A new grant may still be undone. So a request with Block waits
+// until that run has ended, or until a [Renew] has shown that its command runs ([SureAfter]).
+// With Retry, only a run that has ended with status 0 counts.
 //
 // Now loses the idle time before an election, so these spans are also measured in Unix time,
 // which the leader writes into each entry. The longer of the two spans counts. The table forgets
@@ -246,6 +247,6 @@
 // almost nothing to take a [Snapshot]. After that, the first change to each page copies one
 // page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
 // most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
-// with a priority walks past the waiters that it overtakes. The start and the success of a run
+// with a priority walks past the waiters that it overtakes. The confirmation and the end of a run
 // with Once walk through its lock's queue. The search for a deadlock takes at most 8,192 steps.
 package fsm

@@ -12,7 +12,7 @@ type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // skip the request if a run with Once began less than this time before it, or later; implies Record
+	Once   Millis // the window: skip the request if a run with Once began this shortly before it, or after it; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
 	Age    Millis // with Once: how long ago the client began to ask
 
@@ -71,7 +71,7 @@ func WithoutRuns(c Command) (Command, error) {
 	switch c := c.(type) {
 	case Acquire:
 		if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && len(c.Inside) > 0 {
-			return nil, errors.New("priorities, running once and failing on a deadlock work when all nodes are upgraded and connected: lockctl status names the others")
+			return nil, errors.New("priorities, running once and failing on a deadlock need all nodes upgraded and connected: lockctl status shows which are not")
 		}
 		c.Extras = Extras{}
 		return c, nil
@@ -80,6 +80,16 @@ func WithoutRuns(c Command) (Command, error) {
 		return c, nil
 	}
 	return c, nil
+}
+
+// Aged returns a command that has been delayed by some time. A request with Once counts from the
+// moment when its client began to ask, so each node that keeps it must add to its Age.
+func Aged(c Command, by Millis) Command {
+	if a, ok := c.(Acquire); ok && a.Once != 0 {
+		a.Age += by
+		return a
+	}
+	return c
 }
 
 // Flags of Extras.

@@ -72,6 +72,11 @@ func (s *script) command() Command {
 		return s.addExtras(c)
 	case Release:
 		return s.addExit(c)
+	case Renew:
+		if h := s.hold(); h != nil && s.extras {
+			s.now += Millis(s.next(2)) * SureAfter
+			return Renew{Owner: h.Owner, Fence: h.Fence}
+		}
 	case Tick, OrderReport:
 		if s.extras {
 			return s.addExit(Release{})

@@ -113,7 +113,7 @@ func one(names []string, i int) []string {
 }
 
 // grant makes a hold. w is the waiter that gets it, or nil. s is the suspension that the hold
-// was resumed from, or nil. The caller must call grantWaiters.
+// was resumed from, or nil.
 func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspension) *Hold {
 	m.fence++
 	h := &Hold{
@@ -141,9 +141,6 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 		e.Waited, e.Ticket = true, w.Ticket
 	}
 	m.events = append(m.events, e)
-	if a.Once != 0 {
-		m.skipWaiters(locks[0])
-	}
 	return h
 }
 

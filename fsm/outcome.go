@@ -25,7 +25,7 @@ func (c Code) String() string {
 type Result struct {
 	Code   Code
 	Fence  Fence    // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0
-	Locks  []string // Granted, Renew, Suspend: held locks; Release, Break: released locks, at most 1024 names and 64 KiB together
+	Locks  []string // Granted, Renew, Suspend: held locks; Queued, Deadlocked: those in Reason; Release, Break: released locks, at most 1024 names and 64 KiB together
 	Owner  string   // after the command: holder or first waiter of the first busy lock named; empty if none
 	Ticket Ticket   // Queued
 	Place  int      // Queued: 1 is next; 0 is not known (a repeated request)

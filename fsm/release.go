@@ -150,12 +150,17 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 		return Result{Code: NotHeld, Fence: c.Fence, Reason: cl.hold.suspendedText()}
 	}
 	updated := *cl.hold
-	updated.Renewed, updated.Resumed = m.now, nil
+	updated.Renewed, updated.Resumed, updated.Run = m.now, nil, m.confirm(updated.Run)
+	confirmed := updated.Run != cl.hold.Run
 	if c.Attach {
 		m.supersede(cl, ask)
 		updated.Ask, updated.Attached = ask, true
 	}
 	m.replaceHold(cl, &updated)
+	if confirmed {
+		m.skipWaiters(updated.Locks[0])
+		m.grantWaiters()
+	}
 	return Result{Fence: updated.Fence, Locks: updated.Locks}
 }
 

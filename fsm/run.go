@@ -67,6 +67,19 @@ func (x Extras) Undone() Exit {
 type Start struct {
 	At   Moment
 	Once bool // its request had Once
+	Sure bool // with Once: a Renew has shown that the command runs
+}
+
+// SureAfter is how long a hold with Once must have lasted before a [Renew] shows that its command
+// runs. Until then, the client may still undo the grant, and another request must then run.
+const SureAfter = Millis(500)
+
+// confirm returns the start of a hold's run after a Renew.
+func (m *Machine) confirm(run *Start) *Start {
+	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < SureAfter {
+		return run
+	}
+	return &Start{At: run.At, Once: true, Sure: true}
 }
 
 // Run is a hold with a [Start] that has ended. It is never changed.
@@ -172,7 +185,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		return "", false
 	}
 	if l := m.locks[a.Locks[0]]; l != nil && l.holders.head != nil && !a.Retry {
-		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && h.Run.At.Until(asked) < a.Once {
+		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && h.Run.At.Until(asked) < a.Once {
 			return h.Owner, true
 		}
 	}
@@ -187,7 +200,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 	return "", false
 }
 
-// skipWaiters ends the waiters of a lock whose work a run has taken over. The caller must call
+// skipWaiters ends each waiter of a lock that a run has made unnecessary. The caller must call
 // grantWaiters.
 func (m *Machine) skipWaiters(name string) {
 	for _, w := range slices.Collect(m.Queue(name)) {
@@ -236,12 +249,11 @@ func (m *Machine) noteRun(hist history, run *Run) {
 	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
 		hist.last = run
 	}
-	good := run.Once && run.Exit == exitSuccess && (hist.good == nil || hist.good.Fence < run.Fence)
-	if good {
+	if run.Once && run.Exit == exitSuccess && (hist.good == nil || hist.good.Fence < run.Fence) {
 		hist.good = run
 	}
 	m.histories.put(hist)
-	if good {
+	if run.Once {
 		m.skipWaiters(hist.name)
 	}
 }

@@ -18,9 +18,11 @@ func appendMoment(b []byte, at Moment) []byte {
 
 func (r *reader) moment() Moment { return Moment{Table: r.millis(), Unix: r.millis()} }
 
-func appendStart(b []byte, s Start) []byte { return appendBool(appendMoment(b, s.At), s.Once) }
+func appendStart(b []byte, s Start) []byte {
+	return appendBool(appendBool(appendMoment(b, s.At), s.Once), s.Sure)
+}
 
-func (r *reader) start() Start { return Start{At: r.moment(), Once: r.bool()} }
+func (r *reader) start() Start { return Start{At: r.moment(), Once: r.bool(), Sure: r.bool()} }
 
 func appendRun(b []byte, run *Run) []byte {
 	b = appendString(appendString(appendStart(b, run.Start), run.Owner), run.Host)

@@ -59,7 +59,7 @@ func (t *twin) ran(w Wait) (owner string, skip bool) {
 		return "", false
 	}
 	for _, h := range t.holds {
-		if h.Run != nil && h.Run.Once && !a.Retry && h.Locks[0] == a.Locks[0] && elapsed(h.Run.At, w.Asked) < a.Once {
+		if h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && !a.Retry && h.Locks[0] == a.Locks[0] && elapsed(h.Run.At, w.Asked) < a.Once {
 			return h.Owner, true
 		}
 	}

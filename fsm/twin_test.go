@@ -215,6 +215,11 @@ func (t *twin) run(ask Ask, c Command) Result {
 				}
 				t.holds[i].Attached = h.Attached || c.Attach
 				t.holds[i].Renewed, t.holds[i].Resumed = t.now, nil
+				if h.Run != nil && h.Run.Once && t.now >= h.Run.At.Table+500 {
+					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true}
+					t.skip()
+					t.settle()
+				}
 				return Result{Fence: h.Fence, Locks: h.Locks}
 			}
 		}
@@ -617,7 +622,6 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner})
 	}
 	t.event(EventGranted, e)
-	t.skip()
 }
 
 // drop ends a hold.
@@ -756,7 +760,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					want.Results[j].Reason = got.Results[j].Reason // the twin gives no reasons
 				}
 				if want.Results[j].Reason == twinCycle && got.Results[j].Reason != "" {
-					want.Results[j].Reason = got.Results[j].Reason
+					want.Results[j].Reason, want.Results[j].Locks = got.Results[j].Reason, got.Results[j].Locks
 					extras["cycle, "+got.Results[j].Code.String()]++
 				}
 				if got.Results[j].Code == Skipped {

@@ -9,9 +9,11 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// WaitsForUs looks whether a process can do nothing but wait for the end of this one. That is so
-// if it is this process, or an ancestor, and each process on the way has one thread and one child,
-// and sleeps in wait(2). If so, the result is a text that changes whenever one of these processes
+// WaitsForUs checks whether an ancestor is blocked until this process exits. For that, each
+// process from our parent up to the ancestor must have one thread and one child, and must sleep in
+// wait(2). This process counts as its own ancestor.
+//
+// If the ancestor is blocked, the result is a text that changes whenever one of these processes
 // runs. Otherwise it is "". The files of proc(5) cannot be read in one step, so only two equal
 // results in a row are proof.
 func WaitsForUs(ancestor int) (state string) {

@@ -259,7 +259,11 @@ func TestScriptsOnOneNode(t *testing.T) {
 			holder, other := r.start(t, n, lock), r.start(t, n, lock)
 			holder.send("lock 0")
 			fence := holder.granted(0)
+			if r.name != "python" {
+				holder.do("unlock-in-subshell", "done")
+			}
 			other.refuses("75", "is held by")
+			r.start(t, n, lock, "IPCLOCKER_HOST="+n.Host+":1").do("lock 3", "failed 69") // nothing listens there
 			began := time.Now()
 			other.do("lock 1", "failed 75")
 			if took := time.Since(began); took < time.Second {

@@ -86,6 +86,16 @@ func TestLocalLocksOutliveTheirServer(t *testing.T) {
 	}
 }
 
+func TestLogoutDoesNotFreeTheLockOfAKilledCommand(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	// The child has only the anchor to keep the lock.
+	u.start(nil, `lockersh --local --lock a '(until [ -e end ]; do sleep 0.1; done) & kill -9 $PPID; wait'; true`).want(0, "(?s).*")
+	must(t, os.Rename(filepath.Join(u.home, "run"), filepath.Join(u.home, "gone")))
+	u.start(nil, "lockersh --local --lock a --timeout 3 --quiet echo twice").want(75, "(lockersh: gave up .*\n)?")
+	u.start(nil, "touch end; lockersh --local --lock a echo next").want(0, "next\n")
+}
+
 func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)

@@ -28,6 +28,23 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(a, "lockersh --lock typo --once 1h -- ./none").want(127, ".*\n")
 		u.start(b, "lockersh --lock typo --once 1h echo ran").want(0, "ran\n")
 	})
+	test("once, if the first host cannot start the command", func(u *user) {
+		_, end := u.hold(a, "--lock undone")
+		broken := u.start(a, "echo '#!/none' >broken; chmod +x broken; lockersh --lock undone --once 1h -- ./broken")
+		u.until(a, "lockctl why undone", "place is 1 of 1")
+		stopped := u.start(b, "exec lockersh --lock undone --once 1h echo stopped")
+		u.until(a, "lockctl why undone", "place is 2 of 2")
+		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGSTOP))
+		runner := u.start(c, "lockersh --lock undone --once 1h 'echo ran; until [ -e end ]; do sleep 0.1; done'")
+		u.until(a, "lockctl why undone", "place is 3 of 3")
+		end()
+		broken.want(127, "lockersh: .*\n")
+		runner.shows("ran\n")
+		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGCONT))
+		stopped.want(0, "") // while the run goes on
+		u.start(a, "touch end").want(0, "")
+		runner.want(0, "ran\n")
+	})
 	test("once with a retry", func(u *user) {
 		first, _ := u.hold(a, "--lock retry --once 1h --once-retry")
 		second := u.start(b, "lockersh --lock retry --once 1h --once-retry echo ran")
@@ -48,7 +65,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		defer end()
 		u.start(b, "lockersh --lock busy --try --busy-status 0 echo ran").want(0, "lockersh: the lock is busy: held by "+owner(a)+"\n")
 		u.start(c, "lockersh --lock busy --timeout 3 --busy-status 9 --quiet echo ran").want(9, "")
-		u.start(b, "lockersh --path none --lock busy --timeout 0.1 --busy-status 0 --quiet echo ran").want(75, "lockersh: gave up.*\n")
+		u.start(b, "lockersh --path none --lock busy --timeout 0.1 --busy-status 0 --quiet echo ran").want(75, "lockersh: gave up.*no lock server has answered\n")
 	})
 	test("lost", func(u *user) {
 		for _, option := range []string{"", "--exec", "--lease 60"} {
@@ -75,7 +92,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		}
 		u.until(a, "touch x y; lockctl why y; lockctl why z", "(?s)place is 1.*place is 1")
 		u.start(a, "touch z").want(0, "")
-		jobs[2].shows(fmt.Sprintf(`lockersh: deadlock: "%s" holds "z" and waits for "x"; "%s" holds "x" and waits for "y"; "%s" holds "y" and waits for "z"; waiting`, owner(c), owner(a), owner(b)))
+		jobs[2].shows(fmt.Sprintf(`lockersh: deadlock: "%s" holds "z" and waits for "x"; "%s" holds "x" and waits for "y"; "%s" holds "y" and waits for "z"; still waiting`, owner(c), owner(a), owner(b)))
 		u.start(a, "lockctl break z").want(0, "Broken.*\n")
 		jobs[0].want(0, "held\ndone\n")
 		jobs[1].want(0, "held\ndone\n")
@@ -92,7 +109,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	test("the same lock inside itself", func(u *user) {
 		u.start(c, `lockersh --lock self -- sh -c 'lockersh --lock self echo ran; echo status $?'`).want(0, "lockersh: deadlock: .*--reentrant\nstatus 77\n")
 		u.start(c, `lockersh --lock self 'lockersh --lock other:self --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
-		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*\n")
+		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*in one call only\n")
 		// A successor in the background is no deadlock.
 		s := u.start(c, `lockersh --lock self 'lockersh --lock self echo successor 2>warning & until [ -s warning ]; do sleep 0.05; done'`)
 		s.shows("successor\n")
@@ -140,5 +157,17 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		_, end := u.hold(a, "--local --lock mine") // with IPCLOCKER_HOST
 		defer end()
 		u.start(b, "lockersh --local --lock mine --try --quiet echo twice").want(75, "")
+		u.start(b, "lockctl --local why mine").want(0, "(?s)mine is held by "+owner(a)+".*")
 	})
+}
+
+func TestClusterThatDiesDuringTheWaitIsNotBusy(t *testing.T) {
+	t.Parallel()
+	f := start(t, farm.Options{})
+	u, n := newUser(t, f), f.Nodes[0]
+	u.hold(n, "--lock a")
+	waiter := u.start(n, "lockersh --lock a --timeout 8 --busy-status 0 --quiet echo ran")
+	u.until(n, "lockctl why a", "place is 1")
+	n.Kill()
+	waiter.want(75, "lockersh: gave up .*no lock server has answered\n")
 }

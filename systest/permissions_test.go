@@ -1,12 +1,15 @@
 package systest
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -15,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/systest/farm"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // refused runs a script that a node must refuse, count and log. The pattern is for its output,
@@ -163,6 +167,8 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 	}
 	must(t, held.Unlock(t.Context()))
 
+	hiddenCycle(d, f.Nodes[2])
+
 	// Only administrators see the arguments of a command.
 	d.expect(0, "(?s)(command is sh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
 
@@ -193,6 +199,28 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 }
 
 // TestClusterWithOwnCertificates also replaces the authority while the cluster runs.
+// hiddenCycle lets bob close a cycle that goes through a lock that only ann may see.
+func hiddenCycle(d *desk, n *farm.Node) {
+	ctx, cancel := context.WithCancel(d.t.Context())
+	var waits sync.WaitGroup
+	defer waits.Wait()
+	defer cancel()
+	inside := func(outer *client.Locker, lock string) client.Options {
+		return client.Options{Hosts: []string{n.Client()}, Locks: []string{lock}, Inside: []transport.Outer{{Fence: outer.Fence(), ID: outer.Grant().ID}}}
+	}
+	closing := inside(d.keep(n, "h_3_bob", "last"), "first")
+	for _, o := range []client.Options{inside(d.keep(n, "h_1_ann", "first"), "a/hidden"), inside(d.keep(n, "h_2_ann", "a/hidden"), "last")} {
+		queued := make(chan struct{})
+		o.KeyFile, o.Hooks.Waiting = d.path("server.key"), func(string) { close(queued) }
+		waits.Go(func() { _, _ = client.Acquire(ctx, o) }) // it ends with ctx
+		<-queued
+	}
+	closing.User, closing.FailOnDeadlock = "h_3_bob", true
+	if _, err := client.Acquire(ctx, closing); !errors.Is(err, client.ErrDeadlock) || strings.Contains(err.Error(), "a/hidden") {
+		d.t.Errorf("got %v, want a deadlock without the name of the hidden lock", err)
+	}
+}
+
 func TestClusterWithOwnCertificates(t *testing.T) {
 	t.Parallel()
 	d, site := newDesk(t), keystest.NewSite(t)

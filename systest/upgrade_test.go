@@ -138,7 +138,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 			}
 		}
 		if i < 2 { // neither a released node nor a new one may ignore --once
-			for at, want := range map[*farm.Node]string{f.Nodes[0]: "lacks the feature", n: "when all nodes are upgraded"} {
+			for at, want := range map[*farm.Node]string{f.Nodes[0]: "lacks the feature", n: "need all nodes upgraded"} {
 				cmd := exec.CommandContext(ctx, lockersh, "--dhost", at.Client(), "--lock", "short", "--once", "1m", "echo ran")
 				cmd.Env = farm.Environ()
 				if out, err := cmd.CombinedOutput(); exitCode(err) != 69 || !strings.Contains(string(out), want) {

@@ -208,19 +208,20 @@ class Lock:
                 finally:
                     if conn:
                         conn.close()
+                failed = not isinstance(problem, (TimeoutError, socket.timeout))
                 problem = "{}: {}".format(server if isinstance(server, str) else "%s:%d" % server, problem)
                 if conn and conn.waits_for is not None:
                     give_up = time.monotonic() + patience
                 if time.monotonic() >= deadline:
                     why = f"it is held by {conn.waits_for}" if conn and conn.waits_for else problem
-                    raise Busy(f"{self.name} was not granted within {self._timeout} s: {why}")
+                    raise (Unavailable if failed else Busy)(f"{self.name} was not granted within {self._timeout} s: {why}")
                 self._move_back(server)
             if time.monotonic() >= give_up:
                 raise Unavailable(f"no lock server is available; check IPCLOCKER_HOST. The last was {problem}")
             pause = random.uniform(0.5, 1) * min(1, 0.02 * 2 ** min(attempt, 6))
             time.sleep(max(0, min(pause, deadline - time.monotonic())))
             if time.monotonic() >= deadline:
-                raise Busy(f"{self.name} was not granted within {self._timeout} s: {problem}")
+                raise Unavailable(f"{self.name} was not granted within {self._timeout} s: {problem}")
 
     def _move_back(self, server):
         self._servers = [s for s in self._servers if s != server] + [server]

@@ -51,6 +51,7 @@ lockerd_held() {
 
 lockerd_unlock() {
 	[ -n "${lockerd_fence-}" ] || return 0
+	ld_stat self && [ "$ld_stat_pid" = "$ld_pid" ] || return 0 # a subshell must not release its parent's lock
 	# Stop the keeper first, or it would report the release as a loss.
 	if lockerd_held; then
 		{ echo stop 1<>"$ld_keeper_dir/events"; } 2>/dev/null || :
@@ -315,7 +316,8 @@ ld_on_tick() {
 	if [ "$ld_verb" != UNLOCK ] && ! ld_alive "$ld_pid" "$ld_start"; then
 		ld_give_up "70 the shell has ended" # this frees the lock on a host without a node too
 	elif [ "$ld_verb" = LOCK ] && [ -n "$ld_wait" ] && [ "$ld_now" -ge "$ld_wait" ]; then
-		ld_give_up "75 $ld_name was not granted within $ld_wait s: ${ld_why:-no answer yet}"
+		case $ld_why in '' | 'it is held by '*) ld_code=75 ;; *) ld_code=69 ;; esac
+		ld_give_up "$ld_code $ld_name was not granted within $ld_wait s: ${ld_why:-no answer yet}"
 	elif [ "$ld_now" -lt "$ld_due" ]; then
 		return
 	elif [ -n "$ld_relay" ] && [ -z "$ld_served" ]; then

@@ -206,7 +206,7 @@ signal n ended the command. Otherwise:
 	f := root.PersistentFlags()
 	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node, HOST or HOST:PORT; $LOCKERD_HTTP sets the default")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
-	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed")
+	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed; no effect if IPCLOCKER_HOST is set")
 	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
@@ -221,7 +221,7 @@ signal n ended the command. Otherwise:
 		if given("key-file") && p.keyFile == "" || given("token-file") && p.tokenFile == "" {
 			return errors.New("--key-file or --token-file is empty: give the name of a file")
 		}
-		if p.local {
+		if p.local && !local.Overridden() {
 			return p.useLocalServer(cmd)
 		}
 		return nil

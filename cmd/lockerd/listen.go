@@ -26,6 +26,9 @@ type listeners struct {
 }
 
 func (o *options) listen(ctx context.Context, log hclog.Logger) (l listeners, err error) {
+	if o.local {
+		return o.localListeners(), nil
+	}
 	defer func() {
 		if err != nil {
 			l.close()
@@ -39,9 +42,7 @@ func (o *options) listen(ctx context.Context, log hclog.Logger) (l listeners, er
 			l.client, err = listenTCP(ctx, "--port", net.JoinHostPort(o.host, strconv.Itoa(port)))
 		}
 	}
-	if err == nil && o.local {
-		l.peer, err = listenUnix(ctx, o.peerSocket())
-	} else if err == nil && !o.agent {
+	if err == nil && !o.agent {
 		l.peer, err = listenTCP(ctx, "--peer", o.peer)
 	}
 	if err == nil && o.http != off {

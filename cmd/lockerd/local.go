@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"net"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -30,18 +29,16 @@ func (o *options) becomeLocal(ctx context.Context) (err error) {
 	if o.server, err = local.Claim(ctx); err != nil {
 		return err
 	}
-	o.name, o.dataDir, o.http, o.gossip, o.pidstat = "local", o.server.Data, off, off, "0"
-	o.path = filepath.Join(o.server.Sockets, local.ClientSocket)
-	o.admin, o.set["admin"] = filepath.Join(o.server.Sockets, local.AdminSocket), "--local"
+	o.name, o.dataDir, o.gossip = "local", o.server.Data, off
 	return nil
 }
 
-// Even a single server connects to its own peer port. The local server has a socket for that,
-// because other users could connect to a TCP port.
-func (o *options) peerSocket() string { return filepath.Join(o.server.Sockets, local.PeerSocket) }
+func (o *options) localListeners() listeners {
+	return listeners{client: o.server.Client, peer: o.server.Peer, admin: &adminPort{Listener: o.server.Admin, peers: map[net.Conn]int{}}}
+}
 
 func (o *options) dialPeerSocket(ctx context.Context, _ string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "unix", o.peerSocket())
+	return new(net.Dialer).DialContext(ctx, "unix", o.server.Peer.Addr().String())
 }
 
 // idleWatch decides when the local server ends.
@@ -52,8 +49,8 @@ type idleWatch struct {
 
 // reasonToEnd returns why the local server should end now, or "".
 func (w *idleWatch) reasonToEnd(o *options, node *cluster.Node) string {
-	if !o.server.Reachable() {
-		return "its socket has been removed"
+	if err := o.server.StayReachable(); err != nil {
+		return err.Error()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

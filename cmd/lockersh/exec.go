@@ -41,6 +41,7 @@ type keptLock struct {
 	Request [16]byte
 	Since   time.Duration
 	Limit   time.Duration
+	Once    time.Duration
 
 	LostSignal syscall.Signal
 	Grace      time.Duration
@@ -112,7 +113,7 @@ func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor 
 	c := keptLock{
 		PID: os.Getpid(), ID: id, User: transport.ToUTF8(l.User()),
 		Hosts: transport.ListToUTF8(s.locker.Hosts), Port: transport.ToUTF8(s.locker.Port), Family: s.locker.Family,
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Since: g.Since, Limit: s.locker.HoldLimit,
+		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Since: g.Since, Limit: s.locker.HoldLimit, Once: s.locker.Once,
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll, OnLostRun: transport.ToUTF8(s.onLostRun), Local: s.local,
 	}
 	text, err := json.Marshal(c)
@@ -151,7 +152,7 @@ func keeperMain(socket string) int {
 	job.Acknowledge(fd)
 	o := client.Options{
 		PID: c.PID, User: transport.FromUTF8(c.User), Hosts: transport.ListFromUTF8(c.Hosts), Port: transport.FromUTF8(c.Port), Family: c.Family,
-		Locks: transport.ListFromUTF8(c.Locks), All: len(c.Locks) > 1, HoldLimit: c.Limit,
+		Locks: transport.ListFromUTF8(c.Locks), All: len(c.Locks) > 1, HoldLimit: c.Limit, Once: c.Once,
 		Autounlock: true, KeepOnClose: true,
 	}
 	if c.Local {

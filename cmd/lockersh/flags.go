@@ -138,8 +138,8 @@ type settings struct {
 	process int32 // the process that gets the lock; 0 if the command gets it
 	release bool
 
-	localGiven bool   // the command line has --local
-	local      bool   // and IPCLOCKER_HOST does not override it
+	local      bool   // --local is in effect
+	mayBeLocal bool   // --local could replace the server
 	suspect    string // see nameList
 	busyStatus int
 	onLostRun  string
@@ -201,17 +201,17 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "wait no longer than this for the lock, and then end with status 75; 0 means no limit")
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
-	fs.BoolVar(&r.quiet, "quiet", false, "print nothing in that case, and no notices; errors are still printed")
+	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
-	fs.Var(&r.once, "once", "do nothing, and end with status 0, if a run with --once began less than this time before this call, or later")
-	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for a run that goes on, and run the command if that run fails")
+	fs.Var(&r.once, "once", "do nothing, and end with status 0, if another call with --once started the command within this time before this call, or while this call waits")
+	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for the current run, and run the command if that run fails")
 	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
 	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "end with status 77 instead of a warning if waiting would close a cycle of nested locks")
 	fs.Var(&r.hold, "hold", "lose the lock when it has been held for this time; 0 means no limit")
 	fs.Var(&r.lease, "lease", "lose the lock when the cluster has received no renewal from lockersh for this time. The command is killed before the time is over. 0 means no lease")
 	r.onLost = onLostDefault
 	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
-	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, beside that signal. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
+	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, in addition to the signal of --on-lost. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
 	r.grace = getopt.Seconds(graceDefault)
 	fs.Var(&r.grace, "grace", "time from the signal of --on-lost to SIGKILL; with --lease at most a tenth of the lease")
 	fs.StringVar(&r.checkpoint, "checkpoint", "", "save the command regularly to the directory `DIR`, which all hosts share. If DIR has a checkpoint of the command, continue from there")

@@ -64,6 +64,9 @@ func (s *settings) mode() string {
 	return exclusive
 }
 
+// fitsInto reports whether the mode of an outer hold covers the requested one.
+func (s *settings) fitsInto(h outerHold) bool { return h.mode == exclusive || h.mode == s.mode() }
+
 // heldBy asks the cluster which of the wanted locks an outer hold has now.
 func (s *settings) heldBy(ctx context.Context, h outerHold) (held []string, err error) {
 	for _, name := range s.locker.Locks {
@@ -84,13 +87,13 @@ func (s *settings) heldBy(ctx context.Context, h outerHold) (held []string, err 
 	return held, nil
 }
 
-// reenter executes the command in this process, if an outer hold gives it all that it asks for.
+// reenter executes the command in this process, if an outer hold covers the requested locks and mode.
 // If there is no such hold, reenter returns no error.
 func reenter(s *settings) (code int, err error) {
 	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()
 	for _, h := range slices.Backward(s.outer) {
-		if h.mode != exclusive && h.mode != s.mode() {
+		if !s.fitsInto(h) {
 			continue
 		}
 		held, err := s.heldBy(ctx, h)
@@ -124,15 +127,19 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
+	var held []string
 	i := slices.IndexFunc(s.outer, func(h outerHold) bool {
-		held, _ := s.heldBy(ctx, h) // after an error, the warning is a general one
+		held, _ = s.heldBy(ctx, h) // after an error, the warning is a general one
 		return len(held) == len(s.locker.Locks) || len(held) > 0 && s.locker.All
 	})
 	if i < 0 {
-		fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; waiting all the same, see --fail-on-deadlock\n", cycle)
+		fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
-	const remedy = "use --reentrant"
+	remedy := "take the lock in one call only"
+	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && s.locker.Once == 0 && s.process == 0 && s.batch == nil {
+		remedy = "use --reentrant"
+	}
 	for last, warned := "", false; ; {
 		state := ""
 		if s.locker.WaitLimit == 0 {
@@ -142,7 +149,7 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 		case state != "" && state == last:
 			return fmt.Errorf("%w: %s; this lockersh runs inside that hold, and would wait forever: %s", client.ErrDeadlock, cycle, remedy)
 		case state == "" && !warned:
-			fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless the outer command ends first: %s\n", cycle, remedy)
+			fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
 			warned = true
 		}
 		last = state

@@ -24,7 +24,7 @@ func (lockFlag) Type() string     { return "stringArray" }
 
 // oneName matches a text in which a colon probably does not separate two locks: build:4.17,
 // db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. A list of numbers is no such text.
-var oneName = regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|[^:]::[^:]|^[^/:]+:[/\\]`)
+var oneName = regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|^[0-9]+(\.[0-9]+){3}:[0-9]+$|[^:]::[^:]|^[^/:]+:[/\\]`)
 
 // Set implements pflag.Value.
 func (f lockFlag) Set(value string) error {

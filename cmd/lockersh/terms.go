@@ -1,15 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -21,16 +25,19 @@ const (
 	localDelay = 50 * time.Millisecond
 )
 
-// readLocal reads --local. IPCLOCKER_HOST overrides it, so that scripts can move to a cluster
-// unchanged.
+// thisHost matches the usual ways to name a server on this host.
+var thisHost = regexp.MustCompile(`^(/|localhost(:|$)|127\.|\[::1\])`)
+
+// readLocal reads --local.
 func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
-	s.localGiven = r.local
+	hosts := client.SplitHosts(cmp.Or(r.hosts, os.Getenv("IPCLOCKER_HOST")))
+	s.mayBeLocal = !r.local && !slices.ContainsFunc(hosts, func(h string) bool { return !thisHost.MatchString(h) })
 	switch {
 	case !r.local:
 		return nil
 	case r.hosts != "" || r.port != "" || r.path != "":
 		return errors.New("--local starts its own server, so it cannot be used with --dhost, --port or --path")
-	case strings.TrimSpace(os.Getenv("IPCLOCKER_HOST")) != "":
+	case local.Overridden():
 		return nil
 	case runtime.GOOS != "linux":
 		return errors.New("--local needs lockerd, which runs only on Linux: set IPCLOCKER_HOST")
@@ -45,9 +52,10 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
 	return nil
 }
 
-// localHint returns the end of a message that says that there is no server.
+// localHint returns the end of a message that says that there is no server. Users of a cluster
+// get no hint: during an outage, --local would let every host hold the lock.
 func (s *settings) localHint() string {
-	if s.localGiven {
+	if !s.mayBeLocal {
 		return ""
 	}
 	return " (a lock for this host alone needs no server: see --local)"

@@ -8,7 +8,7 @@ import (
 )
 
 func TestOnlyValuesThatLookLikeOneNameGetAWarning(t *testing.T) {
-	for _, value := range []string{"build:4.17", "db:5432", "app:v2", "app:latest", "Foo::Bar", "host:/data", "https://example.org", `C:\tmp`} {
+	for _, value := range []string{"build:4.17", "db:5432", "10.0.0.1:5432", "app:v2", "app:latest", "Foo::Bar", "host:/data", "https://example.org", `C:\tmp`} {
 		if !looksLikeOneName(value) {
 			t.Errorf("%q gets no warning", value)
 		}

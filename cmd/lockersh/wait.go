@@ -97,8 +97,10 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		switch {
 		case errors.Is(err, client.ErrBusy) && s.verbose:
 			s.explainWait(ctx, l)
-		case errors.Is(err, client.ErrTimeout) && l.WaitedFor() != "":
+		case errors.Is(err, client.ErrTimeout) && l.InQueue():
 			return s.busyStatus, busy{namingHolder(l, err)}
+		case errors.Is(err, client.ErrTimeout):
+			err = fmt.Errorf("%w: no lock server has answered", err)
 		}
 		if errors.Is(err, client.ErrBusy) {
 			return s.busyStatus, busy{err}

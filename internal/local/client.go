@@ -16,11 +16,15 @@ import (
 // maxLog is the size above which the start of a server empties its log.
 const maxLog = 1 << 20
 
+// Overridden reports whether the environment names a cluster. Then --local has no effect, so that
+// scripts can move to a cluster unchanged.
+func Overridden() bool { return strings.TrimSpace(os.Getenv("IPCLOCKER_HOST")) != "" }
+
 // Dial connects to the server's client socket. If no server runs, it starts one.
 func Dial(ctx context.Context) (net.Conn, error) {
 	dir, err := stateDir()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot start lockerd --local: %w", err)
 	}
 	if c, err := connect(ctx, dir); err == nil {
 		return c, nil
@@ -40,7 +44,7 @@ func Admin(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer c.Close()
-	return filepath.Join(filepath.Dir(c.RemoteAddr().String()), AdminSocket), nil
+	return filepath.Join(filepath.Dir(c.RemoteAddr().String()), adminSocket), nil
 }
 
 // start starts the server, unless another client does, and waits until it answers.

@@ -25,11 +25,12 @@ import (
 	"time"
 )
 
-// Names of the sockets in the directory that [Server.Sockets] names.
+// Names of the sockets. Even a single server connects to its own peer port. That is a socket too,
+// because other users could connect to a TCP port.
 const (
-	ClientSocket = "sock"
-	AdminSocket  = "admin.sock"
-	PeerSocket   = "peer.sock"
+	clientSocket = "sock"
+	adminSocket  = "admin.sock"
+	peerSocket   = "peer.sock"
 )
 
 const (
@@ -95,7 +96,7 @@ func socketPath(dir, name string) (string, error) {
 }
 
 func connect(ctx context.Context, dir string) (net.Conn, error) {
-	path, err := socketPath(dir, ClientSocket)
+	path, err := socketPath(dir, clientSocket)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -16,11 +17,14 @@ import (
 // maxSocketPath is the longest path of a socket, in bytes (unix(7)).
 const maxSocketPath = 107
 
-// Server is the right to be the only local server of this user, until Close.
+// Server holds server.lock until Close, so no second local server starts. Only this user can reach
+// its sockets.
 type Server struct {
-	Data    string // the data directory
-	Sockets string // the directory for the sockets
+	Data                string // the data directory
+	Client, Admin, Peer net.Listener
+
 	lock    *os.File
+	sockets string // their directory
 }
 
 // Claim makes this process the local server. It waits for a server that is stopping. If another
@@ -39,16 +43,30 @@ func Claim(ctx context.Context) (*Server, error) {
 		}
 		return nil, err
 	}
-	s := &Server{Data: filepath.Join(dir, "data"), lock: lock}
-	if s.Sockets, err = makeSocketDir(dir); err == nil {
-		link := filepath.Join(dir, "run")
-		_ = os.Remove(link) // if it stays, Symlink fails
-		err = os.Symlink(s.Sockets, link)
+	s := &Server{
+		Data: filepath.Join(dir, "data"), lock: lock,
+		Client: &listener{name: clientSocket}, Admin: &listener{name: adminSocket}, Peer: &listener{name: peerSocket},
 	}
-	if err != nil {
+	if err := s.listen(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+// listen opens the sockets in a new directory, and tells the clients where they are.
+func (s *Server) listen() (err error) {
+	state := filepath.Dir(s.Data)
+	if s.sockets, err = makeSocketDir(state); err != nil {
+		return err
+	}
+	for _, l := range []net.Listener{s.Peer, s.Admin, s.Client} {
+		if err := l.(*listener).moveTo(s.sockets); err != nil {
+			return err
+		}
+	}
+	link := filepath.Join(state, "run")
+	_ = os.Remove(link) // if it stays, Symlink fails
+	return os.Symlink(s.sockets, link)
 }
 
 // makeSocketDir creates a directory in the user's runtime directory, or else in the state
@@ -56,21 +74,27 @@ func Claim(ctx context.Context) (*Server, error) {
 func makeSocketDir(state string) (string, error) {
 	sum := sha256.Sum256([]byte(state))
 	for _, parent := range []string{os.Getenv("XDG_RUNTIME_DIR"), "/run/user/" + strconv.Itoa(os.Geteuid()), state} {
-		if dir := filepath.Join(parent, fmt.Sprintf("lockerd-%x", sum[:4])); isOurs(parent) && len(filepath.Join(dir, AdminSocket)) <= maxSocketPath {
+		if dir := filepath.Join(parent, fmt.Sprintf("lockerd-%x", sum[:4])); isOurs(parent) && len(filepath.Join(dir, adminSocket)) <= maxSocketPath {
 			return dir, makeOurs(dir)
 		}
 	}
 	return os.MkdirTemp("/tmp", "lockerd-")
 }
 
-// Reachable reports whether clients can still find the socket. The runtime directory is removed
-// when the user logs out. The server must then end, so that the next client can start a new one.
-func (s *Server) Reachable() bool {
-	path, err := socketPath(filepath.Dir(s.Data), ClientSocket)
-	if err == nil {
-		_, err = os.Stat(path)
+// StayReachable opens the sockets again if clients can no longer find them. The runtime directory
+// is removed when the user logs out, but jobs may go on. A new server would lack their anchors.
+// After an error, the server must end.
+func (s *Server) StayReachable() error {
+	own, err := s.lock.Stat()
+	if named, _ := os.Stat(s.lock.Name()); err != nil || named == nil || !os.SameFile(own, named) {
+		return fmt.Errorf("%s has been removed", s.lock.Name())
 	}
-	return err == nil && filepath.Dir(path) == s.Sockets
+	if path, err := socketPath(filepath.Dir(s.Data), clientSocket); err == nil {
+		if _, err := os.Stat(path); err == nil {
+			return nil
+		}
+	}
+	return s.listen()
 }
 
 // Detach closes the standard output, which tells the starting client that the server is ready. It
@@ -96,8 +120,9 @@ func Detach() error {
 	return unix.Dup2(int(null.Fd()), 1)
 }
 
-// Close lets another process become the server. The caller must have closed its sockets.
+// Close closes the sockets, and lets another process become the server.
 func (s *Server) Close() error {
-	_ = os.Remove(s.Sockets) // the next server does not mind if it stays
+	// The sockets may be closed already, and the next server does not mind if the directory stays.
+	_, _, _, _ = s.Client.Close(), s.Admin.Close(), s.Peer.Close(), os.Remove(s.sockets)
 	return s.lock.Close()
 }

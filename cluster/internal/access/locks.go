@@ -66,10 +66,16 @@ func (a *Control) MayTake(c Caller, locks []string) error { return a.may(c, take
 // MayAsk returns an error if the caller may not learn who holds one of the locks. A caller that
 // a rule allows to take a lock may learn that, as it would from the answer to its LOCK.
 func (a *Control) MayAsk(c Caller, locks []string) error {
+	return a.may(c, list, a.withoutOwn(c, locks))
+}
+
+// MayLearn is MayAsk for locks that the caller has not named. It logs no refusal.
+func (a *Control) MayLearn(c Caller, locks []string) bool { return a.Sees(c, a.withoutOwn(c, locks)) }
+
+// withoutOwn returns the locks without those that a rule allows the caller to take.
+func (a *Control) withoutOwn(c Caller, locks []string) []string {
 	r := a.rules.Load()
-	return a.may(c, list, slices.DeleteFunc(slices.Clone(locks), func(lock string) bool {
-		return r.decides(take, lock) != nil && r.allow(c, take, lock)
-	}))
+	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
 }
 
 // MayUse is MayTake for the locks of the hold with a fence. If there is no such hold, exists is

@@ -77,3 +77,11 @@ func (s *session) visibleTable(q transport.Request) (fsm.Table, error) {
 	t, err := s.node.Table(s.ctx, false)
 	return s.cfg.Access.Visible(s.caller(q), t), err
 }
+
+// cycle returns the description of a deadlock, unless it names locks that the client may not see.
+func (s *session) cycle(q transport.Request, res fsm.Result) string {
+	if s.cfg.Access.HidesLocks() && !s.cfg.Access.MayLearn(s.caller(q), res.Locks) {
+		return "the request closes a cycle with locks that the lock rules hide"
+	}
+	return res.Reason
+}

@@ -73,7 +73,7 @@ func (s *session) lock(q transport.Request) bool {
 		}
 		s.out = transport.AppendWaiting(s.out, res.Owner, place)
 		if res.Reason != "" {
-			s.out = transport.AppendDeadlock(s.out, res.Reason)
+			s.out = transport.AppendDeadlock(s.out, s.cycle(q, res))
 		}
 		s.waiting = true
 		goesOn := s.await(h)
@@ -90,7 +90,7 @@ func (s *session) lock(q transport.Request) bool {
 		return s.refuse(skippedFault(res.Owner))
 	case fsm.Deadlocked:
 		h.claim.Forget()
-		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", res.Reason)})
+		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res))})
 	}
 	h.claim.Forget()
 	return s.answer(transport.Status{Owner: res.Owner, Fault: refusedFault(res)})
@@ -448,7 +448,7 @@ func millis(d time.Duration) fsm.Millis {
 }
 
 func skippedFault(owner string) *transport.Fault {
-	return transport.Faultf(transport.WordSkipped, "%s has begun a run within the window", owner)
+	return transport.Faultf(transport.WordSkipped, "%s has already started this job", owner)
 }
 
 func refusedFault(res fsm.Result) *transport.Fault {

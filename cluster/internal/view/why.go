@@ -120,7 +120,7 @@ func Program(line string) string {
 	if end := strings.IndexFunc(line, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }); end >= 0 {
 		line = line[:end]
 	}
-	if line == "" {
+	if line == "" || strings.ContainsAny(line, "=@") { // a program may have put a URL or a setting into its title
 		return ""
 	}
 	return path.Base(line)

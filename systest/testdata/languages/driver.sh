@@ -29,6 +29,7 @@ while :; do
 		echo lost
 		;;
 	held) if lockerd_held; then echo "${lost:+signalled, }yes"; else echo no; fi ;;
+	unlock-in-subshell) (lockerd_unlock) && echo done ;;
 	unlock) if lockerd_unlock; then echo unlocked; else echo "failed $?"; fi ;;
 	esac
 done
