@@ -55,7 +55,11 @@ func (l Loss) String() string {
 // Invariant: while the keeper runs, only the keeper uses the fields conn and renewed. After
 // stopKeeper, only the caller of stopKeeper uses them.
 type hold struct {
-	Grant   // Since is when the request was sent. If the request was queued, Since is when the grant arrived or, with a lease, when the client sent the first renewal after that
+	// Grant.Since is one of three times:
+	//   - granted at once: when the request was sent;
+	//   - queued, without a lease: when the grant arrived;
+	//   - queued, with a lease: when the first renewal was sent, right after the grant arrived.
+	Grant
 	l       *Locker
 	proto   int
 	at      endpoint // the server that granted it
@@ -301,12 +305,13 @@ func (h *hold) attach(ctx context.Context, at endpoint, timeout time.Duration) *
 	return nil
 }
 
-// left returns how much longer the client may rely on the hold if no server can be reached. If
-// the request was queued, the servers may reach the hold limit a little earlier, because they
-// count it from the grant, and the client counts it from the grant's arrival. After that time,
-// the cluster may end the hold even if it cannot tell us. The client must then report the loss
-// by itself, so left also returns the cause to report. The parameter now is the time on
-// CLOCK_BOOTTIME.
+// left returns how much longer the client may rely on the hold if no server can be reached.
+// When no time is left, the cluster may end the hold even if it cannot tell the client. The client
+// must then report the loss by itself, so left also returns the cause to report. The parameter
+// now is the time on CLOCK_BOOTTIME.
+//
+// If the request was queued, the servers may reach the hold limit a little before the client
+// does. They count the limit from the grant, and the client counts it from the grant's arrival.
 func (h *hold) left(now time.Duration) (Loss, time.Duration) {
 	loss, left := Loss{}, time.Duration(math.MaxInt64)
 	if limit := h.l.opts.HoldLimit; limit > 0 {

@@ -108,7 +108,8 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// A host that gives no domain is covered under every domain, so that would prove nothing.
+		// If a member's host is "n7", Covering matches "n7." with any domain, even a mistyped one.
+		// The comparison of the lengths rejects such a match.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil

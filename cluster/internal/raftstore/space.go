@@ -64,8 +64,9 @@ func (s *Space) MayHandOver(from time.Time) bool {
 	return s.low && s.hasSuccessor && time.Since(from) < HandOverTime
 }
 
-// BeginHandOver notes whether this node leads, and whether another server could lead. It reports
-// whether the caller should hand over now. Then the caller must call EndHandOver afterwards.
+// BeginHandOver notes whether another server could lead. It returns true if the caller should
+// hand over now: this node leads, another server could lead, and no hand-over is under way. After
+// true, the caller must call EndHandOver when its attempt has ended.
 func (s *Space) BeginHandOver(leads, hasSuccessor bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

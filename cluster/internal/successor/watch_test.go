@@ -24,13 +24,14 @@ func TestOnlyALostClusterGivesWay(t *testing.T) {
 		yields(&Watch{}, second, time.Hour, "", first, datadir.SuccessorID(datadir.NewID(), time.Now()), "", "short")
 		yields(&Watch{}, "", time.Hour, "", second)
 
-		// An agent still takes a lost server for the leader when it sees the successor.
+		// Here an agent sees the successor before it notices that its own leader is lost.
 		var late Watch
 		yields(&late, first, 0, "", second)
 		yields(&late, first, time.Second, "", second) // this may be only an election
 		yields(&late, first, lostAfter, second, second)
 
-		// A test of a backup has joined the gossip of a working cluster.
+		// Here a user has restored a backup only to test it. The restored server has joined the
+		// gossip of the real cluster, which still works.
 		var working Watch
 		yields(&working, first, 0, "", second)
 		time.Sleep(worksAfter)

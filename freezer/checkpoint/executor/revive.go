@@ -159,8 +159,8 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 }
 
 // resume gets the job its lock. If ctx ends first, it is not known whether the job has its
-// lock. The job must not run then. When the job has ended, the table suspends the hold again,
-// and keeps it for the job's file.
+// lock. The caller must then kill the job before it runs. If the job did get the lock, the table
+// suspends the hold again when the killed job has ended, and keeps it for the job's file.
 func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job restored) (uint64, error) {
 	type answer struct {
 		fence uint64
