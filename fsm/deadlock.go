@@ -17,7 +17,7 @@ type step struct {
 	need     int     // how many are enough
 	on       []*step // the steps that it depends on
 	users    []*step // the steps that depend on it
-	stuck    int     // how many of the steps in the field on may be stuck
+	stuck    int     // how many of the steps that it depends on are not yet known to be free
 	expanded bool
 	from     *step // on the shortest path from the new waiter
 }

@@ -12,7 +12,7 @@ type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // the window: skip the request if a run with Once began this shortly before it, or after it; implies Record
+	Once   Millis // the window: skip the request if a run with Once began later than the request's time minus Once; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
 	Age    Millis // with Once: how long ago the client began to ask
 

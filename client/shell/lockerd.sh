@@ -280,7 +280,8 @@ ld_connect() {
 }
 
 # ld_leave stops listening to the current connection. If its server has queued the request, the
-# connection stays open until the next one is served. Closing it would give up the place.
+# connection stays open until the request is queued or granted on a new connection. Closing it
+# earlier would give up the place.
 ld_leave() {
 	if [ -n "$ld_served" ]; then
 		ld_old=$ld_relay

@@ -23,7 +23,8 @@ func (f lockFlag) String() string { return strings.Join(f.names.list, ":") }
 func (lockFlag) Type() string     { return "stringArray" }
 
 // oneName matches a text in which a colon probably does not separate two locks: build:4.17,
-// db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. A list of numbers is no such text.
+// db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. It does not match a list of
+// numbers, such as 1:2:3.
 var oneName = regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|^[0-9]+(\.[0-9]+){3}:[0-9]+$|[^:]::[^:]|^[^/:]+:[/\\]`)
 
 // Set implements pflag.Value.
@@ -45,7 +46,8 @@ func (f lockFlag) Set(value string) error {
 	return nil
 }
 
-// looksLikeOneName is false for a list whose names differ only in their numbers, such as v1:v2.
+// looksLikeOneName reports whether a value of --lock was probably meant as one name. If its first
+// two parts differ only in their final digits, as in v1:v2, the value counts as a list.
 func looksLikeOneName(value string) bool {
 	first, rest, _ := strings.Cut(value, ":")
 	second, _, _ := strings.Cut(rest, ":")

@@ -15,7 +15,7 @@ const (
 
 	// transitTime is how long a request may travel to the leader on a busy machine. The client
 	// and the node report how long they have kept a request, but neither can measure its time
-	// in transit. So the leader takes the request for that much younger.
+	// in transit. So the leader underestimates the request's age by that time.
 	transitTime = time.Second
 )
 
@@ -27,7 +27,7 @@ var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer",
 // onceRequest is an acquire with a window, and the bounds that the clients know for it.
 type onceRequest struct {
 	history.Pair
-	madeBy time.Duration // the latest moment that the leader may take for the moment of the request
+	madeBy time.Duration // upper bound of the time at which the leader believes that the request was made
 	began  interval      // contains the beginning of its run, if it had one
 
 	// A run counts if it makes the cluster skip other requests. With Retry, that depends on the
@@ -150,8 +150,8 @@ func repeatedRuns(all []schedule) Result {
 //
 // A fault may keep a grant from its client. The cluster then takes the run back, but has
 // already skipped other requests for it. The client asks again, and may itself be skipped for a
-// later run. So under faults, the run may begin until all requests that were open at the
-// answer have been skipped.
+// later run. So under faults, the run that justifies a skip may begin after the answer. The limit
+// is then the latest answer to any skipped request that was open at the time of this answer.
 func baselessSkips(all []schedule, faults bool) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {

@@ -83,7 +83,7 @@ func (q request) run(ctx context.Context, e *Env) error {
 	if h == nil {
 		return err
 	}
-	_ = pause(ctx, q.job) // the end of the run shortens it
+	_ = pause(ctx, q.job) // the job ends early when the workload ends
 	c.end(h, q.status, func(ctx context.Context) error { return h.locker.Finish(ctx, q.status) })
 	return nil
 }
