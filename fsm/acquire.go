@@ -164,7 +164,7 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 // waiter may keep its place in the queue.
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
-		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry
+		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn)
 }
 
 // Repeats reports whether the claimant already holds one of the locks, or already waits with the

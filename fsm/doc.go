@@ -74,7 +74,8 @@
 // Once is a window of time before the request. The request is Skipped if a run with Once began
 // in that window, or after it. A new grant may still be undone. So a request with Block waits
 // until that run has ended, or until a [Renew] has shown that its command runs ([SureAfter]).
-// With Retry, only a run that has ended with status 0 counts.
+// With Retry, only a run that has ended with status 0 counts. A request with a Turn above 1
+// is never skipped for its own earlier grant, whose lease or limit has passed unseen.
 //
 // Now loses the idle time before an election, so these spans are also measured in Unix time,
 // which the leader writes into each entry. The longer of the two spans counts. The table forgets

@@ -87,6 +87,7 @@ type Run struct {
 	Start
 	Fence Fence
 	Owner string
+	ID    RequestID
 	Host  string
 	Took  Millis
 	Cause Cause
@@ -194,6 +195,9 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 	if a.Retry {
 		run = h.good
 	}
+	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
+		return "", false // the client still asks, so this hold has ended before the client heard of it
+	}
 	if run != nil && run.At.Until(asked) < a.Once {
 		return run.Owner, true
 	}
@@ -216,7 +220,7 @@ func (m *Machine) record(h *Hold, cause Cause, exit Exit) {
 	if h.Run == nil || exit == ExitNotRun {
 		return
 	}
-	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
+	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
 	for _, name := range h.Locks {
 		hist := m.histories.get(name)
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})

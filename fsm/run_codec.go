@@ -25,7 +25,7 @@ func appendStart(b []byte, s Start) []byte {
 func (r *reader) start() Start { return Start{At: r.moment(), Once: r.bool(), Sure: r.bool()} }
 
 func appendRun(b []byte, run *Run) []byte {
-	b = appendString(appendString(appendStart(b, run.Start), run.Owner), run.Host)
+	b = appendString(appendID(appendString(appendStart(b, run.Start), run.Owner), run.ID), run.Host)
 	for _, v := range [...]uint64{uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit)} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -34,7 +34,7 @@ func appendRun(b []byte, run *Run) []byte {
 
 func (r *reader) run() *Run {
 	return &Run{
-		Start: r.start(), Owner: r.text(MaxOwner, "owner"), Host: r.text(MaxHost, "host name"),
+		Start: r.start(), Owner: r.text(MaxOwner, "owner"), ID: r.id(), Host: r.text(MaxHost, "host name"),
 		Fence: Fence(r.uvarint()), Took: r.millis(), Cause: Cause(r.upTo(uint64(CauseSkipped), "cause")), Exit: r.exit(),
 	}
 }

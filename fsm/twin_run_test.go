@@ -30,7 +30,7 @@ func (t *twin) record(h Hold, cause Cause, exit Exit) {
 	}
 	for _, name := range h.Locks {
 		t.runs[name] = append(t.runs[name], Run{
-			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, Exit: exit,
+			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, Exit: exit,
 		})
 	}
 	t.skip()
@@ -65,7 +65,8 @@ func (t *twin) ran(w Wait) (owner string, skip bool) {
 	}
 	for _, r := range slices.Backward(t.runs[a.Locks[0]]) {
 		if r.Once && (!a.Retry || r.Exit == Exited(0)) {
-			return r.Owner, elapsed(r.At, w.Asked) < a.Once
+			unheard := a.Turn > 1 && r.Owner == a.Owner && r.ID == a.ID && a.ID != RequestID{}
+			return r.Owner, !unheard && elapsed(r.At, w.Asked) < a.Once
 		}
 	}
 	return "", false

@@ -497,7 +497,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				continue
 			}
 			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots &&
-				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry {
+				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
