@@ -264,11 +264,19 @@ func TestScriptsOnOneNode(t *testing.T) {
 			}
 			other.refuses("75", "is held by")
 			r.start(t, n, lock, "IPCLOCKER_HOST="+n.Host+":1").do("lock 3", "failed 69") // nothing listens there
-			began := time.Now()
-			other.do("lock 1", "failed 75")
-			if took := time.Since(began); took < time.Second {
-				t.Errorf("a timeout of 1 s ended after %v", took)
-			}
+			// On a busy machine the second can pass before the server answers, which gives 69.
+			await(t, scriptTime, "a timeout in the queue", func() error {
+				began := time.Now()
+				other.send("lock 1")
+				status := other.expect("failed ")
+				if took := time.Since(began); took < time.Second {
+					t.Errorf("a timeout of 1 s ended after %v", took)
+				}
+				if status != "75" {
+					return fmt.Errorf("the status is %s, want 75", status)
+				}
+				return nil
+			})
 			other.do("held", "no")
 			awaitWaiters(t, n, lock, 0)
 			holder.do("unlock", "unlocked")

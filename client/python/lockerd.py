@@ -208,13 +208,13 @@ class Lock:
                 finally:
                     if conn:
                         conn.close()
-                failed = not isinstance(problem, (TimeoutError, socket.timeout))
+                queued = conn and conn.waits_for is not None and isinstance(problem, socket.timeout)
                 problem = "{}: {}".format(server if isinstance(server, str) else "%s:%d" % server, problem)
                 if conn and conn.waits_for is not None:
                     give_up = time.monotonic() + patience
                 if time.monotonic() >= deadline:
                     why = f"it is held by {conn.waits_for}" if conn and conn.waits_for else problem
-                    raise (Unavailable if failed else Busy)(f"{self.name} was not granted within {self._timeout} s: {why}")
+                    raise (Busy if queued else Unavailable)(f"{self.name} was not granted within {self._timeout} s: {why}")
                 self._move_back(server)
             if time.monotonic() >= give_up:
                 raise Unavailable(f"no lock server is available; check IPCLOCKER_HOST. The last was {problem}")

@@ -317,7 +317,7 @@ ld_on_tick() {
 	if [ "$ld_verb" != UNLOCK ] && ! ld_alive "$ld_pid" "$ld_start"; then
 		ld_give_up "70 the shell has ended" # this frees the lock on a host without a node too
 	elif [ "$ld_verb" = LOCK ] && [ -n "$ld_wait" ] && [ "$ld_now" -ge "$ld_wait" ]; then
-		case $ld_why in '' | 'it is held by '*) ld_code=75 ;; *) ld_code=69 ;; esac
+		case $ld_why in 'it is held by '*) ld_code=75 ;; *) ld_code=69 ;; esac
 		ld_give_up "$ld_code $ld_name was not granted within $ld_wait s: ${ld_why:-no answer yet}"
 	elif [ "$ld_now" -lt "$ld_due" ]; then
 		return

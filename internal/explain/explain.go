@@ -40,8 +40,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	}
 	if why.Holds == 0 {
 		say("%s is not held", lock)
-	} else if more := why.Holds - len(why.Holders); more > 0 {
-		say("%s has %d more holders", lock, more)
+	} else if why.Holds > len(why.Holders) {
+		say("%s has %d holders in all", lock, why.Holds)
 	}
 	if p := why.Paused; p != nil {
 		if p.SettleMS > 0 {
