@@ -244,9 +244,9 @@ func TestProcessWithoutFirstThreadLives(t *testing.T) {
 	}
 }
 
-// If a thread id is given as a pid, the answer must not be "dead": the caller would free a
-// lock.
-func TestThreadIDCountsAsAlive(t *testing.T) {
+// secondThread returns the id of a living thread that is not the first of its process.
+func secondThread(t *testing.T) int32 {
+	t.Helper()
 	c := startSelf(t, "reexec") // a Go program has several threads
 	c.line()
 	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", c.pid()))
@@ -257,7 +257,13 @@ func TestThreadIDCountsAsAlive(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := Check(Process{PID: tid}); v != Alive {
+	return tid
+}
+
+// If a thread id is given as a pid, the answer must not be "dead": the caller would free a
+// lock.
+func TestThreadIDCountsAsAlive(t *testing.T) {
+	if v := Check(Process{PID: secondThread(t)}); v != Alive {
 		t.Errorf("got %v, want alive", v)
 	}
 }

@@ -178,9 +178,9 @@ func (w *Watcher) open(e *watch) error {
 		return errBudget
 	}
 	fd, err := unix.PidfdOpen(int(e.identified.PID), 0)
-	switch err {
-	case nil:
-	case unix.ESRCH:
+	switch {
+	case err == nil:
+	case err == unix.ESRCH, e.identified.replaced(): // pidfd_open(2) refuses a pid that a thread has taken
 		return ErrDead
 	default:
 		return err

@@ -96,6 +96,19 @@ func TestWatcherReportsProcessesThatAreDeadAlready(t *testing.T) {
 	}
 }
 
+// A node that replays its log watches old holders, whose pids may be thread ids by now.
+func TestPidThatAThreadHasTakenIsDeadWithoutAWarning(t *testing.T) {
+	dead := make(chan Process, 1)
+	w, err := NewWatcher(func(p Process) { dead <- p }, func(err error) { t.Errorf("warned: %v", err) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	old := Process{PID: secondThread(t), Start: 1}
+	mustWatch(t, w, old)
+	expectDeath(t, dead, old)
+}
+
 func TestUnwatch(t *testing.T) {
 	w, dead := newWatcher(t)
 	a, b := start(t, "cat"), start(t, "cat")
