@@ -110,15 +110,18 @@ func (c *Claim) awaitsNumber() bool {
 	return false
 }
 
-// undo asks the cluster to end the hold or the waiter of a claim.
+// undo asks the cluster to end the hold or the waiter of a claim. It never releases by fence,
+// because the client may have got the same hold from another node. So after a Renew, undo sends
+// the request again. The table ignores it if the client has moved, and updateClaim withdraws it.
 func (p *pendingRequests) undo(c *Claim) {
+	if c.renewed && !c.attach {
+		c.renewed = false
+		p.unnumbered = append(p.unnumbered, &call{command: c.request, claim: c, repeated: true})
+		return
+	}
 	undone := make(chan struct{})
 	c.undone = undone
-	undo := &call{command: fsm.Withdraw{Ask: c.ask}, finish: func(fsm.Ask, fsm.Result) { close(undone) }}
-	if c.renewed {
-		undo.command = fsm.Release{Owner: c.request.Owner, ID: c.request.ID, Fence: c.fence, Exit: c.request.Undone()}
-	}
-	p.unnumbered = append(p.unnumbered, undo)
+	p.unnumbered = append(p.unnumbered, &call{command: fsm.Withdraw{Ask: c.ask}, finish: func(fsm.Ask, fsm.Result) { close(undone) }})
 }
 
 // Forget ends the events for this claim: notify is not called again. A lock stays held.

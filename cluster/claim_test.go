@@ -1,0 +1,61 @@
+package cluster
+
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// A node joins again, finds that its waiter was granted, and renews the hold. Then it notices
+// that the client has hung up. The client may be gone, or may have got this same hold from
+// another node. In that case its job runs, and the hold must stay.
+func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
+	for _, moves := range []string{"never", "before the renewal", "after the renewal"} {
+		t.Run("the client moves "+moves, func(t *testing.T) {
+			m := fsm.New()
+			apply := func(p fsm.Proposal) fsm.Result {
+				return m.Apply(fsm.Entry{Proposals: []fsm.Proposal{p}}).Results[0]
+			}
+			pt := &pendingTest{t: t, pending: newPendingRequests("n"), route: &recordingRoute{}}
+			serve := func() {
+				for sent := pt.route.take(); len(sent) > 0; sent = pt.route.take() {
+					for _, p := range sent {
+						pt.pending.answer(p.Ask, apply(p))
+					}
+				}
+			}
+			request := amy
+			request.Turn = 1
+			move := func(when string) {
+				if when == moves {
+					again := request
+					again.Turn++
+					other := apply(fsm.Proposal{Command: fsm.NodeJoin{Name: "other"}}).Node
+					if res := apply(fsm.Proposal{Ask: fsm.Ask{Node: other, Seq: 1}, Floor: 1, Command: again}); res.Code != fsm.Granted {
+						t.Fatalf("the other node got %v, want a grant", res.Code)
+					}
+				}
+			}
+			pt.pending.setRoute(pt.route)
+			c := &Claim{pending: pt.pending, request: request, notify: pt.notify}
+			pt.pending.add(&call{command: request, claim: c})
+			serve()
+			pt.event(evNodeGone, pt.pending.node, 99)
+			serve()
+			table := pt.pending.claimStates()
+			table[0].readFrom(m)
+			pt.pending.reconcile(table)
+			if !c.renewed {
+				t.Fatal("the node does not renew the hold")
+			}
+			move("before the renewal")
+			serve()
+			move("after the renewal")
+			c.Cancel()
+			serve()
+			if held, want := m.Hold(table[0].Fence) != nil, moves != "never"; held != want {
+				t.Errorf("got held = %v, want %v", held, want)
+			}
+		})
+	}
+}
