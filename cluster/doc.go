@@ -16,12 +16,12 @@
 //     To send the command, it calls the method send of the route to the leader. The interface
 //     route is in pending.go, too.
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
-//     leader's node (link.go), where peer.submit (peer.go) receives the command.
-//  5. leaderterm.go: leaderTerm.enqueue puts it into the leader's queue. leaderTerm.run makes
-//     one log entry of all queued commands, and gives it to Raft.
+//     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
+//  5. leaderterm.go: leaderTerm.enqueueEncoded puts it into the leader's queue. leaderTerm.run
+//     makes one log entry of all queued commands, and gives it to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
-//     server, which calls fsm.Machine.Apply (../fsm/machine.go). There the lock is granted, or
-//     the request is queued.
+//     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
+//     (../fsm/acquire.go) then grants the lock, or queues the request.
 //  7. leaderterm.go: inFlight.answer passes the result on. If this node leads, it goes to the
 //     callback in ownTerm.send. Otherwise it goes over the connection to link.handle. Both call
 //     pendingRequests.answer, and Node.submit returns the result to session.lock.
@@ -30,9 +30,9 @@
 // A queued request is granted by a later entry, for example by the entry with a release. Then
 // Node.entryApplied (raftnode.go) gets the event on the leader, and peers.push sends it to the
 // client's node. There pendingRequests.deliver (claim.go) finds the Claim, and calls
-// session.notify. That wakes session.await (lock.go), which writes the grant to the client. If
-// the client's node is a server, its own log brings the same event a moment later; the first one
-// counts.
+// session.notify (session.go). That wakes session.await (lock.go), which writes the grant to the
+// client. If the client's node is a server, its own log brings the same event a moment later; the
+// first one counts.
 //
 // When the leader changes, pendingRequests.setRoute sends every unanswered command to the new
 // one. The table remembers its answers, so a command takes effect once, however often it
@@ -49,22 +49,23 @@
 //
 // A hold with autounlock ends with the process that has it. Package liveness watches the
 // processes of this host that have such holds or wait for locks. It learns of them from the
-// table's events.
+// table's events, and of their ends from a pidprobe.Watcher. For a host without a node, the
+// leader asks that host's pidstatd instead (internal/polls).
 //
 // A command can outlive the process that took the lock for it, or leave descendants behind.
 // For this case a client can open a second connection to the node, the anchor. The command and
 // its descendants inherit the anchor. The hold lasts until the last of them has closed the
 // anchor or ended (see anchor.go).
 //
-//  1. internal/liveness: when a process has ended, Watch.died and Watch.report make a report,
-//     an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are left out
-//     until the anchor closes.
+//  1. internal/liveness/liveness.go: when a process has ended, Watch.died and Watch.report make
+//     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
+//     left out until the anchor closes.
 //  2. processes.go: the function Report in Node.openLiveness submits the report like a client's
 //     command, and also spreads it by gossip. Gossip may reach the leader when this node
 //     cannot. After an election, it may reach the new leader first. The leader's node then
 //     proposes the report (see Heard in gossip.go).
 //  3. ../fsm/release.go: Machine.processGone ends the holds in the table. The next waiters get the
-//     locks.
+//     locks. But if a job dies while it restarts from a checkpoint, its hold is suspended again.
 //
 // # Where things are
 //

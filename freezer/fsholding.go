@@ -30,7 +30,7 @@ type fileSystem struct {
 	fd             int         // of the mount point; while it is open, the file system cannot be unmounted
 	frozen         atomic.Bool // we have frozen it, and have to thaw it
 	thawedByOthers atomic.Bool // another program has thawed it
-	fdMu           sync.Mutex  // held while a goroutine probes or closes fd
+	fdMu           sync.Mutex  // held by probeIfOpen and finish, so that finish cannot close fd during that probe
 }
 
 // openFS opens what is mounted at a path.
@@ -213,7 +213,8 @@ func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Re
 		}
 		// A freeze that has begun cannot be cancelled, and the kernel refuses FITHAW until the
 		// freeze is complete. So a deadline that passes meanwhile takes effect only then.
-		// Processes that write to the file system would have to wait for the same disk anyway.
+		// This delay does no extra harm: processes that write to the file system would have to
+		// wait for the same disk anyway.
 		if err := f.ioctl(fifreeze); err != nil {
 			return err
 		}
@@ -259,9 +260,9 @@ func (h *fsHolding) thaw() error {
 
 // frozenByKernel is called after a thaw was answered with EINVAL. It reports whether the file
 // system is still frozen. If so, the kernel itself has frozen it too, for example for a
-// device-mapper snapshot. In this case, Linux from 6.8 to the middle of 2026
-// (thaw_super_locked in fs/super.c) answers with EINVAL although it has ended our freeze. The
-// kernel ends its own freeze later.
+// device-mapper snapshot. In this case some kernels end our freeze, but still answer with
+// EINVAL (thaw_super_locked in fs/super.c). This began in Linux 6.8, and lasted until the middle
+// of 2026. The kernel ends its own freeze later.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
 	return err == nil && frozen

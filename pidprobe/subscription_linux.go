@@ -83,7 +83,8 @@ func newSubscriptions(conn *net.UDPConn, start time.Time) *subscriptions {
 // ask makes or renews the subscription for a client's question q. The caller must have checked
 // just before that the process exists. The parameter host is the host name for the notice. The
 // parameter control is the control message that sets the notice's source address. ask returns
-// the verdict, and the birth of the process if a notice will be sent when the process ends.
+// the verdict. If the client now has a subscription, ask also returns the process's birth (see
+// birth.go), and the client gets a notice when the process ends.
 func (s *subscriptions) ask(now time.Duration, q *question, host []byte, from netip.AddrPort, control []byte) (Verdict, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

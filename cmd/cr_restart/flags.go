@@ -103,7 +103,7 @@ func flags(o *options) *pflag.FlagSet {
 	act.Alone("cont", "", "send all processes SIGCONT, so that processes that were stopped at the checkpoint run on", signal(syscall.SIGCONT))
 
 	omit := func(v checkpoint.Omit) func() { return func() { o.omit = v } }
-	act.Alone("omit-maybe", "", "leave cr_restart out of later checkpoints if it is the eldest process there (default)", omit(checkpoint.OmitMaybe))
+	act.Alone("omit-maybe", "", "leave cr_restart out of a later checkpoint if it would be the eldest process of that checkpoint (default)", omit(checkpoint.OmitMaybe))
 	act.Alone("omit-always", "", "leave cr_restart out of later checkpoints; a checkpoint in which it is not the eldest process fails", omit(checkpoint.OmitAlways))
 	act.Alone("omit-never", "", "never leave cr_restart out of later checkpoints", omit(checkpoint.OmitNever))
 

@@ -33,10 +33,10 @@ func powerAll(_ context.Context, e *Env, _ *rand.Rand) (string, func() error, er
 	return powerLoss(e.Cluster.Nodes)
 }
 
-// ioError makes the disk of a running node fail with EIO. Either every call fails, or only the
-// disk's writes fail. In the second case write(2) still succeeds, and fsync is the first call
-// that reports the error. The node may end, but it must not confirm anything that it could not
-// write.
+// ioError makes the disk of a running node fail with EIO. Either every system call on the disk
+// fails, or only the writeback to the device fails. In the second case write(2) still succeeds,
+// and fsync is the first call that reports the error. The node may end, but it must not confirm
+// anything that it could not write.
 func ioError(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
 	one.Excuse()

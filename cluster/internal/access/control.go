@@ -79,8 +79,8 @@ type Control struct {
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	setting    sync.Mutex              // held while the rules are replaced
-	incomplete []Rule                  // the rules in use, if one of their hosts has no address
-	addresses  map[string][]netip.Addr // of their hosts, by name
+	incomplete []Rule                  // the rules in use, kept for another lookup while a host in them has no address; otherwise nil
+	addresses  map[string][]netip.Addr // the addresses of the hosts in the rules, by host name
 }
 
 // ErrConfig is wrapped by the errors about a wrong setting or file.

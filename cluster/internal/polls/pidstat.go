@@ -14,7 +14,7 @@ import (
 // are called by one goroutine, Lookup by others at the same time.
 type Remote interface {
 	// Lookup finds the addresses of a host. With more than one, the name may stand for several
-	// hosts. It fails if the name has no address, or means this host.
+	// hosts. It fails if the name has no address, or if addressesToAsk refuses the addresses.
 	Lookup(ctx context.Context, host string) ([]netip.Addr, error)
 	// Ask sends a question, and does not wait for its answer.
 	Ask(ctx context.Context, at netip.Addr, pid int32) error
@@ -62,9 +62,9 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // /etc/hosts. Such a name means a different host on each host, so this node would ask the
 // wrong pidstatd. A name that resolves to another address of this host means this host. If
 // watches is false, this node asks the pidstatd at that address. If watches is true, this node
-// watches this host's processes under the host names that it knows. It then asks no pidstatd
-// about any other name of this host: the pids under such a name may belong to a container that
-// uses the host's address.
+// watches this host's processes under the host names that it knows. For any other name of this
+// host, addressesToAsk then returns errThisHost, so no pidstatd is asked. The pids under that
+// name may belong to a container that uses the host's address.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
 	for _, a := range found {

@@ -61,9 +61,9 @@ func (s *spares) keepOnly(wanted map[raft.ServerAddress]int) {
 	}
 }
 
-// KeepSpares keeps some connections to each server open, until the node stops. It is for TLS:
-// a follower has no connections of Raft, so a failover would wait for one handshake after the
-// other. A server needs one connection to itself, to start an election.
+// KeepSpares keeps some connections to each server open, until the node stops. This saves time
+// with TLS. A follower opens no Raft connections, so without spares a new leader would wait for
+// several handshakes in a row. A server needs one connection to itself, to start an election.
 func (t *Transport) KeepSpares(servers func() []raft.Server) {
 	tick := time.NewTicker(refillEvery)
 	defer tick.Stop()
@@ -111,7 +111,8 @@ func (l *layer) refill(target raft.ServerAddress, n int) {
 }
 
 // isOpen reports whether an unused connection is still open. The other side sends nothing on it,
-// so a Read ends only by its deadline. With a deadline in the past, Read would not ask the kernel.
+// so a Read ends only by its deadline. The deadline is 1 ms ahead, because with a past deadline
+// Read would return without asking the kernel.
 func isOpen(c net.Conn) bool {
 	if c.SetReadDeadline(time.Now().Add(time.Millisecond)) != nil {
 		return false

@@ -87,8 +87,8 @@ func (x *Executor) endJob(ctx context.Context, s *suspension) {
 	}
 }
 
-// checkOnlyHold returns an error if the job's holds include another one than the parameter
-// hold. Only one hold can be kept for a job, so the others would be lost.
+// checkOnlyHold returns an error if the job has any hold other than the given one. Only one
+// hold can be kept for a job, so the others would be lost.
 func checkOnlyHold(holds []Hold, hold *Hold) error {
 	for _, h := range holds {
 		if h.Fence != hold.Fence {
