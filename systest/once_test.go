@@ -46,7 +46,7 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 				for _, n := range f.Nodes {
 					calls.Go(func() {
 						time.Sleep(rand.N(time.Second))
-						u.start(n, fmt.Sprintf("exec lockersh --lock %s --once %v --quiet --connect-delay 0.1 --connect-tries 1000 'echo >>run%d; sleep %v'", lock, window, i, job.Seconds())).want(0, "")
+						u.start(n, fmt.Sprintf("exec lockersh --lock %s --once %v --quiet --connect-delay 0.1 --connect-tries 1000 'date +%%T.%%N >>run%d; sleep %v'", lock, window, i, job.Seconds())).want(0, "")
 					})
 				}
 				if i%10 == 0 {
@@ -58,15 +58,18 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 					ready(t, f)
 				}
 			}
-			runs := func(i int32) int {
+			runs := func(i int32) (began []string) {
 				b, _ := os.ReadFile(filepath.Join(u.home, fmt.Sprint("run", i))) // no file means no run
-				return strings.Count(string(b), "\n")
+				return strings.Fields(string(b))
 			}
-			for s := range min(firings/2, 40) {
+			const most = 40
+			for s := range min(firings/2, most) {
 				schedules.Go(func() {
+					// If all began at once, two cores could not start every lockersh within the window.
+					time.Sleep(time.Duration(s) * window / most)
 					for i := next.Add(1); int(i) <= firings; i = next.Add(1) {
 						fire(fmt.Sprint("schedule", s), i)
-						for limit := time.Now().Add(time.Minute); runs(i) == 0 && time.Now().Before(limit); {
+						for limit := time.Now().Add(time.Minute); len(runs(i)) == 0 && time.Now().Before(limit); {
 							time.Sleep(50 * time.Millisecond)
 						}
 						if int(next.Load()) < firings {
@@ -79,8 +82,9 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 			calls.Wait()
 			total := 0
 			for i := int32(1); int(i) <= firings; i++ {
-				if total += runs(i); runs(i) != 1 {
-					t.Errorf("firing %d: got %d runs, want 1", i, runs(i))
+				began := runs(i)
+				if total += len(began); len(began) != 1 {
+					t.Errorf("firing %d: got runs at %v, want one run", i, began)
 				}
 			}
 			t.Logf("%d firings, %d leaders killed, %d runs", firings, kills.Load(), total)
