@@ -1,6 +1,7 @@
 package systest
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,6 +55,13 @@ func newJobsOf(t *testing.T, o farm.Options, executors string) *jobs {
 	// Inherited descriptors may belong to mounts that CRIU cannot find.
 	must(t, unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC))
 	j := &jobs{t: t, dir: t.TempDir()}
+	t.Cleanup(func() {
+		// A restarted job runs until the pid namespace ends. It may create a file while the
+		// directory is removed, and the cleanup of TempDir would not try again.
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		must(t, farm.Await(ctx, "the removal of the jobs' directory", func() error { return os.RemoveAll(j.dir) }))
+	})
 	o.Servers, o.Agents, o.Hosts, o.Args = 3, 1, true, []string{"--executors", executors}
 	j.farm = start(t, o)
 	ready(t, j.farm)
