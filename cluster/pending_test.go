@@ -343,9 +343,9 @@ func TestBreakOfUnknownEffectIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestAHoldAttachedAnewIsReleasedByItsFence cancels a claim whose hold was attached again by a
-// Renew. A Withdraw would not end such a hold, so the node sends a Release with the fence.
-func TestAHoldAttachedAnewIsReleasedByItsFence(t *testing.T) {
+// A Withdraw would not end a hold that a Renew has attached again. So the node repeats the
+// request first.
+func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 	for _, answered := range []bool{true, false} {
 		pt := newPendingTest(t)
 		pt.acquire()
@@ -364,7 +364,9 @@ func TestAHoldAttachedAnewIsReleasedByItsFence(t *testing.T) {
 			pt.wantSent("before the answer")
 			pt.answer(8, 1, resDone)
 		}
-		pt.wantSent("in the end", fsm.Release{Owner: "amy", ID: amy.ID, Fence: 5})
+		pt.wantSent("after the answer", amy)
+		pt.answer(8, 2, resGranted)
+		pt.wantSent("in the end", fsm.Withdraw{Ask: fsm.Ask{Node: 8, Seq: 2}})
 	}
 }
 
