@@ -201,8 +201,11 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 
 // otherVariables has the LOCKERD_* variables that are not options of lockerd, without the
 // prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU.
-// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_CRIU. lockerd sets the others for hooks.
-var otherVariables = map[string]bool{"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "ORDER": true, "ACTION": true, "TARGETS": true}
+// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. lockerd sets the others for hooks.
+var otherVariables = map[string]bool{
+	"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
+	"ORDER": true, "ACTION": true, "TARGETS": true,
+}
 
 // complete fills in the defaults that depend on the host, the user and the environment.
 func (o *options) complete(getenv func(string) string) error {
