@@ -286,7 +286,7 @@ func (n *Node) learnCluster() {
 			cluster = m.Cluster
 		}
 	}
-	if cluster == "" {
+	if cluster == "" || n.cfg.Agent && !n.successors.MayJoin(cluster) {
 		return
 	}
 	if err := n.adopt(cluster); err != nil {
@@ -308,8 +308,12 @@ func (n *Node) servers() map[string]string {
 	for _, s := range n.voters() {
 		m[string(s.ID)] = string(s.Address)
 	}
+	// An agent must not follow a leader before learnCluster has chosen a cluster.
+	undecided := n.cfg.Agent && n.identity != nil && n.clusterID() == ""
 	for _, s := range n.liveServers() {
-		m[s.ID] = s.Addr
+		if s.Cluster == "" || !undecided {
+			m[s.ID] = s.Addr
+		}
 	}
 	for _, c := range n.removed() {
 		if c.Out {

@@ -82,6 +82,9 @@ func Related(a, b string) bool { return IsID(a) && IsID(b) && a[:familyLength] =
 // Succeeds reports whether cluster a is related to cluster b, and was created later.
 func Succeeds(a, b string) bool { return Related(a, b) && created(a) > created(b) }
 
+// IsSuccessor reports whether a cluster continues for a lost one.
+func IsSuccessor(id string) bool { return IsID(id) && created(id) != 0 }
+
 // created returns the time in the id of a successor, and 0 for other clusters.
 func created(id string) int64 {
 	if id[familyLength] != '-' {

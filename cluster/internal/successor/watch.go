@@ -12,6 +12,9 @@ const (
 
 	// worksAfter is longer than an agent can take a lost server for the leader.
 	worksAfter = 30 * time.Second
+
+	// heardAfter is longer than gossip needs to report all members of one list, and their proofs.
+	heardAfter = time.Second
 )
 
 // Watch decides whether a node gives way to a successor that it sees in gossip. A user may
@@ -21,6 +24,20 @@ const (
 type Watch struct {
 	seen    map[string]time.Time // when the node first saw each successor
 	ignored map[string]bool      // the node's cluster has gone on working beside these
+	offered time.Time            // when MayJoin was first asked about a successor
+}
+
+// MayJoin reports whether a starting agent may now join the oldest cluster that it knows. Gossip
+// reports the members one by one, so a test copy may come before the cluster that still works.
+// So the agent waits a moment before it joins a successor.
+func (w *Watch) MayJoin(id string) bool {
+	if !datadir.IsSuccessor(id) {
+		return true
+	}
+	if w.offered.IsZero() {
+		w.offered = time.Now()
+	}
+	return time.Since(w.offered) >= heardAfter
 }
 
 // Yield returns the id of the successor that the node must give way to, or "". The parameter
