@@ -70,9 +70,9 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 }
 
 // anchored answers another node's question: which of the fences have an anchor? It returns
-// those with an anchor at this node. If several agents watch the same processes, it also asks
-// them. If only one agent watches the processes, this node does not ask it. Then the question
-// comes from that agent, or from a server on its host, which asks the agent itself.
+// those with an anchor at this node. If several agents watch the same processes, a server also
+// asks these agents. A single agent need not be asked: the question comes from that agent, or
+// from a server on its host, and such a server asks the agent directly.
 func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	kept := n.liveness.Anchored(fences)
 	if n.replica == nil {

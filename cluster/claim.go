@@ -110,9 +110,10 @@ func (c *Claim) awaitsNumber() bool {
 	return false
 }
 
-// undo asks the cluster to end the hold or the waiter of a claim. It never releases by fence,
-// because the client may have got the same hold from another node. So after a Renew, undo sends
-// the request again. The table ignores it if the client has moved, and updateClaim withdraws it.
+// undo asks the cluster to end the hold or the waiter of a claim, by the number of its request.
+// A release by fence is unsafe: the client may have got the same hold from another node. A
+// Withdraw of a Renew ends no hold, so after a Renew, undo first repeats the Acquire. The table
+// ignores that Acquire if the client has moved. updateClaim withdraws it when it is answered.
 func (p *pendingRequests) undo(c *Claim) {
 	if c.renewed && !c.attach {
 		c.renewed = false
@@ -233,7 +234,7 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
-	c.request.NoDeadlock = false // it has waited before, so another request has closed the cycle
+	c.request.NoDeadlock = false // this request was queued before: if there is a cycle now, another request has closed it
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
@@ -339,7 +340,7 @@ func (c *Claim) state() claimState {
 	return claimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
 }
 
-// readFrom fills in the fields after ID from the table.
+// readFrom sets Waiting, Heir and OnDisk from the table, and for a hold also Fence and Locks.
 func (s *claimState) readFrom(m *fsm.Machine) {
 	hold, wait := m.Claim(s.Ask)
 	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
@@ -419,7 +420,7 @@ func (p *pendingRequests) askAgain(c *Claim) {
 
 // submit sends a command to the leader and waits for the answer. It returns an error if ctx
 // ends first, or if there is no leader for longer than Config.NoLeaderGrace. The command may
-// still take effect after an error. But a Break is not sent again: the lock may have a new holder.
+// still take effect after an error. A failed Break is not resent: the lock may have a new holder.
 func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm.Result, err error) {
 	// Check the command here. If the leader cannot read a command, it closes the link. The node
 	// would reconnect and send the command again, without end.

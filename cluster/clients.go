@@ -19,10 +19,9 @@ func (n *Node) openClients() {
 	})
 }
 
-// clientAddr returns the address at which clients reach this node. Gossip spreads it: when
-// another node stops, it tells its clients to connect to this address instead. The result is
-// empty if other nodes run on other hosts, but only clients on this host can connect to this
-// node.
+// clientAddr returns the address at which clients reach this node. Gossip spreads the address,
+// so that a node that stops can send its clients here. The result is empty without a TCP client
+// port, or if that port listens on loopback while Config.Advertise names another address.
 func (n *Node) clientAddr() string {
 	for _, ln := range n.cfg.Clients {
 		if a, ok := ln.Addr().(*net.TCPAddr); ok {

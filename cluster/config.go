@@ -87,9 +87,9 @@ type Config struct {
 	// Access has the node's keys, and says who may do what.
 	Access Access
 
-	// MaxClients is the largest number of client connections. Further clients get an error, and
-	// their connections are closed. Default 200,000, or fewer if the limit on open files is
-	// lower.
+	// MaxClients is the largest number of client connections and streams together. Further
+	// clients get an error, and their connections are closed. Default 200,000. The limit on open
+	// files may allow fewer connections.
 	MaxClients int
 
 	// ClientIdle is how long a client connection may go without a complete request while it

@@ -41,8 +41,8 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 // early, for example before the table had the node.
 //
 // Marking a node disconnected ends the orders that need it, and so their freezes on all nodes.
-// If an open order needs a node, a new leader therefore gives this node Config.OrderGrace to
-// reconnect. A node stays frozen without a leader for the same time.
+// A new leader therefore gives the nodes of open orders Config.OrderGrace to reconnect. A node
+// stays frozen without a leader for the same time.
 func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fsm.Incarnation) {
 	t := time.NewTicker(nodeCheckEvery)
 	defer t.Stop()
@@ -121,7 +121,7 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 		case node.Away && here:
 			back = append(back, inc)
 		case here:
-			delete(awaited, inc) // from now on it is like all others
+			delete(awaited, inc) // it has reconnected, so it gets no grace if it disconnects again
 		case awaited[inc] && !dead[node.Name]:
 		case !node.Away && (met || inc <= before):
 			away = append(away, inc)

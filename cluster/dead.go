@@ -65,8 +65,8 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	return err
 }
 
-// pass forwards the report to the node on the process's host. If that node cannot be reached,
-// pass returns an error and the lock stays held.
+// pass forwards the report to the node on the process's host. If that node is disconnected, or is
+// an agent (links go only to servers), pass returns an error and the lock stays held.
 func (n *Node) pass(ctx context.Context, m gossip.Member, p fsm.Process) error {
 	n.mu.Lock()
 	l := n.links[m.ID]

@@ -7,9 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// candidateGap is how much longer each voter waits than the voter before it, until it starts an
-// election. So the voters do not split the vote. The gap is long enough for an election on a busy
-// machine.
+// candidateGap is the time between the elections that the voters start, one after the other. It
+// keeps them from splitting the vote, and is long enough for an election on a busy machine.
 const candidateGap = 150 * time.Millisecond
 
 // serverDied is called when a server's process has ended. The node knows that because the
@@ -22,7 +21,7 @@ const candidateGap = 150 * time.Millisecond
 // the leader is alive after all, this costs only an election.
 func (n *Node) serverDied(id string) {
 	// Another voter may have noticed the death first. Its request for votes makes Raft forget
-	// the leader. That voter may lose, so this one must still stand.
+	// the leader. That voter may lose, so this node must still become a candidate.
 	if lead := n.leader().ID; n.raft == nil || lead != id && (lead != "" || !n.elections.LostWithin(id, candidateGap)) {
 		return
 	}

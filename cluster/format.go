@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// useLatestFormat lets the cluster use a later format when all its nodes know it: see
-// [fsm.UseFormat]. From then on, nodes with a release that does not know it are refused.
+// useLatestFormat moves the cluster to a later format of its log and messages, once all nodes know
+// that format: see [fsm.UseFormat]. From then on, nodes with an older format are refused.
 func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	now := n.format()
 	if now == fsm.LatestFormat {
@@ -23,7 +23,7 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
-	lead.stamps.Store(shared >= fsm.FormatRuns) // first, because a follower may use the format before this node does
+	lead.stamps.Store(shared >= fsm.FormatRuns) // before the entry: a follower may apply it, and use the format, before this node does
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
 	} // after an error, the next round tries again
@@ -88,8 +88,7 @@ func (ps *peers) closeOutdated(format uint64) {
 
 // sharedFormat returns the latest format that all nodes of the cluster know, and the nodes that
 // do not know this server's latest one. A disconnected node may come back with any release. So
-// it counts as one that knows only the present format, until it is connected, removed or given
-// up.
+// it counts as knowing only the present format, until it is connected, removed or given up.
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })

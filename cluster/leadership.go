@@ -116,7 +116,7 @@ func (n *Node) serveTerm(ctx context.Context) {
 	jobs.Go(func() { n.trackConnections(ctx, lead, known) })
 	jobs.Go(func() { n.reconcileMembers(ctx, lead) })
 	jobs.Go(func() { n.poll(ctx, lead) })
-	if base == 0 { // a new cluster: its first requests should not have to do without the latest format
+	if base == 0 { // a new cluster: even its first requests should have the latest format
 		n.useLatestFormat(ctx, lead)
 	}
 	n.leading.Store(lead)

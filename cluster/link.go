@@ -329,7 +329,7 @@ func (l *link) handle(kind byte, b []byte) error {
 			return err
 		}
 		l.node.pending.givenUp(fsm.Incarnation(inc))
-		l.node.endRest() // the leader also gives the next incarnation up, unless a ping names it soon
+		l.node.endRest() // a ping must name the node's next incarnation soon, or the leader gives that up too
 	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
 	}

@@ -45,8 +45,8 @@ var (
 	// Deprecated: a node now looks for them as long as it runs.
 	ErrJoin = errors.New("no node answers at the addresses to join")
 
-	// ErrRemoved is the error of a server that stopped because it was removed from its
-	// cluster: see [Node.Remove].
+	// ErrRemoved is the error of a server that stopped because it was removed (see [Node.Remove]),
+	// or because its cluster must give way to another one after a restore or a recovery.
 	ErrRemoved = errors.New("this server was removed from the cluster")
 
 	// ErrDisk is the error of a node that stopped because its disk failed or hung.
@@ -98,11 +98,11 @@ type Node struct {
 	links         map[string]*linkRun
 	route         route
 	knownLeader   peerwire.Leader
-	routeChanged  chan struct{} // closed and replaced when knownLeader or route changes
+	routeChanged  chan struct{} // closed and replaced when route changes
 	endReload     func()        // ends the latest comparison with the table: see reload
 	rests         atomic.Bool   // some link may rest: see pings.go
 	commandLines  liveness.CommandReader
-	heardFormat   atomic.Uint64 // an agent: the format that the cluster uses, or an earlier one
+	heardFormat   atomic.Uint64 // on an agent: the cluster's format as the leader last reported it, or 0
 	openQuestions atomic.Int64  // questions to servers that are not answered yet
 
 	timers  sync.Pool // for submit, which reuses them; each node has its own pool, because a simulation has its own clock, and its timers do not work outside it

@@ -54,7 +54,7 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 				if err == nil {
 					return
 				}
-				<-left // the order may still be opened
+				<-left // the order may still be opened: retry to learn its id, and then end it
 			case <-left:
 				if err == nil && res.Order != 0 {
 					n.AbandonOrder(uint64(res.Order))

@@ -10,7 +10,7 @@ import (
 )
 
 // askOrders asks the leader, which may be this node, for the states of the orders in list.
-// Before a node answers, it checks with a quorum that it still leads.
+// The leader answers only after a quorum has confirmed that it still leads.
 func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 	if n.leading.Load() != nil {
 		return n.orderStates(ctx, list)

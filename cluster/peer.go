@@ -29,7 +29,7 @@ const (
 	HeaderRaft = 'R'
 	HeaderPeer = 'N'
 
-	headerProof = 'P' // like these, for access.ServeProofs
+	headerProof = 'P' // the first byte of a connection for access.ServeProofs
 
 	// maxPeers is the largest number of connections from other nodes, mostly agents.
 	maxPeers = 20_000
@@ -51,7 +51,7 @@ type peers struct {
 	all           map[*peer]struct{}
 	byIncarnation map[fsm.Incarnation]*peer
 	byPlace       map[string][]*peer            // peers by the host names and the boots of the processes that they watch
-	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from it
+	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
 	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
 	changed       chan struct{}                 // holds a token after an incarnation has connected or disconnected
 	losses        int                           // how many connections have ended

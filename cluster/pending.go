@@ -10,9 +10,9 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// maxOpen is the largest number of commands that a node sends, counted from the oldest one
-// without an answer. Further commands wait until that one is answered. The table remembers
-// more answers for each node than this, so the table never has to refuse a command.
+// maxOpen is the largest number of commands that a node sends, counted from its oldest unanswered
+// command. Further commands wait until the oldest is answered. The table can remember more than
+// maxOpen answers for each node, so it never refuses a command for lack of room.
 const maxOpen = 32 << 10
 
 // resendPause is the pause before a refused command is sent again. A node refuses commands
@@ -310,8 +310,7 @@ func (p *pendingRequests) joined(res fsm.Result) {
 }
 
 // givenUp handles the message that the cluster has given up an incarnation. Without the
-// message, an idle node would notice that only at its next request, which would then take
-// longer.
+// message, an idle node would find out only at its next request, and so delay that request.
 func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()

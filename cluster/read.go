@@ -185,7 +185,7 @@ func (n *Node) verifyLeader(term uint64) error {
 	}
 }
 
-// committed returns the index of the last entry for the table that is committed, as far as this
+// committed returns the index of the last committed entry with commands, as far as this
 // node's Raft knows. This node may not have applied that entry yet. But a follower may have
 // applied it, and told a client of a grant.
 func (n *Node) committed() (uint64, error) {

@@ -115,7 +115,7 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 }
 
 // checkRemovable returns an error if the cluster would have no leader without the server
-// target. With force, it allows that the other servers are disconnected.
+// target. With force, it only checks that another voter remains, connected or not.
 func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerID]logState, force bool) error {
 	if target.Suffrage != raft.Voter {
 		return nil

@@ -294,7 +294,7 @@ func (n *Node) learnCluster() {
 		return
 	}
 	if n.gossip != nil {
-		n.run(n.gossip.Announce) // it waits for the broadcast
+		n.run(n.gossip.Announce) // in a goroutine, because Announce waits for the broadcast
 	}
 }
 

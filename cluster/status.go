@@ -61,7 +61,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
 	return s, err
 }
 
-// serverStatus lists the servers that Raft or gossip knows, by name and id.
+// serverStatus lists the servers that Raft or gossip knows, sorted by name and id.
 func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 	voters := n.voterIDs(ctx)
 	names := n.names()

@@ -10,8 +10,8 @@ import (
 )
 
 // yieldToSuccessor acts if a restored or recovered cluster has replaced this node's cluster. An
-// agent joins it, and its clients then learn which holds are lost. A server stops, so that the
-// old servers do not form a second cluster when more of them return.
+// agent joins the new cluster, and the agent's clients learn which holds are lost. A server
+// stops, so that the old servers do not form a second cluster when more of them return.
 func (n *Node) yieldToSuccessor() {
 	if n.gossip == nil || n.identity == nil {
 		return
@@ -39,7 +39,7 @@ func (n *Node) yieldToSuccessor() {
 }
 
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
-// a leader. It looks only while the table settles: until then, this cluster has granted nothing.
+// a leader. It looks only while the table settles: in that time, this cluster grants nothing.
 func (n *Node) watchPredecessor() {
 	for settles := true; n.ctx.Err() == nil; pause(n.ctx, pingInterval/4) {
 		if n.replica.View(func(m *fsm.Machine) { settles = m.Settled() != 0 }); !settles {

@@ -11,7 +11,7 @@ import (
 const (
 	FeatureDeadlock = "deadlock" // the settings inside and deadlock
 	FeaturePriority = "priority"
-	FeatureRuns     = "runs" // the settings record, once, age and exit
+	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
 	FeatureWhy      = "why"
 )
 
@@ -26,12 +26,12 @@ type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool          // the cluster remembers the hold as a run
-	Once   time.Duration // skip the LOCK if such a run began less than this time before the request, or later
+	Once   time.Duration // skip the LOCK if a run with Once began within this time before the request, or begins after it
 	Retry  bool          // with Once: only a run that has succeeded counts
 	Age    time.Duration // with Once: how long ago the client began to ask
 
 	Inside     []Outer // the holds under which the client runs
-	NoDeadlock bool    // fail instead of closing a cycle
+	NoDeadlock bool    // fail if waiting would cause a deadlock
 
 	Exit Exit // for an UNLOCK
 }

@@ -49,7 +49,7 @@ func (s Status) Append(dst []byte, proto int) []byte {
 
 // AppendWaiting tells the client that its LOCK is queued because owner has the lock. place is
 // the position in the queue, counted from 1. If it is 0, the line with the place is left out.
-// Only clients of proto 2 may get this line.
+// For a client of proto 1, place must be 0.
 func AppendWaiting(dst []byte, owner string, place int) []byte {
 	dst = appendLine(dst, "print_waiting", owner)
 	if place > 0 {
@@ -127,7 +127,7 @@ func AppendWaiter(dst, json []byte) []byte { return appendLine(dst, "waiter", st
 func AppendHoldsEnd(dst []byte) []byte { return append(dst, '\n') }
 
 // AppendLost tells the client that a hold has ended, and the cause. The parameter by is the
-// user who broke the lock, or "".
+// user who broke or suspended the hold, or "".
 func AppendLost(dst []byte, fence uint64, cause, by string) []byte {
 	if by == "" {
 		return appendLine(dst, "lost", strconv.FormatUint(fence, 10), cause)

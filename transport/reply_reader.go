@@ -12,7 +12,7 @@ type ReplyKind uint8
 
 const (
 	ReplyStatus   ReplyKind = iota + 1 // Status: a whole block
-	ReplyWaiting                       // Owner; in proto 2 a ReplyPlace follows
+	ReplyWaiting                       // Owner; in proto 2 a ReplyPlace follows if the place is known
 	ReplyPlace                         // Place
 	ReplyObtained                      // no fields; the LOCK no longer waits, and its ReplyStatus follows
 	ReplyBroke                         // Owner

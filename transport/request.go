@@ -93,7 +93,7 @@ type Request struct {
 	Host       string // of the process; "" = the host that the connection comes from
 	PID        int32  // 0 = not known
 
-	Proto  int // 1, or 2 after the client has sent "proto 2"; the fields below are zero before that
+	Proto  int // 1, or 2 after the client has sent "proto 2"; the fields from ID to Streams are zero before that
 	ID     [16]byte
 	Turn   uint64 // for a LOCK: how often the client has sent the request with this ID, counted from 1; 0 = not counted
 	Choice Choice
@@ -115,7 +115,8 @@ type Request struct {
 // Append writes the request as a client sends it, with the settings first. With Proto 1, the
 // result is exactly what IPC::Locker 1.48 and later send. With Proto 2, Append writes every
 // setting that could differ from an earlier request on the connection, even if the value is the
-// default. If last is true, the server closes the connection after its answer.
+// default. The exception is a PID of 0: an earlier pid and hostname then stay in effect. If last
+// is true, the server closes the connection after its answer.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
 func (q *Request) Append(dst []byte, last bool) []byte {

@@ -137,7 +137,7 @@ const (
 	setWait
 	setFence
 	setDead
-	setExtras // the first invalid one
+	setExtras // all settings of Extras; the first fault is kept
 	settingCount
 )
 

@@ -20,7 +20,7 @@ type OrderRequest struct {
 	Action      string          `json:"action"`                 // freeze, fsfreeze, checkpoint or restart
 	Spec        json.RawMessage `json:"spec"`                   // what exactly to do; only the nodes' executors read it
 	Nodes       []string        `json:"nodes,omitempty"`        // by name
-	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes; refused if one is disconnected. An agent that has been disconnected for longer than Config.NodeGrace is left out
+	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes; refused if one is disconnected. A disconnected agent is left out after Config.NodeGrace, or after at most 10 s if it has no waiters
 	TimeoutMS   int64           `json:"timeout_ms,omitempty"`   // how long the order may last, counted from when all nodes are ready; 0: 60 s; negative: no timeout
 	WithinMS    uint64          `json:"within_ms,omitempty"`    // how long the nodes may take to carry out the order, counted from when all are ready; 0: 60 s
 	Attached    bool            `json:"attached,omitempty"`     // the order ends when this request's connection ends

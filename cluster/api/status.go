@@ -39,7 +39,7 @@ type Status struct {
 	Servers []ServerStatus `json:"servers"`
 
 	Format   uint64   `json:"format,omitempty"`   // of the log and of messages, as the cluster uses it; 0 on an agent
-	Outdated []string `json:"outdated,omitempty"` // nodes for which the cluster waits before it uses the latest format that this node knows
+	Outdated []string `json:"outdated,omitempty"` // older or disconnected nodes that keep the cluster from using this node's latest format
 
 	Counts *TableCounts `json:"counts"`                 // null on an agent
 	Digest string       `json:"digest,omitempty"`       // digest of the lock table, if the request asked for it

@@ -1,8 +1,8 @@
 // Package backup saves the lock table to a file, and prepares a new cluster that continues from
 // such a file ([Restore]) or from the data of one surviving server ([Survivor]).
 //
-// Both only put a table into a data directory. lockerd creates the cluster at its next start,
-// when it knows its address and the time.
+// Both ways only put a table into a data directory. lockerd creates the cluster at its next
+// start, when it knows its address and the time.
 //
 // # What must hold
 //
@@ -49,7 +49,7 @@ var ErrDamaged = errors.New("the backup is damaged or incomplete")
 // Header says where a table comes from.
 type Header struct {
 	Cluster string    `json:"cluster"`
-	Node    string    `json:"node"`    // that has made the copy
+	Node    string    `json:"node"`    // name of the node that made the copy
 	Version string    `json:"version"` // of that node
 	Time    time.Time `json:"time"`
 	Stale   bool      `json:"stale,omitempty"` // the leader has not confirmed that the table was current at that time

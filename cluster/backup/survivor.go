@@ -91,7 +91,7 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 	for _, listed := range snapshots {
 		meta, content, err := stores.Snapshot.Open(listed.ID)
 		if err != nil {
-			continue // raftstore.Open has checked that the log follows the first undamaged one
+			continue // raftstore.Open has checked that the log follows the newest undamaged snapshot
 		}
 		if err := r.Restore(content); err != nil {
 			return servers, err
