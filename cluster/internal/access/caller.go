@@ -50,7 +50,7 @@ func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operato
 // OnSocket reports whether the caller has connected to a UNIX socket.
 func (c Caller) OnSocket() bool { return c.unix }
 
-// Claiming returns the caller with the user that its request names, unless the user is known.
+// Claiming sets User to the unproved name in a request. A caller with a known user is unchanged.
 func (c Caller) Claiming(user string) Caller {
 	if c.User == "" {
 		c.User, c.proof = user, "name not proved"
@@ -61,7 +61,7 @@ func (c Caller) Claiming(user string) Caller {
 // defaultOwner matches HOST_PID_USER, which clients use as the owner by default.
 var defaultOwner = regexp.MustCompile(`^.*?_[0-9]+_(.*)$`)
 
-// UserOf returns the user in the name of an owner. A name of another form is itself the user.
+// UserOf returns USER for an owner of the form HOST_PID_USER, and otherwise the whole owner.
 func UserOf(owner string) string {
 	if m := defaultOwner.FindStringSubmatch(owner); m != nil {
 		return m[1]

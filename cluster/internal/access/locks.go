@@ -63,8 +63,8 @@ func (a *Control) may(c Caller, act action, locks []string) error {
 // MayTake returns an error if the caller may not take or release one of the locks.
 func (a *Control) MayTake(c Caller, locks []string) error { return a.may(c, take, locks) }
 
-// MayAsk returns an error if the caller may not learn who holds one of the locks. A caller that
-// a rule allows to take a lock may learn that, as it would from the answer to its LOCK.
+// MayAsk returns an error if the caller may not learn who holds one of the locks. If a rule lets
+// the caller take a lock, it may learn the holder too: the answer to its LOCK would name the holder.
 func (a *Control) MayAsk(c Caller, locks []string) error {
 	return a.may(c, list, a.withoutOwn(c, locks))
 }
@@ -78,9 +78,9 @@ func (a *Control) withoutOwn(c Caller, locks []string) []string {
 	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
 }
 
-// MayUse is MayTake for the locks of the hold with a fence. If there is no such hold, exists is
-// false, and the port must not submit the request. Otherwise a new hold could get this fence a
-// moment later, and the request would act on that hold unchecked.
+// MayUse is MayTake for the locks of the hold with a fence. If exists is false, the port must not
+// submit the request: a new hold could get this fence a moment later, and the request would act on
+// it unchecked. For an administrator, and without rules for Take, exists is always true.
 func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return true, nil
@@ -92,8 +92,8 @@ func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists
 	return true, a.MayTake(c, transport.ListFromUTF8(holds[0].Locks))
 }
 
-// MayRelease returns an error if the caller may not release all that an owner holds of the locks.
-// A release ends a whole hold, and a hold can have further locks.
+// MayRelease returns an error if the caller may not release an owner's holds on these locks. A
+// release ends a whole hold, so MayRelease checks all locks of each hold, not only the named ones.
 func (a *Control) MayRelease(ctx context.Context, c Caller, owner string, locks []string) error {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return nil
@@ -113,7 +113,7 @@ func (a *Control) Sees(c Caller, locks []string) bool {
 	return !slices.ContainsFunc(locks, func(lock string) bool { return !r.allow(c, list, lock) })
 }
 
-// Visible returns the table without the holds and waiters that the caller may not list.
+// Visible returns the table without the holds, waiters and pauses that the caller may not list.
 func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
 	if a.HidesLocks() {
 		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !a.Sees(c, h.Locks) })
@@ -123,7 +123,7 @@ func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
 	return t
 }
 
-// limitsBreaks reports whether the caller may be unable to break some locks.
+// limitsBreaks reports whether Config.Break or a lock rule could forbid a break by this caller.
 func (a *Control) limitsBreaks(c Caller) bool {
 	r := a.rules.Load()
 	return !c.IsAdmin() && (len(r[breakLock]) > 0 || !c.isOperator() && (a.cfg.Break != "any" || len(r[take]) > 0))
@@ -138,8 +138,8 @@ func (a *Control) MayReportDeath(c Caller) error {
 	return nil
 }
 
-// Break carries out a break if the caller may. If it may not, the error is a [Denied], and
-// nothing is broken.
+// Break breaks locks. If the caller may not break them all, the error is a [Denied], and nothing
+// is broken.
 func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result, error) {
 	what := "break " + transport.ExcerptList(b.Locks)
 	switch {
@@ -182,7 +182,7 @@ func (a *Control) mayBreak(c Caller, locks []string) error {
 	return a.may(c, take, slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(breakLock, lock) != nil }))
 }
 
-// breakEach breaks holds by their fences. So it cannot hit a later hold, which was not checked.
+// breakEach breaks the checked holds by their fences, so that a later, unchecked hold stays.
 func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all fsm.Result, err error) {
 	if b.Fence != 0 {
 		all.Code = fsm.NotHeld // unless it is broken below

@@ -37,8 +37,8 @@ func (a *Control) Dialer(dial DialFunc) DialFunc {
 	}
 }
 
-// MustBeServer returns an error if a connection to the peer port is from a node that has proved
-// a lower role. A connection without TLS gets here only if this node trusts all nodes.
+// MustBeServer returns an error if a connection to the peer port has proved a role below server.
+// A connection without TLS passes: the port accepts one only if this node trusts all nodes.
 func (a *Control) MustBeServer(conn net.Conn, what string) error {
 	if s := secured(conn); s == nil || s.Peer().Role == keys.Server {
 		return nil
@@ -78,10 +78,10 @@ func ServeProofs(ln net.Listener, id, addr string) {
 	}
 }
 
-// Prove checks what gossip says about a server. All nodes have the gossip key, so an agent could
-// say the same. The function dial must check that a server answers, and must reach its
-// [ServeProofs]. The server also confirms its address. Otherwise an agent could announce a relay
-// of its own, and cut the server off later.
+// Prove checks a server's id and address, as gossip gives them. All nodes have the gossip key, so
+// an agent could forge them. The function dial must check that a server answers, and must reach
+// its [ServeProofs]. The proof includes the address, because an agent could otherwise announce a
+// relay to the real server, and cut that server off later.
 func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, proofTime)
 	defer cancel()

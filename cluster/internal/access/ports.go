@@ -28,7 +28,7 @@ const (
 type Port struct {
 	control    *Control
 	name       string
-	least      keys.Role     // that a connection with TLS must prove
+	least      keys.Role     // the lowest role that a connection with TLS may have
 	onlyTLS    bool          // plaintext ends the connection
 	handshakes chan struct{} // holds a token for each handshake that is under way
 }
@@ -172,8 +172,8 @@ func (c *eitherConn) handshake(first []byte) error {
 	if err != nil {
 		return err
 	}
-	// Lift the limit of handshakeBytes. This drops any unread rest of first. A rest exists only
-	// if the other side has sent more without waiting for this side's part of the handshake.
+	// Lift the limit of handshakeBytes. This also drops any unread bytes of the parameter first.
+	// There are none, unless the other side has sent more without waiting for this side's reply.
 	below.in = c.Conn
 	c.tls.Store(s)
 	return nil
@@ -187,7 +187,8 @@ type replayConn struct {
 
 func (c *replayConn) Read(b []byte) (int, error) { return c.in.Read(b) }
 
-// MayConnect returns an error if a client may not use the client port without TLS.
+// MayConnect returns an error if Config.Plaintext demands a key of the caller, and the caller has
+// proved no role. It applies to the client port, and to breaks over HTTP.
 func (a *Control) MayConnect(c Caller, what string) error {
 	switch {
 	case a.cfg.Plaintext == "any", c.unix, c.Role != keys.None.String():

@@ -15,9 +15,9 @@ import (
 )
 
 // Rule says who may use the locks whose names begin with Prefix. For each action, the rule with
-// the longest prefix decides, among the rules whose list for this action is not nil. If there is
-// none, everybody may; but a break then follows the rule for Take, unless the caller is an
-// operator. Administrators always may.
+// the longest prefix decides, among the rules whose list for this action is not nil. An action
+// without a rule is open to everybody. The exception is Break: without a rule, it follows the rule
+// for Take, unless the caller is an operator. Administrators may do everything.
 //
 // A caller must match one entry of the list. An entry is "*", or conditions with blanks between
 // them that must all hold: "role:NAME", "user:NAME", and "host:ADDRESS", "host:NETWORK/BITS" or
@@ -27,7 +27,7 @@ type Rule struct {
 	Take, Break, List []string
 }
 
-// action is an index of rules.
+// action is what a caller does with a lock. It is the index into the type rules.
 type action int
 
 const (

@@ -91,8 +91,8 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 			if wanted && enc.Encode(view.Event(e)) != nil {
 				return
 			}
-			// Flush once for all queued events. If the stream is for one lock, flush now,
-			// because a busy cluster may keep the queue filled with events of other locks.
+			// Flush once for all queued events. But a filtered stream flushes each event that
+			// it writes, because a busy cluster may keep the queue filled with unwanted events.
 			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
 				continue
 			}

@@ -36,8 +36,8 @@ func (p *webPort) socketPath() string {
 
 type connKey struct{}
 
-// withConn lets a request find its connection. The HTTP server calls it before the handshake,
-// so it cannot find out yet who has connected.
+// withConn lets a request find its connection. It stores the connection and not the caller,
+// because the HTTP server calls it before the handshake.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
@@ -58,7 +58,7 @@ func describe(r *http.Request) string { return transport.Excerpt(r.Method + " " 
 func (p *webPort) identify(r *http.Request) (access.Caller, error) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
-		return connected(r), nil // other schemes may be for a proxy before this node
+		return connected(r), nil // other schemes may be for a proxy in front of this node
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
@@ -74,8 +74,8 @@ func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Calle
 	return c, err == nil
 }
 
-// reader is caller for a request that lists locks. It checks a token only if a lock rule hides
-// locks. The check needs a leader, and people read most when there is none.
+// reader is like [webPort.caller], for a request that lists locks. It ignores the token unless a
+// lock rule hides locks: checking a token needs a leader, and people read most when there is none.
 func (p *webPort) reader(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
 	if !p.access.HidesLocks() {
 		return connected(r), true
@@ -83,7 +83,7 @@ func (p *webPort) reader(w http.ResponseWriter, r *http.Request) (c access.Calle
 	return p.caller(w, r)
 }
 
-// admin is caller for a request that only administrators may send.
+// admin is like [webPort.caller], but refuses everybody except administrators.
 func (p *webPort) admin(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
 	if c, ok = p.caller(w, r); !ok || c.IsAdmin() {
 		return c, ok

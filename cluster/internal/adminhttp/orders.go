@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// maxOrderStreams is how many requests may follow orders at the same time. No more orders than
+// maxOrderStreams is how many requests may follow orders at the same time: one for each order
 // that can be open.
 const maxOrderStreams = fsm.MaxOpenOrders
 
@@ -36,8 +36,8 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 
 // openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of
 // the order. The stream of an attached order ends when the order is closed. Any other stream
-// ends when the order is frozen or closed. If the connection ends before the stream
-// does, the node ends the order: the requester could otherwise not know that it is frozen.
+// ends when the order is frozen or closed. If the connection ends before the stream does, the
+// node ends the order. Otherwise the order could be frozen without the requester knowing it.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.admin(w, r)
 	if !ok {

@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// formatWait is how long a pause waits for the format that it needs. The leader begins to use it
-// a second or two after the cluster was created, or after its last node was upgraded.
+// formatWait is how long a pause waits for the cluster to use fsm.FormatPauses. The leader turns
+// that format on a second or two after the cluster was created, or its last node was upgraded.
 const formatWait = 3 * time.Second
 
 // pauses answers GET /v1/pauses.
@@ -65,7 +65,7 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, got)
 }
 
-// readPause makes the command for a request. It replaces the name of a node by that of its host.
+// readPause makes the command for a request. In the scope "host", a node's name means its host.
 func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
 	scope := slices.Index([]string{fsm.ScopePrefix: api.ScopePrefix, fsm.ScopeLock: api.ScopeLock, fsm.ScopeHost: api.ScopeHost}, req.Scope)
 	if scope < 0 {
@@ -73,7 +73,7 @@ func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Paus
 	}
 	c := fsm.Pause{Scope: fsm.Scope(scope), Name: transport.FromUTF8(req.Name), Reason: transport.FromUTF8(req.Reason)}
 	if c.Scope == fsm.ScopeHost {
-		members, _ := p.node.Members(ctx) // without them, the name counts as that of a host
+		members, _ := p.node.Members(ctx) // after an error, the name counts as a host name
 		if i := slices.IndexFunc(members, func(m api.Member) bool { return m.Name == c.Name }); i >= 0 {
 			c.Name = cmp.Or(members[i].Host, c.Name)
 		}

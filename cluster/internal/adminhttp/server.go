@@ -51,8 +51,8 @@ type Node interface {
 	// OpenOrder asks nodes to do something. Either all of them do it, or none. If the node
 	// refuses, the error is a [Refusal] with the reason.
 	OpenOrder(ctx context.Context, req api.OrderRequest, by string) (id uint64, err error)
-	// FollowOrder returns an order as soon as its state is later than the state in the
-	// parameter named after. If this parameter is "", it returns the order at once.
+	// FollowOrder waits until an order is in a later state than the given one, and returns the
+	// order. If the given state is "", it returns the order at once.
 	FollowOrder(ctx context.Context, id uint64, after string) (api.OrderInfo, error)
 	// AbandonOrder makes sure that an order ends after its requester has gone.
 	AbandonOrder(id uint64)
@@ -61,7 +61,7 @@ type Node interface {
 	// an id, and that order does not exist or has another action than req, the error is a
 	// [Refusal].
 	Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.OrderInfo, error)
-	// Ready says why the node cannot serve.
+	// Ready returns nil if the node can serve, and otherwise the reason why not.
 	Ready(ctx context.Context) error
 	Name() string
 }
@@ -149,9 +149,9 @@ func (p *webPort) routes() http.Handler {
 	})
 }
 
-// checkOrigin refuses requests that a browser sends for a web page of another site. Load
-// balancers and scrapers may call a node by any name, because probes and metrics reveal
-// nothing about locks.
+// checkOrigin refuses requests that a browser sends for a web page of another site. Probes and
+// metrics are exempt, because they name no locks. So load balancers and scrapers may call a node
+// by any name.
 func (p *webPort) checkOrigin(r *http.Request) error {
 	switch r.URL.Path {
 	case "/healthz", "/readyz", "/metrics":

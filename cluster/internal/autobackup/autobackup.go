@@ -1,8 +1,8 @@
 // Package autobackup saves the lock table at regular times, and removes old backups.
 //
-// The names of the files have the node's name and the end of its cluster's id. So several nodes
-// can share a directory, and a cluster that was started again without its data never removes the
-// backups that it could be restored from.
+// A file's name has the node's name and the end of the cluster's id. So several nodes can share a
+// directory. And a cluster that starts again without its data, and thus with a new id, never
+// removes the backups that it could be restored from.
 package autobackup
 
 import (
@@ -80,8 +80,8 @@ func (s *Schedule) Run(ctx context.Context) {
 	}
 }
 
-// saveIfDue makes a backup, unless the newest one in the directory is recent. So a node that
-// restarts again and again does not replace all old backups. It returns the time of the newest.
+// saveIfDue makes a backup if the newest one is at least Every old, and returns the time of the
+// newest. Without this check, a node that restarts again and again would replace all old backups.
 func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
 	h, table, err := s.Capture(ctx)
 	if err != nil {

@@ -26,8 +26,8 @@ func (s *session) checkPlaintext(q transport.Request) error {
 	return s.cfg.Access.MayConnect(s.caller(q), "use the client port")
 }
 
-// checkRules applies the lock rules to the verbs that need them before they start. It returns
-// nil if the request may go on.
+// checkRules applies the lock rules to a request before it is executed. It returns nil if the
+// request may go on. The verbs that list or break locks apply the rules themselves.
 func (s *session) checkRules(q transport.Request) *transport.Fault {
 	var err error
 	switch q.Verb {
@@ -62,7 +62,8 @@ func (s *session) checkHold(q transport.Request) error {
 	}
 	if q.Verb == transport.VerbUnlock {
 		if q.Exit.Known {
-			// The table still wants the exit status. No later hold can get a fence that has ended.
+			// The table still wants the exit status of a hold that ended with its process. The
+			// request is safe to submit, because no later hold can get this fence.
 			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
 				return nil
 			}

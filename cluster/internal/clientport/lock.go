@@ -15,10 +15,10 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// slowLock is how long a LOCK may be on its way to the leader before the session looks whether
-// its client is still there. A client that has closed only its sending side, and still reads,
-// counts as gone when the session looks. So slowLock must be longer than a commit takes on a
-// busy disk.
+// slowLock is how long a LOCK may be pending before the session checks that its client is still
+// there. For this check, a client that has closed only its sending side counts as gone, although
+// it still reads. Such a client must get its answer before the check, so slowLock must be longer
+// than a commit takes on a busy disk.
 const slowLock = time.Second
 
 // cancelWait is how long the session waits for the cluster to undo a request, before it answers
@@ -189,9 +189,9 @@ func (s *session) endWatch(over <-chan struct{}) {
 	s.mu.Unlock()
 }
 
-// await waits for the grant of h, and reports whether the session goes on. When the server
-// stops, a proto 2 client sends its request to another server, and keeps its place in the
-// queue. So from then on, the request is not withdrawn when the client hangs up here.
+// await waits for the grant of h, and reports whether the session goes on. If the client hangs
+// up, its request is withdrawn. But once a proto 2 client is told that this server stops, its
+// request stays: the client repeats it at another server, and keeps its place in the queue.
 func (s *session) await(h *sessionHold) bool {
 	left := false
 	for {
@@ -377,8 +377,8 @@ func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string,
 	return ok
 }
 
-// hungUp reports whether the client has closed the connection, or its sending side. Writing to
-// a connection whose other end has closed succeeds once, so a grant would be lost.
+// hungUp reports whether the client has closed the connection, or its sending side. Writing the
+// grant would not show that, because the first write after the other end has closed succeeds.
 func hungUp(conn net.Conn) bool {
 	if st, ok := conn.(*streams.Stream); ok && st.HasEnded() {
 		return true

@@ -104,7 +104,7 @@ type Server struct {
 type clientPort struct {
 	addr   net.Addr
 	ln     net.Listener // nil while closed
-	mode   fs.FileMode  // permissions of a closed UNIX socket: who may connect after it is open again
+	mode   fs.FileMode  // permissions of a closed UNIX socket, restored when it opens again
 	failed bool         // the last attempt to reopen failed; only the first failure is logged
 }
 
@@ -178,8 +178,8 @@ func (s *Server) accept(ln net.Listener) {
 	}
 }
 
-// admit starts a session for a connection or a stream. If there are too many sessions, it tells the client so. If the
-// server has stopped, it resets the connection.
+// admit starts a session for a connection or a stream. If there are too many sessions, it tells
+// the client so. If the server has stopped, it resets the connection.
 func (s *Server) admit(conn net.Conn) {
 	_ = transport.SetSilence(conn, clientProbe, transport.ClientSilence) // if it fails, the connection has ended
 	ss, files := newSession(s.ctx, conn, s.node, &s.cfg), 0
@@ -322,8 +322,7 @@ func canReopen(ln net.Listener) bool {
 
 // Move stops accepting connections and ends the existing ones. It tells clients which servers
 // to use instead, as host:port, and finishes the requests under way. Move waits for the
-// sessions to end, but at most moveTime, and not longer than ctx. Close ends the remaining
-// ones.
+// sessions to end, but at most moveTime, and not longer than ctx. Close ends the rest.
 func (s *Server) Move(ctx context.Context, elsewhere []string) {
 	s.mu.Lock()
 	if !s.stopped {

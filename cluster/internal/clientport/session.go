@@ -49,11 +49,11 @@ type Claim = interface {
 // session serves one client connection, on one goroutine. If the cluster takes longer than
 // slowLock to answer a LOCK, a second goroutine reads the connection until the answer comes.
 //
-// The goroutine is always in one of two places: in a call of the node, or in a read of the
+// The session's goroutine blocks only in a call of the node, or in a read or write of the
 // connection. It also reads while a LOCK waits, to notice when the client hangs up. A CANCEL
-// that arrives then takes effect at once. Other requests are kept until the LOCK is answered.
-// When a lock is granted or a hold is lost, a goroutine of the node adds the event to notices.
-// It then ends the read by moving the read deadline into the past.
+// during the wait takes effect at once. Other requests are kept until the LOCK is answered.
+// When a lock is granted or a hold is lost, a goroutine of the node adds the event to notices,
+// and interrupts the session's read by moving the read deadline into the past.
 //
 // Invariant: a request is executed only when the one before it has been answered.
 type session struct {
@@ -85,8 +85,7 @@ type session struct {
 	anchorEnded  bool          // the hold that this connection anchors has ended
 }
 
-// sessionHold is one LOCK or RENEW of a session, and later the hold that it got. It exists
-// from the request on.
+// sessionHold is one LOCK or RENEW of a session, and later the hold that this request got.
 type sessionHold struct {
 	request transport.Request
 	arrived time.Time // of a LOCK
@@ -341,7 +340,7 @@ const (
 )
 
 // flush writes the replies. It waits until the client accepts them, but at most
-// Config.WriteTimeout. One call writes about maxReply bytes.
+// Config.WriteTimeout. A long answer is flushed in parts of about maxReply bytes.
 func (s *session) flush() error {
 	if len(s.out) == 0 {
 		return nil
@@ -362,9 +361,9 @@ func (s *session) sendFinalError(f *transport.Fault) {
 }
 
 // sendMoved tells the client that this node stops. A proto 2 client gets the list of other
-// servers. A proto 1 client gets an error, which makes it give up. After a silent end, an
-// IPC::Locker client would assume "not locked", and an old lockersh would run its command
-// without the lock.
+// servers. A proto 1 client gets an error, which makes it give up. If the connection ended
+// without that error, an IPC::Locker client would assume "not locked", and an old lockersh would
+// run its command without the lock.
 func (s *session) sendMoved() {
 	if s.proto >= 2 {
 		s.out = transport.AppendMoved(s.out, s.otherServers)

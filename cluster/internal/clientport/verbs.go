@@ -128,8 +128,8 @@ func exitOf(e transport.Exit) fsm.Exit {
 	return fsm.ExitUnknown
 }
 
-// tellCause tells the client what ended a hold, if that is known. A client that retries a
-// release because it lost the answer thus learns that its release ended the hold.
+// tellCause tells the client what ended a hold, if that is known. A client may retry a release
+// because it lost the answer. The cause then shows that its first release ended the hold.
 func (s *session) tellCause(q transport.Request) {
 	if s.proto != 2 || q.Fence == 0 {
 		return

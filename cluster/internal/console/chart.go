@@ -38,7 +38,8 @@ func (c *Console) Sample(at time.Time, s api.Status) {
 	if now == nil || s.LeaderID == "" || at.Unix() < 0 {
 		return
 	}
-	// A server that replays its log counts old grants, so its counters are no base for a rate.
+	// Take the first sample only after the server has replayed its log. Otherwise the replayed
+	// grants would count as new ones.
 	if last != nil || s.Applied >= s.Commit {
 		t.last = now
 	}
@@ -48,7 +49,7 @@ func (c *Console) Sample(at time.Time, s api.Status) {
 		*m = minute{number: number}
 	}
 	m.waiters = max(m.waiters, uint64(now.Waits))
-	// A restore makes the counters jump.
+	// Skip the sample if a restore has made the counters jump.
 	if last != nil && last.Floor == now.Floor && last.Fence <= now.Fence && last.Ticket <= now.Ticket {
 		m.grants += now.Fence - last.Fence
 		m.queued += now.Ticket - last.Ticket

@@ -54,15 +54,16 @@ type Node interface {
 	Subscribe(buffer int) (<-chan fsm.Event, func())
 }
 
-// Commander is a node that can find out what processes run.
+// Commander is a node that can find out the command lines of processes.
 type Commander interface {
 	// Commands returns the command line of each process, with blanks between the arguments,
 	// or "" if it is not known. It returns when ctx ends.
 	Commands(ctx context.Context, list []fsm.Process) []string
 }
 
-// Stopper is a node that says when it has stopped. Only such a node gets history, charts and
-// live updates, because a closed subscription alone does not tell the recorder when to end.
+// Stopper is a node that says when it has stopped. Only such a node gets the recorder: the
+// goroutine behind history, charts and live updates. The recorder needs Done to know when to end,
+// because a subscription also closes for other reasons.
 type Stopper interface {
 	Done() <-chan struct{}
 }

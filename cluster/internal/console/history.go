@@ -55,9 +55,9 @@ func (g *ring) add(r record) {
 	g.oldest = (g.oldest + 1) % perLock
 }
 
-// history has the latest events of the locks that were used last. Each lock has its own ring,
-// so a busy lock cannot push out the events of a quiet one. A lock with a new event moves to
-// the young generation. When that is full, it replaces the old generation.
+// history has the latest events of recently used locks. Each lock has its own ring, so a busy
+// lock cannot push out the events of a quiet one. A lock with a new event moves to the young
+// generation. A full young generation becomes the old one, and the former old one is dropped.
 type history struct {
 	mu         sync.Mutex
 	young, old map[string]*ring

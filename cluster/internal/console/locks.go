@@ -64,11 +64,11 @@ func (p *page) waiter(w *fsm.Wait) *party {
 // queue is a lock that has waiters.
 type queue struct {
 	name  string
-	waits []*fsm.Wait // the oldest first
+	waits []*fsm.Wait // in queue order: the oldest first, unless some have a priority
 	holds []*fsm.Hold
 }
 
-// queuesOf returns the locks that have waiters, the longest wait first.
+// queuesOf returns the locks that have waiters, in the order of their first waiters in t.Waits.
 func queuesOf(t fsm.Table) (list []*queue) {
 	byName := make(map[string]*queue)
 	for _, w := range t.Waits {
@@ -91,8 +91,8 @@ func queuesOf(t fsm.Table) (list []*queue) {
 	return list
 }
 
-// blocked says what keeps a lock from being granted, apart from its holders. It does not name
-// the pause, which a lock rule may hide.
+// blocked says what keeps a lock from being granted, apart from its holders. It knows only the
+// pauses that the reader may list.
 func (p *page) blocked(name string) string {
 	switch {
 	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != fsm.ScopeHost }):

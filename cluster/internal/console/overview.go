@@ -59,7 +59,7 @@ type waitRow struct {
 	Lock    string
 	Longest span
 	Waiters int
-	Next    *party // the oldest waiter
+	Next    *party // the first waiter in the queue
 	Holders some[*party]
 	Blocked string
 }
@@ -157,7 +157,7 @@ type nodeRow struct {
 }
 
 // nodesOf lists the nodes: those with a problem first, then servers, then agents. A dead server
-// is no member, so the list also has the servers of the status.
+// is missing from the members, so nodesOf adds the servers of the status.
 func nodesOf(st *state) []nodeRow {
 	members := make(map[string]api.Member, len(st.members))
 	for _, m := range st.members {

@@ -42,8 +42,8 @@ func (c *Console) Attach(s *http.Server) {
 	})
 }
 
-// task is a listener that runs a function instead of accepting connections. Server.Close calls
-// no hooks, but it closes its listeners and waits for their Accept to return.
+// task is a listener whose Accept runs a function. This lets Server.Close end the function:
+// Close calls no hooks, but it closes its listeners and waits for their Accept to return.
 type task struct{ run, stop func() }
 
 func (t task) Accept() (net.Conn, error) { t.run(); return nil, http.ErrServerClosed }

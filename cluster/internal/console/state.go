@@ -13,8 +13,8 @@ const (
 	// maxTable is the largest number of holds and waiters for which the console reads the table.
 	maxTable = 100_000
 
-	// After a read of the state, the next read waits three times as long as that read took, but
-	// within these limits. Without this rest, many open pages could keep the node busy with copies
+	// The pause after a read of the state is three times as long as the read took, but within
+	// these limits. Without this pause, many open pages could keep the node busy with copies
 	// of the table.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
 

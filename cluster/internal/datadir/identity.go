@@ -34,7 +34,7 @@ const (
 // Identity is the content of the file that identifies the node of a data directory. ID is the
 // node's Raft id, which is made once. Cluster is the id of the node's cluster, and is empty
 // until the node belongs to one. Machine identifies the machine on which the node last
-// ran, and Boot identifies the boot of that machine. Past lists earlier boots of that machine; see NoteBoot.
+// ran, and Boot identifies the boot of that machine. Past lists its earlier boots; see NoteBoot.
 type Identity struct {
 	Version int    `json:"version"`
 	ID      string `json:"id"`
@@ -140,8 +140,8 @@ func refuseForeign(dir string) error {
 	return nil
 }
 
-// Call AllowSegments with true before the log moves to segments, and with false after it has
-// moved back to raft.db. Between these two calls, older releases refuse the directory.
+// AllowSegments must be called with true before the log moves to segments, and with false after
+// it has moved back to raft.db. Between these two calls, older releases refuse the directory.
 func (id *Identity) AllowSegments(allow bool) error {
 	version := boltVersion
 	if allow {

@@ -41,8 +41,8 @@ func ThisMachine(host string) Machine {
 }
 
 // NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same
-// machine. All processes of those boots have ended, also in containers. The node reports that
-// at every start, because an earlier start may have failed to do so.
+// machine. All processes of those boots have ended, also in containers. The node reports their
+// end at every start, because the report of an earlier start may have failed.
 //
 // If the data directory comes from another machine, the old boot ids are dropped: that machine
 // may still be running.

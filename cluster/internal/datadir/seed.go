@@ -43,8 +43,8 @@ func (id *Identity) Begin(server, cluster string) error {
 	return id.Save()
 }
 
-// Lock keeps other programs from replacing the data of the directory, until unlock is called. It
-// then reads the identity again, since another program may have changed it before.
+// Lock keeps other programs from replacing the data of the directory, until unlock is called.
+// Once it has the lock, it reads the identity again, since another program may have changed it.
 func (id *Identity) Lock() (unlock func(), err error) {
 	dir, err := os.Open(filepath.Dir(id.path))
 	if err != nil {
@@ -71,7 +71,7 @@ func IsID(text string) bool {
 	return len(text) == idLength && strings.Trim(text, "0123456789abcdef-") == ""
 }
 
-// SuccessorID makes the id of a cluster that continues for a lost one.
+// SuccessorID makes the id of the cluster that a restore or a recovery creates from a lost one.
 func SuccessorID(lost string, now time.Time) string {
 	return fmt.Sprintf("%s-%011x", lost[:familyLength], max(now.UnixMilli(), created(lost)+1))
 }
@@ -82,7 +82,7 @@ func Related(a, b string) bool { return IsID(a) && IsID(b) && a[:familyLength] =
 // Succeeds reports whether cluster a is related to cluster b, and was created later.
 func Succeeds(a, b string) bool { return Related(a, b) && created(a) > created(b) }
 
-// IsSuccessor reports whether a cluster continues for a lost one.
+// IsSuccessor reports whether a restore or a recovery has created the cluster.
 func IsSuccessor(id string) bool { return IsID(id) && created(id) != 0 }
 
 // created returns the time in the id of a successor, and 0 for other clusters.

@@ -46,9 +46,9 @@ func newAddressing(ctx context.Context) addressing {
 
 // advertised returns the address that other hosts use for this host, given its name. Debian
 // and others map a host's own name to 127.0.1.1, which other hosts cannot use. In that case,
-// advertised returns this host's address on the route to one of the nodes in the parameter
-// named join. Without such a route, it returns this host's usable address if there is exactly
-// one, and otherwise an error. bind is the address that gossip listens on.
+// advertised returns this host's address on the route to one of the join addresses. Without such
+// a route, it returns this host's only usable address, or an error. A loopback address is accepted
+// if the name is localhost, or if bind, where gossip listens, is a loopback address too.
 func (a addressing) advertised(name, bind string, join []string) (net.IP, error) {
 	if ip := net.ParseIP(name); ip != nil {
 		return ip, nil

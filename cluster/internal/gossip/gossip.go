@@ -1,6 +1,6 @@
 // Package gossip uses memberlist to tell nodes about each other, and about processes that have
-// ended. With keys, it encrypts (keys.go), and believes nothing about a server without a proof
-// (proof.go).
+// ended. With keys, it encrypts (keys.go), and lists a server only after the server has proved its
+// id and address (proof.go).
 package gossip
 
 import (
@@ -58,7 +58,7 @@ type Member struct {
 
 	gossipAddr string
 	generation int  // of the memberlist that has reported it
-	failed     bool // the log says that it could not be proved
+	failed     bool // its proof has failed, and the log already says so
 }
 
 // Config is what Gossip needs from its node.
@@ -74,7 +74,7 @@ type Config struct {
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // whether one of two clusters continues for the other, so that their nodes may meet; may be nil
+	Related   func(a, b string) bool     // whether two clusters go back to the same first one, so that their nodes may meet; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when a process has ended; repeated calls do no harm
@@ -100,8 +100,9 @@ type Gossip struct {
 	changed chan struct{} // gets a token when members come, go or change
 	named   chan struct{} // gets a token when a member has told its name
 
-	// These get a token when a member has come, gone or changed; when a server needs a proof;
-	// when Rekey is called; when no other node has answered; and when JoinNow is called.
+	// regrouped gets a token when a member has come, gone or changed, and claimed when a server
+	// needs a proof. Rekey signals rekeyed, and JoinNow signals joinNow. joinFailed gets a token
+	// when no other server was found at the join addresses.
 	regrouped, claimed, rekeyed, joinFailed, joinNow chan struct{}
 
 	sending string // id of the key that encrypts; only for keepKeyed
@@ -111,7 +112,7 @@ type Gossip struct {
 	closed    bool
 
 	mu         sync.Mutex
-	generation int               // counts the values of list
+	generation int               // how often a memberlist was created
 	members    map[string]Member // by id
 	unproved   map[string]Member // servers that Config.Prove has not confirmed yet, by id
 	foreign    map[string]bool   // ids of other clusters that the log has already reported
@@ -352,9 +353,9 @@ func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
 const maxBroadcast = 1000
 
 // Spread tells the other members by a broadcast that a process has ended. If its holds and
-// waiters do not fit into one broadcast, Spread leaves some of them out. The node also reports
-// this to the leader, but that report has to wait while an election runs. Gossip may also
-// reach the leader when this node cannot connect to it.
+// waiters do not fit into one broadcast, Spread leaves some of them out. The broadcast backs up
+// the node's own report to the leader. That report has to wait while an election runs, or while
+// this node cannot connect to the leader.
 func (g *Gossip) Spread(gone fsm.ProcessGone) {
 	b := encoded(gone)
 	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {

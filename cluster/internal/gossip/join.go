@@ -12,8 +12,8 @@ import (
 const (
 	// joinEvery is the average first pause between two attempts to find the cluster, or lost
 	// servers of it. Each pause is random, between 0.5 and 1.5 times the average. The average
-	// doubles up to rejoinEvery, because after each successful attempt both nodes exchange all
-	// that they know. This takes 41 ms with 3,000 members.
+	// doubles up to rejoinEvery, because a successful attempt is costly: both nodes exchange all
+	// that they know, which takes 41 ms with 3,000 members.
 	joinEvery   = 500 * time.Millisecond
 	rejoinEvery = time.Minute
 
@@ -116,9 +116,9 @@ func (g *Gossip) alone() bool {
 // toJoin returns the gossip addresses that keepJoined should join now. A node that knows no
 // other server joins the addresses of --join. So does a server that has no cluster yet. Any
 // other server joins the addresses of the lost servers. An agent does not look for lost
-// servers, because the servers do that. If the result all is true, the caller must join the
-// other addresses too after one has answered. If it stopped there, new servers could find each
-// other only in pairs, and each pair would wait for the rest.
+// servers, because the servers do that. If the result all is true, the caller must go on with the
+// other addresses after one has answered. Otherwise new servers might find each other only in
+// pairs, and each pair would wait for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {
 		return g.Join, len(g.Join) > 0

@@ -25,9 +25,9 @@ type Key struct {
 const plaintext = ""
 
 const (
-	// When all members have got keys, a node goes on in plaintext for settleTime, and for a
-	// random time of up to settlePerMember for each member. The change makes it exchange its
-	// whole state with others, so the members of a large cluster must not change all at once.
+	// When all members have got keys, a node goes on in plaintext for settleTime, plus a random
+	// time of up to settlePerMember for each member. A node that begins to encrypt exchanges its
+	// whole state with others, so the members of a large cluster must not all begin at once.
 	settleTime      = 2 * time.Second
 	settlePerMember = 100 * time.Millisecond
 
@@ -37,7 +37,7 @@ const (
 	// staleAfter is how long a member stays listed if the new memberlist does not report it.
 	staleAfter = time.Minute
 
-	// choosePause is the least time between two choices, each of which looks at all members.
+	// choosePause is the least time between two choices of the key. A choice looks at all members.
 	choosePause = 50 * time.Millisecond
 )
 

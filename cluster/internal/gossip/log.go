@@ -15,8 +15,8 @@ type memberlistLog struct {
 	refused func(from, why string) // nil for a node without keys
 }
 
-// undecrypted matches the lines with which memberlist drops a packet or a connection before it
-// has read a message from it. It has no other way to report them (ingestPacket and handleConn in
+// undecrypted matches the lines that memberlist logs when it cannot decrypt a packet or a
+// connection. memberlist reports these failures only in its log (ingestPacket and handleConn in
 // its net.go).
 var undecrypted = regexp.MustCompile(`memberlist: (?:Decrypt packet failed|failed to receive): (.*(?:crypt|too small).*) from=(\S+)`)
 

@@ -54,7 +54,7 @@ func (h *Heard) Note(b []byte, now time.Time) {
 }
 
 // Report returns the latest report. A report that was slow to arrive makes the server's clock
-// look behind. So the fastest of the last reports counts, and one report alone says nothing.
+// look behind. So Ahead is the largest of the last samples, and is 0 until there are two.
 func (h *Heard) Report() Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()

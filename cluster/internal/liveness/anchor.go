@@ -7,16 +7,16 @@ import "github.com/lockerd/lockerd/fsm"
 // has ended. A release, a break, a limit or a lease still ends the hold, and the anchor with
 // it.
 //
-// Only the node to which the connection leads knows of the anchor. When that node's process
-// ends, the connection ends too. After a restart the node finds the process dead and the hold
-// without an anchor.
+// Only the node to which the connection leads knows of the anchor. When that lockerd ends, the
+// connection ends too. After a restart, the node finds the hold without an anchor, and ends the
+// hold if its process is dead.
 type anchor struct {
 	over func() // called when the hold has ended; must not block
 }
 
-// Anchor adds an anchor to a hold. Until the function lift is called, the hold does not end
-// when its process ends. When the node learns that the hold has ended, it calls the function
-// named over. The call may come from any goroutine, and before Anchor returns.
+// Anchor adds an anchor to a hold. Until the function lift is called, the hold outlasts its
+// process. When the node learns that the hold has ended, it calls the function named over. The
+// call may come from any goroutine, and even before Anchor returns.
 func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 	a := &anchor{over: over}
 	l.mu.Lock()

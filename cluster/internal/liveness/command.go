@@ -39,8 +39,8 @@ func (p Place) Commands(list []fsm.Process) []string {
 }
 
 // CommandReader calls [Place.Commands] with a time limit. The kernel makes the read of a command
-// line wait while the memory of its process is locked, possibly for ever. So the reads have a
-// goroutine that nothing waits for, and there is only one such goroutine at a time.
+// line wait while the memory of its process is locked, possibly for ever. So the reads run in a
+// goroutine, which Read abandons at the limit. There is only one such goroutine at a time.
 type CommandReader struct {
 	once sync.Once
 	busy chan struct{} // holds a token while command lines are read

@@ -51,7 +51,7 @@ type watchedProcess struct {
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
-	reported  map[fsm.Fence]struct{} // holds to report by gossip too, since no other node of this host has an anchor for them
+	reported  map[fsm.Fence]struct{} // holds in an unanswered report, and so without an anchor; Pending lists them for gossip
 }
 
 // Watch ends locks when their processes end. It learns from the table which processes of this
@@ -124,7 +124,7 @@ func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn
 	return nil
 }
 
-// Place is where this program runs, whether it watches processes or not.
+// Place returns where this program runs, even if it watches no processes.
 func (l *Watch) Place() Place { return l.place }
 
 // Watching reports whether processes are watched.
@@ -287,8 +287,8 @@ func (w *watchedProcess) matches(p fsm.Process) bool {
 	return p.Host == w.process.Host && p.PID == w.key.PID && own == w.key.Boot && (p.Start == 0 || p.Start == w.key.Start)
 }
 
-// find looks up which process has p's pid now. It returns the watchedProcess for that one, and
-// adds it if it is new.
+// find looks up which process has p's pid now, and returns its watchedProcess. If the process is
+// new, find begins to watch it.
 func (l *Watch) find(p fsm.Process) *watchedProcess {
 	key, inner, err := l.identify(p)
 	dead := errors.Is(err, pidprobe.ErrDead)
@@ -334,7 +334,9 @@ func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process
 	}
 	_, namespace, _ := strings.Cut(p.Boot, "/")
 	key, err = l.procs.(locator).Locate(Probed(p), namespace)
-	key.Host += " " + namespace // a key of its own: a request may also name this process by its pid here, and one report cannot match both names
+	// Another request may name the same process by its pid in this node's namespace. One report
+	// cannot match both names, so each name gets its own key.
+	key.Host += " " + namespace
 	return key, p, err
 }
 
@@ -374,8 +376,8 @@ func (l *Watch) dropIfUnused(w *watchedProcess) {
 	delete(l.dead, w)
 }
 
-// The watcher calls the method died when a process has ended. If a later request names the
-// same pid, the node looks up anew which process has it.
+// died is called by the watcher when a process has ended. If a later request names the same pid,
+// the node looks up anew which process has that pid.
 func (l *Watch) died(key pidprobe.Process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -465,9 +467,8 @@ func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
 	}
 }
 
-// dropReported drops the holds and waiters of a report that the cluster has answered. It does
-// not wait for their events. These may come later, and they never come for holds and waiters
-// that were over before the report.
+// dropReported drops the holds and waiters of a report that the cluster has answered. It cannot
+// wait for their events: the report causes none for holds and waiters that had already ended.
 func (l *Watch) dropReported(gone fsm.ProcessGone) {
 	l.mu.Lock()
 	defer l.unlock()

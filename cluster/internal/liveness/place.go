@@ -14,11 +14,10 @@ const InitialNamespace = "4026531836"
 
 // Place says which processes this node watches. A client's request names the boot id and the
 // pid namespace of its process. The node watches the process if both are the node's own. Old
-// clients name only the host, so their processes count if they have this host's name.
-// Host names must match exactly, since two hosts
-// must never be taken for each other. Processes of past boots count too: the watcher finds at
-// once that they are dead. Processes in containers also count if the node runs in the host's
-// own pid namespace, because it sees them all from there.
+// clients name only the host, so their processes count if they have this host's name. Host names
+// must match exactly, since two hosts must never be taken for each other. Processes of past boots
+// count too: the watcher finds at once that they are dead. Processes in containers also count if
+// the node runs in the host's own pid namespace, because it sees them all from there.
 type Place struct {
 	Hosts []string `json:"hosts"`
 	Boot  string   `json:"boot"`            // boot id, slash, pid namespace
@@ -95,7 +94,7 @@ func (p Place) Lost(q fsm.Process) bool {
 	return (q.Boot == "" || p.Counts(q) || p.Outlived(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
 }
 
-// Hold is a hold or a wait that ends with a process.
+// Hold is a hold or a waiter that ends with a process. A waiter has no Fence.
 type Hold struct {
 	Process fsm.Process
 	Fence   fsm.Fence
