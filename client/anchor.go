@@ -18,7 +18,7 @@ var ErrElsewhere = errors.New("the lock server runs on another host")
 // lock. Other processes can inherit the connection. With Options.Autounlock, the lock then
 // lasts until the owning process has ended and every copy of the connection's descriptor is
 // closed. There is nothing to read or write on the connection. Anchor works only with a node
-// on the same host, and otherwise returns [ErrElsewhere]. With Options.TLS it returns
+// on the same host, and otherwise returns [ErrElsewhere]. Over TCP with Options.TLS, it returns
 // [ErrUnsupported]. If the node's process ends, the anchor ends too. The lock then depends on
 // the owning process alone again.
 func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
@@ -56,9 +56,9 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	}
 }
 
-// file returns a copy of the socket's descriptor. This also works for a keys.Conn: it uses TLS,
-// but sends nothing more, even when it is closed. file refuses a plain tls.Conn (Options.TLS),
-// because its Close sends close_notify, which would end the anchor.
+// file returns a copy of the socket's descriptor. This also works for a keys.Conn, which uses
+// TLS but sends nothing when it is closed. file refuses a plain tls.Conn (Options.TLS), because
+// its Close sends close_notify, which would end the anchor.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {

@@ -45,7 +45,7 @@ type conn struct {
 	out                []byte      // the last request
 }
 
-// dial opens a connection. Most requests use connect instead.
+// dial opens a connection. To take, renew or release a hold, use connect instead.
 func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	nc, err := dialNet(ctx, at, o)
 	if err != nil {
@@ -212,7 +212,7 @@ func (c *conn) handshake(ctx context.Context) error {
 }
 
 // require returns ErrUnsupported unless the server has all the features. An older server does not
-// answer FEATURES, so VERSION follows it.
+// answer FEATURES, so require also sends VERSION, which every server answers.
 func (c *conn) require(ctx context.Context, features ...string) error {
 	question := "proto 2\nVERSION\n\n"
 	if len(features) > 0 {

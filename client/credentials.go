@@ -53,8 +53,8 @@ func (o *Options) loadCredentials() (err error) {
 	return nil
 }
 
-// secure makes the TLS handshake with a node. It first looks whether the files have changed, so
-// a job that waits or runs for days outlasts a rotation of the key.
+// secure makes the TLS handshake with a node. It first reads the key files again, so that a job
+// that waits or runs for days survives a rotation of the key.
 func (o *Options) secure(ctx context.Context, nc net.Conn, at endpoint) (net.Conn, error) {
 	_, stale := o.creds.Reload() // if a file is being replaced right now, the old content may still work
 	ctx, cancel := context.WithTimeoutCause(ctx, o.ConnectTimeout, errSilent)

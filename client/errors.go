@@ -16,7 +16,8 @@ var (
 	ErrTimeout = errors.New("gave up waiting for the lock")
 
 	// ErrNoServer is returned when all tries that Options allow have failed. Either no server
-	// of the list answered, or those that did could not reach a leader.
+	// of the list answered, or those that did could not serve, for example without a leader. If
+	// all servers refuse the key, it is returned sooner.
 	ErrNoServer = errors.New("no lock server")
 
 	// ErrLost is returned by Unlock when the hold had ended already.
@@ -50,7 +51,7 @@ var (
 	// have. Anchor also returns it with Options.TLS.
 	ErrUnsupported = errors.New("not supported")
 
-	// ErrClosed is returned by calls after Close.
+	// ErrClosed is returned after Close by the methods that take or release a lock.
 	ErrClosed = errors.New("the locker is closed")
 )
 

@@ -21,7 +21,7 @@ const (
 	minLease = 2 * time.Second
 
 	// confirmTime is how long after its grant a hold with Options.Once is renewed. The renewal
-	// tells the cluster that the work has begun, so that it skips the waiting requests.
+	// confirms that the work has begun. The cluster then skips the waiting requests.
 	confirmTime = time.Second
 )
 
@@ -167,7 +167,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		timer.Reset(d)
 	}
 	if limit := h.l.opts.HoldLimit; limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
-		wakeIn(interval) // a new hold with a long limit does without this, to save a system call
+		wakeIn(interval) // skipped for a new hold with a long limit, to save a system call
 	}
 	confirm := h.l.opts.Once > 0
 	if confirm {

@@ -349,7 +349,7 @@ func (a *attempt) withdrawByNewConn() {
 }
 
 // cancel sends CANCEL on the request's own connection, and reports whether the server has
-// confirmed it. If a grant crossed with the CANCEL, the grant arrives before the confirmation.
+// confirmed it. A grant that was already on its way arrives before the confirmation.
 func (a *attempt) cancel(c *conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), cancelTime)
 	defer cancel()

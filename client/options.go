@@ -115,13 +115,13 @@ type Options struct {
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
 	// If Once is not 0, Lock returns ErrSkipped if another run with Once began within that
-	// time before the call, or while the call waits. It needs one exclusive lock, and implies Record.
-	// With Retry, only a run that has finished with status 0 counts.
+	// time before the call, or while the call waits. Once needs one exclusive lock, and implies
+	// Record. With Retry, only a run that has finished with status 0 counts.
 	Once  time.Duration
 	Retry bool
-	// Inside names up to 16 holds that cannot end before this request is granted. If the request
-	// closes a cycle of such holds, Hooks.Deadlock is called. With FailOnDeadlock, Lock returns
-	// ErrDeadlock instead.
+	// Inside names up to 16 holds whose commands make this request, so these holds cannot end
+	// before it is granted. If the request closes a cycle of holds and waiters, Hooks.Deadlock
+	// is called. With FailOnDeadlock, Lock returns ErrDeadlock instead.
 	Inside         []transport.Outer
 	FailOnDeadlock bool
 

@@ -124,7 +124,7 @@ type connector func(context.Context, endpoint, *Options) (*conn, error)
 
 // tryServers connects to one server after another, and runs f with each connection. It stops
 // when f succeeds or returns an error other than errAgain. After the last server it begins
-// again, as long as r allows. f must close the connection.
+// again, as long as r allows. f must close the connection, or keep it for later use.
 func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f func(*conn) error) error {
 	for {
 		err := l.tryEachOnce(ctx, open, f)
@@ -155,9 +155,9 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 	}
 }
 
-// tryEachOnce tries each server once. If all servers fail, it returns the last error. But if a
-// server answered that it has no leader, tryEachOnce returns that answer, because it says more
-// than a failed connection. A refused key says least: another server may accept it later.
+// tryEachOnce tries each server once. If all servers fail, it returns the last error. But it
+// prefers the answer "no leader", which says more than a failed connection. It returns a refused
+// key only if all servers refused it: a server that is down may accept the key later.
 func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) error {
 	var reported error
 	for _, at := range l.servers.order() {

@@ -15,16 +15,15 @@ import (
 )
 
 const (
-	// ownConns is how many connections to a server the Lockers of this process have for
-	// themselves. When they have that many, each further connection is a stream of one shared
-	// connection.
+	// ownConns is how many unshared connections the Lockers of this process may have to one
+	// server, in total. Each further connection is a stream of one shared connection.
 	ownConns = 4
 
 	// unusedTime is how long the shared connection stays open without a stream.
 	unusedTime = time.Second
 
 	// askStreamsAgain is the time after which the client asks a server again whether it can
-	// carry streams. It may have been upgraded.
+	// carry streams. The server may have been upgraded.
 	askStreamsAgain = time.Minute
 )
 
@@ -44,7 +43,7 @@ type sharing struct {
 	refused time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
 }
 
-// sharedDial is one attempt to open a shared connection. All who need it wait for done.
+// sharedDial is one attempt to open a shared connection. Callers of connect wait for done.
 type sharedDial struct {
 	done chan struct{}
 	err  error
@@ -132,7 +131,8 @@ func (s *sharing) open() *streams.Stream {
 		return nil
 	}
 	// After a network failure, a new connection works sooner than the old one, whose packets are
-	// repeated at growing intervals. The old one keeps its streams.
+	// repeated at growing intervals. So stop opening streams on the old connection. Its existing
+	// streams stay open.
 	if transport.Silence(s.carries) > 2*serverProbe {
 		_ = st.Close()
 		s.carrier, s.carries = nil, nil
@@ -154,8 +154,8 @@ func (s *sharing) dial(p place, o Options, d *sharedDial) {
 	}
 	var c *streams.Conn
 	if err == nil {
-		// Waiters must keep this shared connection during a network failure, even if another
-		// Locker writes to it then. So a write may take as long as ClientSilence.
+		// A write that times out ends the connection for all waiters. They need it to outlast a
+		// network failure, so a write may take as long as ClientSilence.
 		c = streams.New(nc, streams.Config{Unused: unusedTime, WriteTimeout: transport.ClientSilence})
 	}
 	sharings.Lock()

@@ -15,7 +15,8 @@ type Grant struct {
 	Since time.Duration // the hold limit and the lease count from this time, on CLOCK_BOOTTIME
 }
 
-// Grant returns the data of the current hold, or the zero value if nothing is held.
+// Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after
+// Unlock or Close, it returns the zero value.
 func (l *Locker) Grant() Grant {
 	if h := l.current.Load(); h != nil {
 		return h.Grant

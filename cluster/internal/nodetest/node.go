@@ -214,7 +214,7 @@ func (n *Node) Dead(_ context.Context, p fsm.Process) error {
 }
 
 // Anchor accepts only processes of host h1. When the hold ends or is suspended, the node calls
-// the last parameter, the function "over".
+// the function over.
 func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (func(), error) {
 	if p.Host != "h1" {
 		return nil, &transport.Fault{Word: transport.WordElsewhere, Text: "the process does not run on this node's host"}

@@ -87,7 +87,7 @@ func (d *duty) setRenewable(prepared Prepared) {
 	d.renewable = prepared
 }
 
-// timeoutOf is the time after which the node's guard thaws.
+// timeoutOf converts an order's timeout, where 0 means none, to Task.Timeout.
 func timeoutOf(t fsm.Millis) time.Duration {
 	if t == 0 {
 		return -1
@@ -291,8 +291,9 @@ func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	return list
 }
 
-// awaitAllReady waits until all nodes are ready; false means that nothing is to be frozen. It
-// also waits for an answer from the leader, since the message that all are ready may be old.
+// awaitAllReady waits until all nodes are ready; false means that nothing is to be frozen. The
+// message that all are ready may be old, so the leader must also have answered at least once:
+// see Duties.answered.
 func (d *duty) awaitAllReady(prepared Prepared) bool {
 	for _, ch := range [...]<-chan struct{}{d.allReady, d.orders.leaderAnswered()} {
 		select {
@@ -313,8 +314,8 @@ func (d *duty) awaitAllReady(prepared Prepared) bool {
 	}
 }
 
-// undo thaws, and retries a failed thaw for as long as the node runs. After that the guard has
-// to thaw. undo reports whether the first try succeeded.
+// undo thaws, and retries a failed thaw for as long as the node runs. If the node stops first,
+// the guard has to thaw. undo reports whether the first try succeeded.
 func (d *duty) undo(prepared Prepared) (atOnce bool) {
 	s := d.orders
 	for atOnce = true; ; atOnce = false {
@@ -345,7 +346,7 @@ func (d *duty) setReport(r fsm.OrderReport) {
 	}
 }
 
-// report sends the latest report to the table, and ends when the table has the last one.
+// report sends the latest report to the table, until the table has "failed" or "thawed".
 func (d *duty) report() {
 	s := d.orders
 	defer d.orders.done(d)

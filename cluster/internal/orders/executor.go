@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Executor carries out orders on this host. lockerd uses the executor of package freezer. Its
-// methods may be called from several goroutines.
+// Executor carries out orders on this host. lockerd combines the executors of the packages
+// freezer and freezer/checkpoint/executor. The methods may be called from several goroutines.
 type Executor interface {
 	// Prepare gets ready to carry out an order, but freezes nothing yet. It makes all checks
 	// that can refuse the order. Its error is one line that gives the reason. ctx ends when
@@ -26,10 +26,10 @@ type Recoverer interface {
 // Task describes one node's part of an order to the executor.
 type Task struct {
 	Order   uint64
-	Action  string        // freeze, fsfreeze, checkpoint or restart
+	Action  string        // freeze, fsfreeze, checkpoint or restart; a dry run ends with freezer.ActionDryRun
 	Spec    []byte        // JSON that only the executor reads
 	Timeout time.Duration // counted from Freeze; negative means no timeout
-	Lease   time.Duration // how long it stays frozen without a Renew, even if this process hangs or dies
+	Lease   time.Duration // how long a freeze lasts without a Renew, even if this process hangs or dies
 	By      string        // who asked, for logs
 	Locks   *TaskLocks    // the lock table, for tasks that use locks
 }

@@ -15,7 +15,7 @@ import (
 // TaskLocks gives an executor access to the lock table for one task.
 type TaskLocks struct {
 	Table Table
-	By    string // who has given the order
+	By    string // the user who gave the order
 }
 
 // Table is the lock table as executors use it.

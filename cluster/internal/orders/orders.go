@@ -17,7 +17,7 @@ import (
 // one of them again.
 const maxFinished = 4096
 
-// askPause is the pause before a question is asked again that the leader has not answered.
+// askPause is the pause before the node repeats a question that the leader has not answered.
 const askPause = 20 * time.Millisecond
 
 // MaxWords is how many orders a node may ask about at once. It is more than can be open.
@@ -68,7 +68,7 @@ func New(c Config) *Duties {
 	return &Duties{Config: c, duties: make(map[fsm.OrderID]*duty), idle: make(chan struct{}), heard: make(chan struct{})}
 }
 
-// Note follows the events of orders.
+// Note updates the duties from the events of orders, and wakes the callers that wait on Heard.
 func (s *Duties) Note(events []fsm.Event) {
 	some := false
 	for _, e := range events {
@@ -187,7 +187,7 @@ type Word struct {
 	State fsm.OrderState  `json:"state"`
 }
 
-// questions returns a question for each duty. Without duties, askLeader ends.
+// questions returns a question for each duty. If there are none, askLeader must end.
 func (s *Duties) questions() []Word {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -61,7 +61,7 @@ func (o *Outbox) Send(kind byte, payload []byte) {
 // Run writes until the outbox is closed or the connection fails.
 func (o *Outbox) Run() {
 	for range o.wake {
-		runtime.Gosched() // others that are ready now may add frames to this write
+		runtime.Gosched() // let other goroutines add their frames to this write
 		o.mu.Lock()
 		out := o.buf
 		o.buf, o.spare = o.spare[:0], nil

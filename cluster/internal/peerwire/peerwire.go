@@ -25,7 +25,7 @@ const (
 	FrameWelcome      = 'w' // Welcome as JSON
 	FrameLeader       = 'l' // Leader as JSON, whenever it changes
 	FramePong         = 'o' // the answer to FramePing: a health.Report
-	FrameResults      = 'r' // the answers to proposals: number of the request, result, and so on
+	FrameResults      = 'r' // the answers to proposals, each with incarnation, request number and result
 	FrameBounced      = 'b' // a proposal was refused, because the server does not lead
 	FrameEvents       = 'e' // events that concern the node's clients, or the processes of an agent's host
 	FrameReply        = 'y' // id, status, payload
@@ -56,7 +56,7 @@ type Hello struct {
 	Host     string         `json:"host"`
 	Agent    bool           `json:"agent,omitempty"`
 	Version  string         `json:"version"`
-	Format   uint64         `json:"format,omitempty"` // the latest that it knows: see fsm.UseFormat. The first release sends none
+	Format   uint64         `json:"format,omitempty"` // the latest format that the node knows: see fsm.UseFormat. The first release sends none
 	Place    liveness.Place `json:"place"`
 }
 
@@ -118,7 +118,7 @@ const (
 	ReplyError = 1
 )
 
-// StatusQuery is the question of AskStatus.
+// StatusQuery is the question of AskStatus and AskWhy.
 type StatusQuery struct {
 	Owner string   `json:"owner"`
 	Locks []string `json:"locks"`

@@ -37,7 +37,7 @@ type remoteHost struct {
 }
 
 // ambiguous reports whether the name stands for two hosts, or for one before and after a
-// reboot. Then it is unknown for which of them a pidstatd would answer.
+// reboot. A pidstatd's answer could then be about the wrong host or boot.
 func (h *remoteHost) ambiguous() bool { return len(h.boots) > 1 }
 
 // host finds or adds the host of a process, and counts the process there. It returns nil if
@@ -190,8 +190,8 @@ func firstLabel(name string) string {
 	return label
 }
 
-// SameHost reports whether two host names mean the same host: clients send the
-// fully qualified name where they know one.
+// SameHost reports whether two host names mean the same host. Clients send the fully qualified
+// name only if they know it. So if either name has no dot, only the first labels are compared.
 func SameHost(own, name string) bool {
 	if own == "" || name == "" {
 		return false

@@ -59,12 +59,13 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // addressesToAsk checks the addresses of a host's name, and returns those that may be asked.
 //
 // A name may resolve to a loopback address, for example localhost, or a host's own name in its
-// /etc/hosts. Such a name means a different host on each host, so this node would ask the
-// wrong pidstatd. A name that resolves to another address of this host means this host. If
-// watches is false, this node asks the pidstatd at that address. If watches is true, this node
-// watches this host's processes under the host names that it knows. For any other name of this
-// host, addressesToAsk then returns errThisHost, so no pidstatd is asked. The pids under that
-// name may belong to a container that uses the host's address.
+// /etc/hosts. Such a name means a different host on each host, so this node would ask the wrong
+// pidstatd. The result is errThisHost.
+//
+// A name may also resolve to another address of this host. If watches is false, that address may
+// be asked. If watches is true, the result is errThisHost. This node then already watches the
+// processes under the host names that it knows. The pids under any other name may belong to a
+// container that uses the host's address.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
 	for _, a := range found {

@@ -55,8 +55,8 @@ type Config struct {
 
 // Polls is the leader's list of processes that hold or wait with autounlock on hosts without a
 // node. It asks the pidstatds there about one process after the other. Processes that a
-// connected node watches are left out, so the list is short in most farms. When a node
-// disconnects, Polls reads the table and adds that node's processes to the list. Only the
+// connected node watches are left out, so the list is short in most farms. After a node
+// disconnects, the next scan of the table adds that node's processes to the list. Only the
 // answer "dead" ends a hold; a host that does not answer keeps its locks.
 //
 // pidstat knows only pids, so a process whose pid was reused seems to live. For the same
@@ -64,8 +64,8 @@ type Config struct {
 // for them.
 //
 // Polls also skips the processes that were started on this host since its last boot. If a node
-// runs on this host outside any container, that node already watches them. It may be unable to
-// watch the processes that run in containers.
+// runs on this host outside any container, that node already watches them. That node may miss
+// those in containers, but a pidstatd cannot be asked about them either.
 type Polls struct {
 	Config
 	nodeHosts *nodeHosts
@@ -351,13 +351,13 @@ func (p *Polls) fill(list []liveness.Hold) {
 	if p.asked {
 		return
 	}
-	// Every question will be later than these holds and waiters, so no answer can be about an
-	// earlier process with the same pid. If they had to wait for pollFresh, they would never end
-	// while leaders change more often than that.
+	// No question has been sent yet, so no answer can be about an earlier process with the same
+	// pid. These holds and waiters therefore need not be known for pollFresh. If they had to be,
+	// they would never end while leaders change more often than that.
 	for _, t := range p.ring {
 		if t.process.Boot != "" {
 			// A client that sends a boot id may have an anchor at a node that has not
-			// reconnected yet. The wait gives that node more time.
+			// reconnected yet. Waiting for pollFresh gives that node more time.
 			continue
 		}
 		for f := range t.fences {

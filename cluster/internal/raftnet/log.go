@@ -5,8 +5,8 @@ import (
 )
 
 // While a node cannot be reached, Raft and memberlist log several lines a second about it. This
-// node logs them at the debug level. Instead, it logs one line when the connection is lost, and
-// one when the other node is back.
+// node lowers these lines to the debug level. It logs one line of its own when the connection is
+// lost, and one when the other node is back.
 
 // aboutPeers lists Raft's messages about nodes that it cannot reach, or can reach again.
 var aboutPeers = map[string]bool{

@@ -63,7 +63,8 @@ func (s *spares) keepOnly(wanted map[raft.ServerAddress]int) {
 
 // KeepSpares keeps some connections to each server open, until the node stops. This saves time
 // with TLS. A follower opens no Raft connections, so without spares a new leader would wait for
-// several handshakes in a row. A server needs one connection to itself, to start an election.
+// several handshakes in a row. A server also keeps one connection to itself, because it starts
+// an election by sending TimeoutNow to itself.
 func (t *Transport) KeepSpares(servers func() []raft.Server) {
 	tick := time.NewTicker(refillEvery)
 	defer tick.Stop()

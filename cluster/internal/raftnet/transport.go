@@ -52,7 +52,7 @@ const (
 
 // Config is what a Transport needs from its node.
 type Config struct {
-	Context   context.Context // ends its pipelines
+	Context   context.Context // its end closes the pipelines, and ends KeepSpares
 	Log       hclog.Logger
 	Listener  net.Listener
 	Dial      func(context.Context, string) (net.Conn, error)
@@ -155,7 +155,8 @@ func brokenConn(err error) bool {
 // before another leader was elected. So Confirmations counts only answers to requests that
 // were sent after the check began.
 //
-// The field time counts questions, so clocks do not matter.
+// Each check is a numbered question: see [Confirmations.Ask]. The field time has the latest
+// number, so clocks do not matter.
 type Confirmations struct {
 	mu   sync.Mutex
 	time uint64
@@ -165,7 +166,7 @@ type Confirmations struct {
 // confirmation is the latest answer of a server.
 type confirmation struct {
 	term uint64 // of this leader
-	sent uint64 // when the request was sent
+	sent uint64 // the number of the latest question when the request was sent
 }
 
 func newConfirmations() *Confirmations {

@@ -15,7 +15,7 @@ import (
 )
 
 // openLog opens the log where the options want it, and moves it there if necessary. The
-// parameters old and spans are the log in raft.db.
+// parameter old is the log in raft.db, and spans lists its entries.
 //
 // The log is in the segments if the list of the segments exists, and otherwise in raft.db. A
 // move to the segments writes the list when the segments have all entries. A move back removes
@@ -141,8 +141,8 @@ func (o *Options) toSegments(old *checkedLog, spans logSpans, list *segmentMeta)
 	return list.CommitState(state)
 }
 
-// toBolt copies the log from the segments to raft.db, which has no entries, and then gives up
-// the segments.
+// toBolt copies the log from the segments to raft.db, which has no entries, and then removes the
+// list of the segments.
 func (o *Options) toBolt(log, old *checkedLog, spans logSpans, list *segmentMeta) error {
 	for _, s := range spans {
 		if err := copyLog(old.LogStore, log.LogStore, s); err != nil {

@@ -30,14 +30,14 @@ const (
 	segmentList = "segments.json" // which segments the log has
 	endFile     = "end"           // see logEnd
 
-	// segmentSize is the size at which the log begins a new segment. Raft deletes whole
-	// segments after a snapshot.
+	// segmentSize is the size at which the log begins a new segment. After a snapshot, only
+	// whole segments are removed from the disk.
 	segmentSize = 16 << 20
 )
 
-// segments is a log in files that only grow. An append needs one fdatasync, and bbolt needs
-// about two. The package raft-wal writes the files. raft-wal assumes that a disk never damages
-// data, so this type adds checks for damage.
+// segments is a log in files that only grow. An append needs one fdatasync, compared to about
+// two with bbolt. The package raft-wal writes the files. raft-wal assumes that a disk never
+// damages data, so this type adds checks for damage.
 type segments struct {
 	*wal.WAL
 	dir     string
@@ -136,13 +136,14 @@ func (s *segments) DeleteRange(from, to uint64) error {
 // Close closes the files.
 func (s *segments) Close() error { return errors.Join(s.WAL.Close(), s.end.Close()) }
 
-// logEnd remembers how far the log goes. raft-wal takes damage at the end of the log for an
-// append that a power failure has interrupted, and drops what is there. logEnd notices if these
-// entries had been confirmed.
+// logEnd is a file with the index of the log's last entry. If the end of the log is damaged,
+// raft-wal assumes that a power failure has interrupted an append, and drops these entries.
+// logEnd shows whether they had been confirmed.
 //
 // A new end is written without fsync, which costs little. If only the process dies, the file
-// still has the latest end. After a power failure, it may have an earlier one. So the file
-// must be synced before entries are deleted from the end of the log.
+// still has the latest end. After a power failure, it may have an older value. A value that is
+// too low is harmless, but one that is too high looks like damage. So the lower end must be
+// synced before entries are deleted from the end of the log.
 type logEnd struct {
 	mu sync.Mutex
 	f  *os.File

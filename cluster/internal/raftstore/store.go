@@ -42,8 +42,8 @@ type Options struct {
 	// the log is at the other place, Open moves it.
 	Bolt bool
 
-	// Moved says that the log is in segments for certain. Open calls SetMoved when that has
-	// changed.
+	// Moved says that the log is known to be in segments, so a missing list of segments is
+	// damage. Open calls SetMoved to store a new value.
 	Moved    bool
 	SetMoved func(bool) error
 

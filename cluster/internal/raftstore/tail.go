@@ -18,7 +18,7 @@ import (
 
 // The format of a segment (raft-wal, segment/format.go): a header, and then frames. A frame has
 // a type, 3 zeros, a length (or a checksum for a commit), and content up to a multiple of 8
-// bytes. Each append ends with a commit, whose checksum covers all since the last commit.
+// bytes. Each append ends with a commit, whose checksum covers all bytes since the last one.
 const (
 	segmentHeader = 32
 	frameHeader   = 8
@@ -78,9 +78,9 @@ func (m *segmentMeta) checkEnd(path string, last uint64) error {
 }
 
 // cleanEnd checks what follows the undamaged appends of a segment. A power failure may have
-// interrupted the last append, which nobody has confirmed. cleanEnd then removes what is left of
-// it. But if another append follows, the damage is in confirmed entries, which raft-wal would
-// drop without a word. So that is an error.
+// interrupted the last append, before it was confirmed. cleanEnd then zeroes what is left of it.
+// But if another append follows, the damage is in confirmed entries, which raft-wal would drop
+// silently. cleanEnd then returns an error.
 //
 // cleanEnd also writes the last undamaged append again, from byte last to byte end. The
 // previous lockerd may have ended before the kernel had written this append to the disk, or

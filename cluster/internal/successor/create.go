@@ -6,8 +6,8 @@
 //   - A successor has a new cluster id, and its server has a new Raft id. So the servers of the
 //     lost cluster cannot exchange log entries with it.
 //   - Create can be repeated after a crash at any step. The server serves only after the last one.
-//   - A cluster that goes on working never gives way: see [Watch]. The successor stops instead,
-//     if it notices that before it has settled.
+//   - A cluster that still works never gives way: see [Watch]. If the successor sees the old
+//     cluster working before it has settled, the successor stops.
 package successor
 
 import (
@@ -29,8 +29,8 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
 
-// Create replaces the data of a directory by that of a new cluster, if its identity has a seed.
-// The cluster has one server, whose peer port is at addr.
+// Create replaces the data of a directory with a new cluster, if the directory is marked with a
+// [datadir.Seed]. The cluster has one server, whose peer port is at addr.
 func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 	if id.Seed == nil {
 		return nil
@@ -59,7 +59,7 @@ func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 		return fmt.Errorf("remove the data of the lost cluster: %w", err)
 	}
 	// Agents ignore the leaders of earlier terms, so the first term must be above every term of
-	// the lost cluster. The Unix time is, because terms grow by less than one a second.
+	// the lost cluster. The Unix time is higher: terms grow by less than one a second.
 	if err := store(dir, raft.Server{ID: raft.ServerID(server), Address: raft.ServerAddress(addr)}, uint64(now.Unix()), table); err != nil {
 		return fmt.Errorf("create the restored cluster: %w", err)
 	}
@@ -85,7 +85,7 @@ func wipe(dir string) error {
 // store writes Raft's first state: a term, and a snapshot with the table and the only server.
 // The log has no first entry, so Raft sends the snapshot to every server that joins.
 func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err error) {
-	ignore := func(bool) error { return nil } // the identity changes in one step, afterwards
+	ignore := func(bool) error { return nil } // Create updates the identity afterwards, in one step
 	stores, closeStores, err := raftstore.Open(raftstore.Options{Dir: dir, Log: hclog.NewNullLogger(), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
 	if err != nil {
 		return err

@@ -7,20 +7,23 @@ import (
 )
 
 const (
-	// lostAfter is longer than an election, and than the start of a node.
+	// lostAfter is how long a node's cluster must look lost before the node gives way. An
+	// election and the start of a node both take less time.
 	lostAfter = 5 * time.Second
 
-	// worksAfter is longer than an agent can take a lost server for the leader.
+	// If a node's cluster still works worksAfter after a successor appeared, the node ignores
+	// the successor. This is longer than an agent can mistake a lost server for the leader.
 	worksAfter = 30 * time.Second
 
-	// heardAfter is longer than gossip needs to report all members of one list, and their proofs.
+	// heardAfter is how long a starting agent waits before it joins a successor. Gossip needs
+	// less time to report all members of one list, and their proofs.
 	heardAfter = time.Second
 )
 
 // Watch decides whether a node gives way to a successor that it sees in gossip. A user may
 // restore a backup only to test it, and start that server with the --join of the real cluster.
-// So a node gives way only if its own cluster looks lost, and never to a successor beside which
-// its cluster has worked for a while. The zero value is ready for use.
+// So a node gives way only if its own cluster looks lost. Once its cluster has worked for a
+// while beside a successor, the node ignores that successor. The zero value is ready for use.
 type Watch struct {
 	seen    map[string]time.Time // when the node first saw each successor
 	ignored map[string]bool      // the node's cluster has gone on working beside these
@@ -28,8 +31,8 @@ type Watch struct {
 }
 
 // MayJoin reports whether a starting agent may now join the oldest cluster that it knows. Gossip
-// reports the members one by one, so a test copy may come before the cluster that still works.
-// So the agent waits a moment before it joins a successor.
+// reports the members one by one, so the agent may hear of a restored test copy before the real
+// cluster. The agent therefore waits for heardAfter before it joins a successor.
 func (w *Watch) MayJoin(id string) bool {
 	if !datadir.IsSuccessor(id) {
 		return true

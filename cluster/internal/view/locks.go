@@ -35,8 +35,8 @@ func Locks(t fsm.Table, lock string) (l api.Locks) {
 	return l
 }
 
-// Select is like Locks, but can also choose the locks by a prefix. It adds the pauses, except
-// those that are only for other locks than the one that is named.
+// Select is like Locks, but can also choose the locks by a prefix. It also adds the pauses. If
+// lock is not "", it leaves out the pauses of other locks and prefixes.
 func Select(t fsm.Table, lock, prefix string) api.Locks {
 	l := Locks(t, lock)
 	if prefix != "" {

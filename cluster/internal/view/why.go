@@ -26,8 +26,8 @@ type Lock struct {
 	runs         []*fsm.Run
 }
 
-// LockOf copies a lock from the table. The parameter now is the table's present time. asker is the
-// owner or the user whose waiters are listed wherever they are in the queue.
+// LockOf copies a lock from the table. The parameter now is the table's present time. After the
+// first maxListed waiters, the copy has up to maxListed more whose owner ends with asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
@@ -112,7 +112,7 @@ var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)
 
 // Program returns the name of the program in a command line, without directory and arguments. For
 // /bin/sh -c, which lockersh uses, it returns the first word of the shell's command if that is a
-// plain name: TOKEN=x could be a secret.
+// plain name. A word such as TOKEN=x could be a secret.
 func Program(line string) string {
 	if m := shellCommand.FindStringSubmatch(line); m != nil {
 		line = m[1]
