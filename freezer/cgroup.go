@@ -36,8 +36,8 @@ func cgroupAt(path string) *cgroup {
 }
 
 func (c *cgroup) open(h *host) error {
-	// The kernel freezes every process in a cgroup. So the cgroup must not contain a process
-	// that has to keep running. These are the processes that a freeze by signals never stops.
+	// The kernel freezes every process in a cgroup. So refuse a cgroup that contains a process
+	// that has to keep running: one that a freeze by signals would never stop.
 	s, err := newScope(&Order{Except: h.order.Except, Ancestors: h.order.Ancestors}, h.requester, h.guards())
 	if err != nil {
 		return err
@@ -119,9 +119,9 @@ func (c *cgroup) openFiles(excluded []int32) error {
 
 func (c *cgroup) prepare(*host) error { return nil }
 
-// freeze returns when all processes are frozen. It waits no longer than the order's patience,
-// or than a second if the patience is shorter. If some processes still run then, it lists
-// those in uninterruptible sleep in the report, and fails unless the order is partial.
+// freeze returns when all processes are frozen. Its time limit is the order's patience, but at
+// least a second. At that limit, it reports the processes in uninterruptible sleep, and fails
+// unless the order is partial.
 func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Report) error {
 	running, err := c.shouldRun()
 	if err != nil {
@@ -216,10 +216,10 @@ func (c *cgroup) shouldRun() (bool, error) {
 	return strings.TrimSpace(string(text[:n])) == "0", nil
 }
 
-// detectThaw returns a description of the cgroup if another program has thawed it, else "". The
-// kernel also reports a cgroup as not frozen for a moment when one of its processes is killed,
-// or a process is moved into it; but then cgroup.freeze does not change. If another program
-// thaws and freezes the cgroup between two of our checks, we do not notice.
+// detectThaw returns a description of the cgroup if another program has thawed it, else "". It
+// decides by cgroup.freeze, because cgroup.events also says "not frozen" for a moment when a
+// process of the cgroup is killed, or a process is moved in. If another program thaws and
+// freezes the cgroup between two of our checks, we do not notice.
 func (c *cgroup) detectThaw() string {
 	// Read cgroup.events before cgroup.freeze. The poll(2) in await reports changes since the
 	// last read of cgroup.events, so it notices a thaw that comes after this check.

@@ -4,7 +4,9 @@
 //	err := freezer.FreezeThaw(ctx, freezer.Order{Targets: []freezer.Target{freezer.Machine()}},
 //		func() error { return os.Rename("library.new", "library") })
 //
-// [AtGuard] must be the first call in the program's main function.
+// [AtGuard] must be the first call in the program's main function. Freezing requires root. The
+// program that gives the order is the requester. A separate process, the guard, freezes and
+// thaws for it.
 //
 // # Processes
 //
@@ -36,9 +38,9 @@
 // these file systems by their device number, so another mount point makes no difference.
 //
 // [FreezeFS], [ThawFS] and [QueryFS] are for freezes that outlive the requester. The kernel
-// does not report which file systems are frozen. So QueryFS reads the journals, and tries a
-// remount that changes no options: the kernel refuses it if the file system is frozen. On file
-// systems where such a remount has side effects, QueryFS does not try it.
+// does not report which file systems are frozen. So QueryFS reads the journals of the guards,
+// and tries a remount that changes no options: the kernel refuses it if the file system is
+// frozen. On file systems where such a remount has side effects, QueryFS does not try it.
 //
 // A file system freeze that has begun cannot be cancelled. A deadline or a thaw takes effect
 // only after all writes are on the disk. Do not kill a guard while it thaws a btrfs: the file
@@ -48,8 +50,8 @@
 //
 // A program that freezes could be killed before it thaws. So another process, the guard,
 // freezes and thaws ([Start]). It runs the same program, is locked in memory, and has its own
-// session. Before it sends the first signal, it sets its timer and opens all files that it
-// needs. It thaws when the requester calls [Guard.Thaw], at the deadline, and when the
+// session. Before it freezes anything, it sets its timer and opens the cgroups and file systems
+// of the order. It thaws when the requester calls [Guard.Thaw], at the deadline, and when the
 // requester has ended, which closes its socket. A requester that is stopped, or hangs, leaves
 // its socket open. So with a Lease the guard thaws, too, when the requester has not called
 // [Guard.Renew] for that long. A detached freeze outlives the requester, up to its deadline;
@@ -75,15 +77,17 @@
 // signalled; recovery does the same. The guard opens a directory on each file system before
 // the freeze, keeps it open, and uses it for the thaw. Recovery opens such a directory anew,
 // and thaws only if the file system's device number, type and source are those in the journal.
-// Each step is in the journal before it is taken. After an error nothing is frozen.
+// Each step is in the journal before it is taken. After an error nothing is frozen, unless the
+// error is [ErrNotThawed].
 //
-// No two guards freeze the same target: the second one is refused ([ErrHeld]).
+// No two guards freeze the same target: the second one is refused with [ErrHeld], or with
+// [ErrAlreadyFrozen] for a file system.
 //
 // If another program thaws a target, the whole freeze ends with [ErrBroken] as soon as the
 // guard notices. For a cgroup, the guard notices this at once, because the kernel reports it.
-// For a file system it has to poll, and notices within about a second. For processes it
-// notices at the thaw. If another program thaws a file system and freezes it again within that
-// second, the guard does not notice, and later thaws it.
+// For ext2, ext3, ext4, xfs and btrfs it polls, and notices within about a second. For other
+// file systems and for processes it notices at the thaw. If another program thaws a file system
+// and freezes it again within that second, the guard does not notice, and later thaws it.
 //
 // Pids are those of our pid namespace, and /proc must show the same namespace. Guards in other
 // pid namespaces, such as containers, may use the same journal directory. The locks on their
@@ -93,5 +97,4 @@
 // guard's own namespace recognise and continue them. When a pid namespace ends, its guards end
 // too. Then an [Executor] that watches the directory thaws what they had frozen. Without an
 // executor, the next program that starts a guard with the same journal directory does it.
-// Freezing requires root.
 package freezer

@@ -67,16 +67,16 @@ const DefaultHookTimeout = 30 * time.Second
 // on this host. Each order has its own guard, and three steps: prepare, freeze and thaw. An
 // Executor watches all guards of the host, including those that other programs have started.
 // If a guard is killed, the Executor thaws at once what that guard had frozen. Without an
-// Executor, everything would stay frozen until the next guard starts.
+// Executor, only the guard's requester would notice, and the requester may have ended.
 //
 // When an order is prepared, the executables in the hooks directory are run with the argument
 // "freeze", in the order of their names. When everything is thawed, they are run with the
 // argument "thaw", in reverse order. LOCKERD_ORDER has the order's number, LOCKERD_ACTION the
 // action, and LOCKERD_TARGETS the targets, one per line. If a hook fails or takes too long,
 // nothing is frozen. All hooks that were started, including that one, are then run with "thaw".
-// If this process is killed, or closed before everything is thawed, the next Executor runs them
-// with "thaw" after the thaw. Before that it kills a hook that is still running, with its process
-// group.
+// If this process is killed, or closed before everything is thawed, the next Executor runs the
+// hooks with "thaw" after the thaw. It first kills a hook that is still running, with the
+// hook's process group.
 type Executor struct {
 	config ExecutorConfig
 	hooks  *hooks // nil for none
@@ -155,11 +155,11 @@ func (x *Executor) Detached() ([]State, error) {
 }
 
 // Close thaws everything that this executor has frozen, and waits for the thaw and for the
-// hooks. It leaves detached freezes to their guards. The wait is limited: a few seconds for
-// guards that cannot thaw, for example because of a slow disk, and the hooks' own timeouts for
-// hooks. After that the error is [ErrNotThawed], and says what may still be frozen. The guards
-// of those orders thaw as soon as they can. If a guard was killed, the next guard that starts on
-// this host thaws in its place.
+// hooks. It leaves detached freezes to their guards. It waits a few seconds for a guard that
+// cannot thaw, for example because of a slow disk. It waits for each hook up to the hook
+// timeout. After these limits the error is [ErrNotThawed], and says what may still be frozen.
+// The guards of those orders thaw as soon as they can. If a guard was killed, the next guard
+// that starts on this host thaws in its place.
 func (x *Executor) Close() error {
 	x.mu.Lock()
 	x.close(errExecutorClosed)

@@ -160,10 +160,9 @@ func ThawFS(ctx context.Context, mount string) error {
 	return err
 }
 
-// endGuards ends all guards that have frozen the file system f. It thaws in place of guards
-// that were killed. The result found is true if endGuards had to end a guard, or to thaw in
-// its place. It is false if there was no guard, or if each guard has ended by itself
-// meanwhile.
+// endGuards ends all guards that have frozen the file system f. If a guard was killed,
+// endGuards thaws in its place. found is false if there was no guard, or if each guard has
+// ended by itself meanwhile.
 func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 	for until := time.Now().Add(guardPatience); ; time.Sleep(lockPause) {
 		ours, err := journalsOf(Dir(), f)

@@ -25,10 +25,12 @@ var (
 	// ErrRestless is returned when new processes kept appearing, or processes kept ending,
 	// until the time for the freeze was over.
 	ErrRestless = errors.New("cannot stop all processes in time, because processes keep starting or ending")
-	// ErrHeld is returned when another guard has already frozen one of the targets.
+	// ErrHeld is returned when another guard has already frozen a process or a cgroup of the
+	// order, or has kept the directory for journals locked for too long.
 	ErrHeld = errors.New("already frozen by another guard")
-	// ErrGuardLost is returned when the guard has been killed. Everything that it had frozen
-	// is thawed, unless the error also says what went wrong.
+	// ErrGuardLost is returned when the guard has been killed. The plain error means that
+	// everything is thawed. If it is wrapped, something may still be frozen, and the text says
+	// why.
 	ErrGuardLost = errors.New("the guard was killed")
 	// ErrDeadline is returned when the guard has thawed because the deadline had passed.
 	ErrDeadline = errors.New("thawed because the timeout has passed")
@@ -119,8 +121,8 @@ type Order struct {
 	// cgroup has to be frozen as a whole within Patience, or within a second if that is
 	// longer. 0 means DefaultPatience.
 	Patience time.Duration `json:"patience,omitempty"`
-	// Within limits the time for the freeze. It does not limit the freeze of file systems,
-	// which takes as long as the disk needs. 0 means DefaultWithin.
+	// Within limits the time to stop processes by signals. Cgroups are limited by Patience, and
+	// file systems take as long as the disk needs. 0 means DefaultWithin.
 	Within time.Duration `json:"within,omitempty"`
 	// Protect lists paths whose file systems must not be frozen, in addition to those that are
 	// always protected: see [ErrProtected].

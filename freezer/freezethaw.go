@@ -42,7 +42,7 @@ func FreezeThaw(ctx context.Context, o Order, f func() error) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	over, watched := make(chan struct{}), make(chan struct{})
-	var caught *Interrupt // may be read when watched is closed
+	var caught *Interrupt // read it only after watched is closed
 	go func() {
 		defer close(watched)
 		select {
@@ -57,7 +57,7 @@ func FreezeThaw(ctx context.Context, o Order, f func() error) (err error) {
 		signal.Stop(signals) // no signal is on its way to the channel after this
 		close(over)
 		<-watched
-		if caught == nil { // select chooses at random if a signal has arrived too
+		if caught == nil { // the goroutine may have ended while a signal was waiting
 			select {
 			case s := <-signals:
 				caught = &Interrupt{s}

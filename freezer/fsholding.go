@@ -151,9 +151,9 @@ func (h *fsHolding) open(at *host) error {
 			h.systems = append(h.systems, f)
 		}
 	}
-	// If a file system is in an image file, it was mounted after the file system with that
-	// image. A freeze of the younger one writes to the image, so the younger one must be
-	// frozen first.
+	// Freeze the youngest mount first. A file system may be in an image file on another file
+	// system, and its freeze writes to that image. So the inner file system, which was
+	// mounted later, must be frozen before the outer one.
 	slices.SortStableFunc(h.systems, func(a, b *fileSystem) int { return cmp.Compare(b.age, a.age) })
 	return nil
 }
@@ -227,12 +227,12 @@ func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Re
 	return nil
 }
 
-// A guard must not be killed while it thaws a btrfs. btrfs then reads its super block again,
-// and a pending SIGKILL makes that fail. btrfs takes this for damage: the file system is
-// thawed, but read-only until it is mounted again. Nothing in this package kills a guard
-// during a thaw.
-//
 // thaw does not wait for a running probe: the kernel may block the probe until the thaw.
+//
+// A guard must not be killed while it thaws a btrfs. At the thaw, btrfs reads its super block
+// again, and a pending SIGKILL makes that fail. btrfs takes this for damage: the file system is
+// thawed, but read-only until it is mounted again. Nothing in this package kills a guard during
+// a thaw.
 func (h *fsHolding) thaw() error {
 	h.thawing.Store(true)
 	var failed error
@@ -260,9 +260,9 @@ func (h *fsHolding) thaw() error {
 
 // frozenByKernel is called after a thaw was answered with EINVAL. It reports whether the file
 // system is still frozen. If so, the kernel itself has frozen it too, for example for a
-// device-mapper snapshot. In this case some kernels end our freeze, but still answer with
-// EINVAL (thaw_super_locked in fs/super.c). This began in Linux 6.8, and lasted until the middle
-// of 2026. The kernel ends its own freeze later.
+// device-mapper snapshot. In this case, kernels from Linux 6.8 until the middle of 2026 end our
+// freeze, but still answer with EINVAL (thaw_super_locked in fs/super.c). The kernel ends its
+// own freeze later.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
 	return err == nil && frozen
@@ -272,9 +272,9 @@ func (f *fileSystem) frozenByKernel() bool {
 // program thaws and freezes it between two checks, we do not notice.
 const probePause = time.Second
 
-// await polls, since the kernel does not report a thaw. After another program has thawed a
-// file system, we do not thaw it any more: a later freeze belongs to another program, which
-// has to thaw it.
+// await polls, since the kernel does not report a thaw. If another program has thawed a file
+// system, await marks it so that thaw skips it. Otherwise thaw could end a later freeze by
+// another program.
 func (h *fsHolding) await() string {
 	var known []*fileSystem
 	for _, f := range h.systems {

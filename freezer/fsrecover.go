@@ -76,8 +76,9 @@ func thawUnmounted(e *entry) (bool, error) {
 	return false, fmt.Errorf("cannot thaw the %s file system of %s, because it is not mounted here: mount it, and try again: %w", fstype, OneLine(source), failed)
 }
 
-// inUse reports whether a device is in use, for example mounted. If not, it has no frozen file
-// system. It returns an error if it cannot tell, for example in a container with its own /dev.
+// inUse reports whether a device is in use, for example mounted. An unused device has no frozen
+// file system. inUse returns an error if it cannot tell, for example in a container with its
+// own /dev.
 func inUse(source string, dev uint64) (bool, error) {
 	var st unix.Stat_t
 	err := unix.Stat(source, &st)

@@ -50,7 +50,8 @@ const (
 	opThawedByOthers = "thawed by others" // another program has thawed something: msg.Error names it
 )
 
-// lockPause is the pause between two tries to lock the directory of the journals.
+// lockPause is the pause between two tries to lock the directory of the journals. Other short
+// waits use it too.
 const lockPause = 5 * time.Millisecond
 
 // guardMain is the main function of a guard process.
@@ -449,8 +450,7 @@ func (g *guard) state() *State {
 	return &s
 }
 
-// tell sends a message to the requester. If the message says that all is thawed, it also goes
-// to all other connections.
+// tell sends a message to the requester. An opThawed also goes to all other connections.
 func (g *guard) tell(m message) {
 	g.answer(g.requester, m)
 	if m.Op == opThawed {
@@ -460,9 +460,9 @@ func (g *guard) tell(m message) {
 	}
 }
 
-// answer sends an error instead of a message that is too large, so that the other process does
-// not wait for ever. It ignores other errors, because listen reports a closed connection as a
-// separate event.
+// answer sends a message. If the message is too large, answer sends an error instead, so that
+// the other process does not wait for ever. It ignores other failures, because listen reports a
+// closed connection as a separate event.
 func (g *guard) answer(p *packets, m message) {
 	if err := p.send(m, -1); errors.Is(err, ErrOrder) || errors.Is(err, unix.EMSGSIZE) {
 		_ = p.send(fail(opFailed, fmt.Errorf("the answer is too large, use fewer targets: %w", err)), -1)

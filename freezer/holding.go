@@ -8,9 +8,9 @@ import (
 )
 
 // A holding has those targets of an order that a guard freezes and thaws in the same way, for
-// example by signals. An order may need several holdings. The functions of the interface are
-// called in the sequence in which they are declared, by one goroutine at a time. Only await
-// runs beside the others.
+// example by signals. An order may need several holdings. The methods are called in the
+// sequence in which they are declared, by one goroutine at a time. The exception is await: it
+// starts after freeze, and runs beside the others.
 //
 // To add a new kind of target, add a Kind, a case in holdings, a kind of journal entry with
 // its case in undo, and a field in the Report. Some system calls may block for long, for
@@ -22,8 +22,8 @@ type holding interface {
 	// then until release, no file on a disk may be opened: its file system may be frozen.
 	open(h *host) error
 	// prepare refuses what the kernel would refuse. It also does slow work in advance, so that
-	// the freeze is short. It freezes nothing. It may take as long as the disk needs. It is not
-	// called for orders that must freeze at once.
+	// the freeze is short. It freezes nothing. It may take as long as the disk needs. It is
+	// called only if the requester calls Guard.Prepare.
 	prepare(h *host) error
 	// freeze returns when everything is frozen. After an error, a part may be frozen. When ctx
 	// ends, freeze returns the cause of ctx as soon as it can. If the kernel has begun to
@@ -32,13 +32,14 @@ type holding interface {
 	// fails, freeze returns its error.
 	freeze(ctx context.Context, note func(...entry) error, r *Report) error
 	// thaw undoes everything that freeze has done, even if freeze has failed halfway. It is
-	// called again after an error. It neither blocks for long nor needs memory or files.
+	// called again after an error. It opens no files except in /proc and cgroups. The thaw of a
+	// file system may have to wait for the disk.
 	thaw() error
 	// await waits until another program has thawed a part of the holding, and returns a
-	// description of it. It returns "" if the guard cannot notice this before the thaw, or if
-	// it no longer matters because the thaw has begun. It is called when everything is frozen,
-	// in its own goroutine, which may last as long as the process. thaw may run at the same
-	// time, and does not wait for it.
+	// description of it. It returns "" if this kind of holding cannot be watched, or if our own
+	// thaw has begun. await is called when everything is frozen, in its own goroutine, which
+	// may last as long as the process. thaw may run at the same time, and does not wait for
+	// await.
 	await() string
 	// finish is called after the thaw. It closes what other programs may wait for, such as
 	// mount points. It returns a description of what another program had thawed before; empty

@@ -183,8 +183,7 @@ func (h *hooks) freeze(ctx context.Context, id string, order uint64, action stri
 	if err != nil {
 		return nil, err
 	}
-	// The file name is unique. Each hook, and each process that it starts, has this name in
-	// its environment. So the name shows to which run a process belongs.
+	// The file name must be unique, because it also marks the processes of this run: see mark.
 	r.path = filepath.Join(h.state, fmt.Sprintf("%d-%d%s", order, time.Now().UnixNano(), hooksSuffix))
 	if r.file, err = createLocked(r.path, append(first, '\n')); err != nil {
 		return nil, fmt.Errorf("record which hooks have begun: %w", err)
@@ -279,7 +278,7 @@ func (r *hookRun) noteGroup(group int) {
 
 // killRunningHook kills the hook that was running when its executor was killed, with all
 // processes that it has started in its process group. Otherwise that hook could pause an
-// application that was just told to continue.
+// application after the "thaw" hooks have told the application to continue.
 func (r *hookRun) killRunningHook() {
 	if r.group == 0 {
 		return

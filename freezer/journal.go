@@ -86,7 +86,7 @@ type entry struct {
 	kind  string
 	pid   int32
 	start uint64
-	inode uint64
+	inode uint64 // of a cgroup; for a file system, its device number
 	path  string
 	nanos int64 // the time, for entrySince and entryUntil
 
@@ -324,8 +324,8 @@ func Dir() string {
 }
 
 // records reads the journals in a directory, and leaves out damaged ones and those of dead
-// guards. The guards may be in any pid namespace. Other namespaces matter because cgroups and
-// file systems are shared between them.
+// guards. It includes guards in other pid namespaces, because all namespaces share cgroups and
+// file systems.
 func records(dir string) ([]record, error) {
 	all, err := journals(dir)
 	return slices.DeleteFunc(all, func(r record) bool { return r.lost || r.damaged }), err

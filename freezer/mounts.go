@@ -98,7 +98,7 @@ func findMount(mounts []mount, fd int) (m *mount, position int, root bool, err e
 		return nil, 0, false, errors.New("find the mount: the kernel is older than 5.8")
 	}
 	i := slices.IndexFunc(mounts, func(m mount) bool { return uint64(m.id) == st.Mnt_id })
-	if i < 0 { // in a chroot, only the number of an outside mount is known
+	if i < 0 { // mountinfo leaves out mounts outside our chroot: only the device number is known
 		return &mount{dev: unix.Mkdev(st.Dev_major, st.Dev_minor)}, 0, false, nil
 	}
 	position = slices.IndexFunc(mounts, func(m mount) bool { return m.dev == mounts[i].dev })

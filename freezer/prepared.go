@@ -52,11 +52,10 @@ func (p *Prepared) Freeze(ctx context.Context) (text string, err error) {
 // Renew restarts the lease. It returns at once, and may be called at any time.
 func (p *Prepared) Renew() { p.guard.Renew() }
 
-// Thaw thaws, and waits for it. An error means that the guard could not thaw everything
-// ([ErrNotThawed]), or that it was killed and no other process could thaw everything so far
-// ([ErrGuardLost]). The Executor keeps trying until Done is closed. Once Done is closed, Thaw
-// returns the result of Err if that is an [ErrNotThawed], and nil otherwise. So the loss of the
-// guard alone is then no error.
+// Thaw thaws, and waits for it. An error means that something may still be frozen: the guard
+// could not thaw it ([ErrNotThawed]), or the guard was killed and recovery has failed so far
+// ([ErrGuardLost]). The Executor keeps trying until Done is closed. After that, the only
+// possible error is ErrNotThawed. A killed guard is no error once everything is thawed.
 func (p *Prepared) Thaw() error { return p.thaw(thawPatience) }
 
 func (p *Prepared) thaw(patience time.Duration) error {
@@ -154,7 +153,8 @@ func (p *Prepared) String() string {
 }
 
 // thawFromJournal thaws what the guard's journal lists. It tries again until the journal is
-// removed or the Executor is closed, and reports whether everything is thawed.
+// removed and Recover succeeds for all other journals too, or until the Executor is closed. It
+// reports whether everything of this order is thawed.
 func (p *Prepared) thawFromJournal() (thawed bool) {
 	x := p.executor
 	for {

@@ -80,10 +80,10 @@ func Recover(dir string) (done []Recovered, err error) {
 	return done, err
 }
 
-// recoverOne undoes one journal if its guard has ended. The result is nil if another process
-// has removed the journal, if its guard is alive, or if this call has thawed nothing and only
-// processes of another pid namespace are left. If this call removes the journal, the result is
-// not nil, even if nothing was left to thaw.
+// recoverOne undoes one journal if its guard has ended. It returns nil, nil if there is nothing
+// to do: the guard is alive, another process has removed the journal, or the journal has only
+// processes of another pid namespace left. If this call removes the journal, the result is not
+// nil, even if nothing was left to thaw.
 func recoverOne(path string) (*Recovered, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, os.ErrNotExist) {
@@ -150,7 +150,7 @@ func hasLiveGuard(f *os.File) bool {
 	if err != nil || rec.Boot != bootID() || rec.foreign() {
 		return false
 	}
-	return checkProc() != nil || rec.Guard.alive() // an older version has no such lock
+	return checkProc() != nil || rec.Guard.alive() // a guard of an older version takes no such lock
 }
 
 // undo undoes the entries of a journal in reverse order. The result left has the entries that

@@ -320,8 +320,8 @@ func (g *Guard) thawForDeadGuard(refusal error) error {
 	return ErrGuardLost
 }
 
-// thawForUnseenGuard is thawForDeadGuard for a guard in another pid namespace. Only its journal
-// shows that it has ended.
+// thawForUnseenGuard is thawForDeadGuard for a guard that has no pid in our namespace. Only its
+// journal shows that it has ended.
 func (g *Guard) thawForUnseenGuard() error {
 	for until := time.Now().Add(guardPatience); ; time.Sleep(lockPause) {
 		_, err := Recover(g.dir)
@@ -383,9 +383,10 @@ func (g *Guard) Prepare(ctx context.Context, o Order) error {
 
 // Freeze carries out an order. It freezes everything or nothing, unless the order allows a
 // partial freeze. After an error nothing is frozen, unless the error is also [ErrNotThawed].
-// After an error, the Report may list the processes that did not stop. The error is
+// After an error, the Report may list the processes that did not stop. The usual errors are
 // [ErrOrder], [ErrNoTarget], [ErrSelf], [ErrHeld], [ErrUnstoppable], [ErrRestless],
-// [ErrGuardLost], an error of file systems, or the context's. A guard freezes once.
+// [ErrDeadline], [ErrGuardLost], those of file systems, and the context's. A guard freezes
+// once.
 func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 	if err := o.Validate(); err != nil {
 		return Report{}, err
@@ -448,7 +449,7 @@ func (g *Guard) Extend(timeout time.Duration) (State, error) {
 
 // Renew restarts the Lease of an order: it tells the guard that the requester still works. It
 // does not wait. If the socket's buffer is full, the guard has earlier renewals to read, so
-// this one is dropped. If the guard has ended, Done is closed.
+// this one is dropped. To learn whether the guard has ended, use Done.
 func (g *Guard) Renew() { _ = g.sock.trySend(message{Op: opRenew}) }
 
 // State asks the guard what it holds.
@@ -487,9 +488,9 @@ func (g *Guard) Err() error {
 	}
 }
 
-// abandon closes the connection to a guard that does not end in time. The guard thaws when it
-// can, and no caller waits for it: with staysFrozen set, Close closes both directions of the
-// socket, so Done is closed at once.
+// abandon closes the connection to a guard that does not end in time. The guard still thaws
+// when it can. abandon sets staysFrozen only to make Close shut down both directions of the
+// socket, so that Done is closed at once.
 func (g *Guard) abandon() {
 	g.staysFrozen.Store(true)
 	g.Close()

@@ -112,9 +112,9 @@ func (s *scope) sessionExists(sid int) bool {
 // isListed reports whether the order lists a process by its pid.
 func (s *scope) isListed(pid int32) bool { return slices.Contains(s.listed, pid) }
 
-// keepsOrphans reports whether a child still belongs to the target when its parent has ended,
-// as in a machine or a session. If a parent has ended during a pass over the process table,
-// only another pass can find such a child.
+// keepsOrphans reports whether a child still belongs to the target when its parent has ended.
+// That is true if the target is the machine or a session. If a parent has ended during a pass
+// over the process table, only another pass can find such a child.
 func (s *scope) keepsOrphans() bool { return s.machine || len(s.sessions) > 0 }
 
 // tableEntry is a process that a pass over the process table has found.

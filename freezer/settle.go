@@ -15,7 +15,8 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 	waiting := members
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		if !w.sampleStopped(waiting) && time.Since(waiting[0].signalled) < w.order.patience() {
-			// Checking all of them would take processor time that they need to stop.
+			// Some still run. Checking all members now would take the processor time that they
+			// need to stop.
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}

@@ -11,7 +11,8 @@ import (
 )
 
 // Survey lists the processes that would be frozen if this process gave the order now. It
-// freezes nothing. The caller only needs permission to see the processes.
+// freezes nothing. The caller needs permission to see the processes, and to write to
+// cgroup.freeze of each cgroup in the order.
 func Survey(o Order) ([]Process, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -73,9 +74,9 @@ const ActionDryRun = "-dry-run"
 const maxSurvey = 800
 
 // Survey returns a short text that says what an order would freeze on this host now. action
-// may end in [ActionDryRun]. If Prepare would refuse the order, Survey returns the same error.
-// But it finds only the errors that can be found without starting a guard. Nothing is frozen,
-// and no hook is run. If the kernel does not answer, Survey returns when ctx ends.
+// may end in [ActionDryRun]. Survey returns most of the errors of Prepare. It starts no guard,
+// and does not check whether another guard holds a cgroup. Nothing is frozen, and no hook is
+// run. If the kernel does not answer, Survey returns when ctx ends.
 func (x *Executor) Survey(ctx context.Context, action string, spec []byte) (string, error) {
 	var text string
 	var err error

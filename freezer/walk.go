@@ -19,7 +19,7 @@ import (
 //
 // A process gets SIGSTOP only after its parent has stopped, so that no frozen parent sees a
 // child stop (WUNTRACED, waitpid(2)). A process is continued before its parent. SIGCONT takes
-// effect before kill(2) returns, so the thaw need not check the processes.
+// effect before kill(2) returns, so the thaw need not wait for the processes.
 //
 // Invariant: batches has all processes that were ever signalled, and the journal lists them
 // all.
@@ -91,7 +91,7 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 // A process may fork and end during a pass. But pids grow, and the table is read in ascending
 // order, so the pass normally still comes to the child. It can miss the child only in two
 // cases: the parent ended after its pid was listed and before its state was read, or pids have
-// wrapped around. In both cases stopAll makes another pass.
+// wrapped around. In both cases stopAll makes another pass, if the target keeps orphans.
 func (w *processHolding) stopAll(ctx context.Context) error {
 	w.until = time.Now().Add(w.order.within())
 	w.alive = map[int32]*member{}
@@ -220,8 +220,8 @@ func (w *processHolding) pass() (fresh []*member, settled bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	// The members were left out of the table. If one has ended, its pid may have been reused
-	// during the pass.
+	// The pass has skipped the pids of members. If a member has ended, a new process may have
+	// its pid, and the pass has skipped that process too.
 	dead, wrapped := w.dropKilled(), w.keepsOrphans() && after < before
 	fresh, settled, err = w.selectNew(table)
 	switch {

@@ -42,9 +42,9 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 		case again:
 			continue
 		case v == Unknown:
-			// The server is silent, or does not support death notices and the process is
-			// alive. The next question uses a new socket, which gets a new route. A
-			// subscription of the old socket is lost.
+			// No answer. Either the server is unreachable, or the process is alive and the
+			// server has made no subscription. The next question uses a new socket, which gets
+			// a new route. A subscription of the old socket is lost.
 			i.close()
 			try++
 		}
@@ -87,9 +87,9 @@ func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	if _, err := conn.Write(appendQuestion(nil, i.pid, i.host, IfDead|wantNotice, i.birth)); err != nil {
 		return Unknown, false
 	}
-	// If the process ends just now, the notice may arrive before the answer that announces it.
-	// A notice alone is ignored: very old servers may send the same text as their answer to
-	// each question.
+	// If the process ends just now, the notice may overtake the answer with the birth, so
+	// accept both orders. A notice without such an answer is ignored: very old servers may
+	// answer each question with the text of a notice.
 	noticed := false
 	var buf [maxDatagram]byte
 	for {

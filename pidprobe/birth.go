@@ -11,12 +11,13 @@ import (
 
 // A birth is a text that distinguishes a process from others with the same pid. Servers send it
 // to clients. It has the start time in clock ticks, and a hash of the boot id, the pid
-// namespace and the time namespace in which the ticks and the pid are valid.
+// namespace and the time namespace. The ticks and the pid are valid only within these three.
 //
 //	1195000.9f3c21aa
 //
 // The client sends it back unchanged. A server compares the start times only if the hash is its
-// own. In another time namespace (time_namespaces(7)), the same process has another start time.
+// own, because the same process has another start time in another time namespace
+// (time_namespaces(7)).
 
 // maxBirth is the length of the longest birth, in bytes.
 const maxBirth = 20 + 1 + 8

@@ -8,6 +8,9 @@
 // holds nothing and never runs again. If only the first thread has ended, and other threads
 // still run, the process is alive, although ps shows it as defunct.
 //
+// Except in [Locate], all pids are those of our own pid namespace. A node that checks the
+// processes of a host must run in the host's pid namespace.
+//
 // # Only a certain death counts
 //
 // On [Dead], callers free a lock or kill a command. So everything uncertain is [Unknown], the
@@ -40,9 +43,6 @@
 // client learns of the death up to a second later, as by polling. The same is true if the
 // server was restarted, has too many subscriptions, or is IPC::Locker's own.
 //
-// All pids are those of our own pid namespace. A node that checks the processes of a host must
-// run in the host's pid namespace.
-//
 // # macOS and FreeBSD
 //
 // There, [Check] and [Await] use sysctl(3) and kqueue(2), and start times are in microseconds.
@@ -52,8 +52,8 @@
 //
 // A process is reported dead at most once for each [Watcher.Watch], and never while it lives.
 // [Signal] reaches the intended process or none. The server sends at most one answer for each
-// question, to the address that the question came from. The answer's length is at most the
-// length of the question, plus that of the server's host name, plus a few bytes. If the question
-// asks for a notice of the death, the server may later send one more datagram, which is about as
-// long as an answer.
+// question, to the address that the question came from. An answer is longer than its question
+// by at most the server's host name, a birth, and a few bytes. If the question asks for a
+// notice of the death, the server may later send one more datagram, which is about as long as
+// an answer.
 package pidprobe

@@ -46,7 +46,7 @@ func sourceOf(addr netip.Addr) (key sourceKey) {
 }
 
 // bucket is a token bucket. The field tokens has the number of tokens at the time in the field
-// at. The zero value is a full bucket.
+// at. The zero value was empty at time 0, and has filled since: see limiter.allow.
 type bucket struct {
 	tokens float64
 	at     time.Duration
@@ -56,9 +56,8 @@ func newLimiter(rate, sourceRate int) *limiter {
 	return &limiter{rate: float64(rate), sourceRate: float64(sourceRate), seed: maphash.MakeSeed()}
 }
 
-// allow reports whether a question may be answered. The parameter now is the time since a
-// fixed moment. An unused bucket counts as empty at that moment. So the moment must be long
-// enough ago for the bucket to have filled.
+// allow reports whether a question may be answered. now is the time since a fixed moment. That
+// moment must be long ago, so that an unused bucket is full.
 func (l *limiter) allow(now time.Duration, from sourceKey) bool {
 	if l.rate <= 0 && l.sourceRate <= 0 {
 		return true

@@ -10,10 +10,9 @@ import (
 )
 
 // Locate finds a process by its pid in a pid namespace below ours, such as a container's. The
-// parameter namespace identifies that pid namespace. If a process there calls [Here], it is
-// the part of the result after the slash. The returned process has its pid in our namespace.
-// The error is [ErrDead] if no process of the namespace has that pid, and [ErrUnsure] if
-// Locate cannot tell.
+// parameter namespace is the inode number of that pid namespace, which [Here] returns there
+// after the slash. The returned process has its pid in our namespace. The error is [ErrDead] if
+// no process of the namespace has that pid, and [ErrUnsure] if Locate cannot tell.
 func Locate(p Process, namespace string) (Process, error) {
 	switch {
 	case p.PID < 1:
@@ -76,8 +75,8 @@ func Locate(p Process, namespace string) (Process, error) {
 	return p, ErrDead
 }
 
-// inOurTime reports whether a process has the same time namespace as we have. If not, the same
-// process has another start time there (time_namespaces(7)).
+// inOurTime reports whether a process is in our time namespace (time_namespaces(7)). Start
+// times that were read in different time namespaces cannot be compared.
 func inOurTime(pid string) bool {
 	var ours, its unix.Stat_t
 	if err := unix.Stat("/proc/self/ns/time", &ours); err != nil {

@@ -137,9 +137,8 @@ func (s *subscriptions) room(from sourceKey, p Process) bool {
 		return false
 	}
 	if s.watcher == nil {
-		// Without a pidfd, the watcher checks the process only twice a second. Twice a second
-		// is enough, since clients ask once a second. So the watcher gets no function for
-		// warnings.
+		// Without a pidfd, the watcher checks the process only twice a second. That needs no
+		// warning, since clients ask only once a second.
 		w, err := NewWatcher(s.ended, nil)
 		if err != nil {
 			return false // out of descriptors or memory for now

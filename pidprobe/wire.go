@@ -47,8 +47,8 @@ const (
 )
 
 const (
-	// maxDatagram is the longest question, in bytes. No client sends longer ones, and the
-	// server ignores them.
+	// maxDatagram is the longest question, in bytes. No client sends a longer one. The server
+	// ignores longer datagrams.
 	maxDatagram = 512
 	// maxHost is the longest host name, in bytes. DNS and the kernel do not allow longer ones.
 	maxHost = 255

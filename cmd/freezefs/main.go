@@ -79,7 +79,7 @@ func freeze(ctx context.Context, o *options) int {
 	if err != nil {
 		return undo(guard, err)
 	}
-	state.Detached = o.order.Detach // true once this process has ended
+	state.Detached = o.order.Detach // print the state as it will be once this process has ended
 	printed := make(chan error, 1)
 	go func() { printed <- printFrozen(o, &report, &state) }()
 	blocked := make(chan struct{}) // closed when outputPatience has passed after a signal
@@ -105,8 +105,8 @@ func freeze(ctx context.Context, o *options) int {
 	return undo(guard, err)
 }
 
-// undo thaws everything if the user could not be told that it is frozen. err is the reason, or
-// nil after a signal.
+// undo thaws everything, because the user could not be told about the freeze. err says why, and
+// is nil if a signal was the cause.
 func undo(guard *freezer.Guard, err error) int {
 	if late := guard.Thaw(); late != nil {
 		return program.Complain(late)

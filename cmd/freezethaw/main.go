@@ -137,7 +137,8 @@ func freeze(o *options) int {
 	return exit.Code
 }
 
-// interrupted ends like a program that a signal has killed.
+// interrupted returns the exit status of a program that sig has killed. After SIGINT at a
+// terminal, it ends this process by SIGINT instead.
 func interrupted(sig syscall.Signal) int {
 	if sig == syscall.SIGINT && job.HasTerminal() {
 		job.Interrupt()

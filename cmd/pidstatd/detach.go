@@ -71,8 +71,8 @@ func detach(conn *net.UDPConn, args []string) error {
 	return cmd.Process.Release()
 }
 
-// detached reports whether this is the background process. If so, the result parent is a pipe.
-// The process that started this one reads from it.
+// detached reports whether this is the background process. If so, parent is the pipe to the
+// foreground process, which waits for "ready" or an error.
 func detached() (parent *os.File, ok bool) {
 	if os.Getenv(detachedEnv) == "" {
 		return nil, false

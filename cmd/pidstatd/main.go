@@ -135,8 +135,7 @@ func (o *options) newServer(conn *net.UDPConn) (*pidprobe.Server, error) {
 
 // serve answers until the context ends. It calls ready when it has begun.
 func (o *options) serve(ctx context.Context, s *pidprobe.Server, log *log.Logger, ready func()) int {
-	// Questions that have arrived before this are in the socket's buffer, and get an answer
-	// too.
+	// It is safe to call ready before Serve: early questions wait in the socket's buffer.
 	log.Printf("serving on %v", s.Addr())
 	ready()
 	ctx, cancel := context.WithCancel(ctx)
@@ -153,8 +152,9 @@ func (o *options) serve(ctx context.Context, s *pidprobe.Server, log *log.Logger
 	return exitOK
 }
 
-// logCounters logs the server's counters. With --debug it logs all of them, once a second.
-// Otherwise it logs only how many questions were over the limits, once a minute.
+// logCounters logs the server's counters when they have changed. With --debug it logs all of
+// them, once a second. Otherwise it logs only how many questions were over the limits, once a
+// minute.
 func (o *options) logCounters(ctx context.Context, s *pidprobe.Server, log *log.Logger) {
 	every := time.Minute
 	if o.debug {

@@ -53,8 +53,8 @@ type deathSource interface {
 }
 
 // watch is the main function of the background process. It writes isReady or an error to the
-// pipe ready. It begins to watch when the other end of the pipe named started is closed: from
-// then on the command runs.
+// pipe ready. It then waits for the end of file on the pipe started, which means that the
+// command runs, and begins to watch.
 func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser, started io.Reader, log *log.Logger) int {
 	fail := func(err error) int {
 		// The prefix tells the process that started us which error this is.
@@ -145,8 +145,8 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 	}
 }
 
-// endAll signals all processes of a command, once a second. After the first process has ended,
-// it sends the signal only roundsAfterEnd more times, because some processes ignore it, for
+// endAll signals all processes of a command, once a second. After fg has ended, endAll sends
+// the signal only roundsAfterEnd more times, because some processes ignore the signal, for
 // example under nohup.
 func (t *task) endAll(fg pidprobe.Process, all *job.Foreign, log *log.Logger) int {
 	for rounds := 0; rounds < roundsAfterEnd; time.Sleep(signalInterval) {

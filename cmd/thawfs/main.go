@@ -114,8 +114,9 @@ func run(args []string) int {
 	case o.dryRun:
 		return thaw(o, o.mounts, wouldThaw)
 	}
-	// File systems that were frozen together also thaw together. So find out which ones are
-	// frozen before the first thaw. With only one file system, this makes no difference.
+	// File systems that were frozen together also thaw together. So the first thaw may make a
+	// later one fail with ErrNotFrozen. That is no error if the file system was frozen when
+	// thawfs began.
 	frozen := map[string]bool{}
 	if len(o.mounts) > 1 {
 		for _, m := range o.mounts {
