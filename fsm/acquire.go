@@ -140,7 +140,7 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	c := m.addWait(w)
 	if r.Reason, r.Locks = m.deadlock(c); r.Reason != "" && a.NoDeadlock {
 		m.remove(c)
-		m.grantWaiters() // there are none, but this empties the list of dirty locks
+		m.grantWaiters() // grants nothing here, but empties m.dirty
 		r.Code = Deadlocked
 		return
 	}
@@ -239,8 +239,8 @@ func (m *Machine) blocker(names []string) string {
 	return ""
 }
 
-// obstacle returns the owner that a request has to wait for. If a pause applies to the request
-// and none of its locks is held, that is the owner that stands for the pause.
+// obstacle returns the owner that a request has to wait for. If a pause applies to the request and
+// none of its locks is held, it returns a placeholder such as [OwnerPaused].
 func (m *Machine) obstacle(a Acquire) string {
 	held := func(name string) bool { l := m.locks[name]; return l != nil && l.holders.head != nil }
 	if owner := m.pauseOwner(a.Locks, a.Process); owner != "" && !slices.ContainsFunc(a.Locks, held) {

@@ -84,19 +84,20 @@ type Acquire struct {
 	Extras
 }
 
-// Release ends holds and waits of a claimant. With Fence it ends only the hold with that
-// fence, or gets NotHeld if this hold has already ended. Owner and ID must match the hold if
-// they are set. With Fence, the hold ends even if Locks name none of its locks. Without Fence
-// it ends all holds and waiters of Owner on Locks, except suspended holds. Without Fence but
-// with ID, it ends only those with that ID. After that, every Acquire of this claimant that
-// has a Turn gets Superseded, as long as the table remembers the claimant (see the package
-// comment).
+// Release ends holds and waiters of a claimant.
+//
+// With Fence it ends only the hold with that fence, even if Locks name none of its locks. Owner
+// and ID must match the hold if they are set. The result is NotHeld if the hold has already ended.
+//
+// Without Fence it ends all holds and waiters of Owner on Locks, except suspended holds. If ID is
+// set, it ends only those with that ID. Every later Acquire of this claimant that has a Turn then
+// gets Superseded, as long as the table remembers the claimant (see the package comment).
 type Release struct {
 	Owner string
 	ID    RequestID
 	Locks []string
 	Fence Fence
-	Exit  Exit // of the run, if the hold is one; needs [FormatRuns]
+	Exit  Exit // how the command ended, if the hold is a run; needs [FormatRuns]
 }
 
 // Withdraw undoes the Acquire with this Ask, because its client has gone. A waiter leaves the
@@ -123,9 +124,9 @@ type ProcessGone struct {
 	Tickets []Ticket
 }
 
-// Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach,
-// the hold takes the Ask of this proposal. So the owner's present connection learns when the
-// hold ends.
+// Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach, the
+// hold takes the Ask of this proposal, so that the hold's events reach the owner's present
+// connection.
 type Renew struct {
 	Owner  string
 	Fence  Fence

@@ -10,16 +10,17 @@ import (
 // not reached count as able to end. So a huge deadlock may be missed, but none is invented.
 const maxSearch = 8192
 
-// step is a node in the graph of a search. It is stuck if enough of the steps that it depends on
-// are stuck.
+// step is a node in the graph of a search for a deadlock. A step is stuck if the statement at its
+// stepKind is true. That is the case if enough of the steps that it depends on are stuck. A step
+// that is not stuck is free.
 type step struct {
 	stepKey
-	need     int     // how many are enough
+	need     int     // how many of the steps in on must be stuck for this step to be stuck
 	on       []*step // the steps that it depends on
 	users    []*step // the steps that depend on it
-	stuck    int     // how many of the steps that it depends on are not yet known to be free
+	stuck    int     // how many of the steps in on are not yet known to be free
 	expanded bool
-	from     *step // on the shortest path from the new waiter
+	from     *step // the previous step on the shortest path from the new waiter
 }
 
 type stepKey struct {
@@ -48,7 +49,8 @@ func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 		return "", nil // no hold depends on this waiter
 	}
 	steps := m.explore(c)
-	// All steps begin as stuck. Those that lack enough stuck causes are freed, until none is left.
+	// Assume that every step is stuck. Free each step that has too few stuck causes, and repeat
+	// until nothing changes.
 	free := slices.DeleteFunc(slices.Clone(steps), (*step).isStuck)
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {
@@ -96,8 +98,8 @@ func (m *Machine) explore(c *claim) []*step {
 	return steps
 }
 
-// causes passes the steps that a step depends on to add, until add returns false. It returns how
-// many of them must be stuck for this step to be stuck.
+// causes calls add for each step that s depends on; long lists stop when add returns false. It
+// returns how many of these steps must be stuck for s to be stuck.
 func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
@@ -180,7 +182,7 @@ func describeCycle(root *step) (text string, locks []string) {
 	}
 }
 
-// addInner enters a waiter in the index of the holds that it has inherited.
+// addInner enters a waiter in Machine.inner, under each hold that its request names in Inside.
 func (m *Machine) addInner(c *claim) {
 	for _, o := range c.wait.Request.Inside {
 		if i, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {

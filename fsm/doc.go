@@ -27,8 +27,8 @@
 //  2. Other claimants use one of the locks with another number of slots: the request is
 //     refused. A refusal changes nothing.
 //  3. The claimant already waits for exactly the same (locks in the same order, choice, mode,
-//     slots, priority, once), and Block is set. The waiter keeps its place, and takes Ask,
-//     limit, lease, process and autounlock from the new request.
+//     slots, priority, once, retry), and Block is set. The waiter keeps its place, and takes
+//     Ask, limit, lease, process and autounlock from the new request.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
 //     their queues, and lose their places. (Waits for other locks stay: an owner without
 //     request ids may well wait for different locks over different connections.) Then the
@@ -43,15 +43,18 @@
 // # Queues
 //
 // Every lock has one queue, which is first come, first served, apart from priorities. Only the
-// head may be granted. A new request waits behind the queue, even if it could share the lock with the
-// holders. All queues share one sequence of tickets, so all have the same order. A waiter for
-// [Any] is in the queues of all its locks. It can be granted a lock if it is at the head of
-// this lock's queue and fits, which means that the lock's holders leave room for it. If there
-// are several such locks, it gets the first in its own order of preference. It leaves the
-// other queues in the same step. A waiter of [All] is granted when it is at the head of all
-// its queues and fits in each; until then it keeps those behind it waiting. All queues have
-// the same order, so there is no deadlock. An All request gets one hold with one fence. If the
-// hold is ended under one of its lock names, it ends for all its locks.
+// head may be granted. A new request waits behind the queue, even if it could share the lock with
+// the holders. All queues share one sequence of tickets, so all have the same order.
+//
+// A waiter for [Any] is in the queues of all its locks. It can be granted a lock if it is at the
+// head of this lock's queue and fits, which means that the lock's holders leave room for it. If
+// there are several such locks, it gets the first in its own order of preference. It leaves the
+// other queues in the same step.
+//
+// A waiter for [All] is granted when it is at the head of all its queues and fits in each. Until
+// then it keeps those behind it waiting. Such waiters cannot deadlock each other, because all
+// queues have the same order. An All request gets one hold with one fence. If the hold is ended
+// under one of its lock names, it ends for all its locks.
 //
 // A command is carried out in three steps. First, the command ends holds and waiters. Second,
 // all waiters that can be granted are granted. Third, the command's result is made. So
@@ -66,29 +69,30 @@
 //
 // # Runs
 //
-// A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a
-// lock ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
-// released with ExitNotRun, leaves no run. Without Once, only the 2,048 locks with the latest runs
-// are remembered.
+// A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
+// ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
+// released with ExitNotRun, leaves no run. Of the locks never requested with Once, at most 2,048
+// keep their runs: those that ran last.
 //
-// Once is a window of time before the request. The request is Skipped if a run with Once began
-// in that window, or after it. A new grant may still be undone. So a request with Block waits
-// until that run has ended, or until a [Renew] has shown that its command runs ([SureAfter]).
-// With Retry, only a run that has ended with status 0 counts. A request with a Turn above 1
-// is never skipped for its own earlier grant, whose lease or limit has passed unseen.
+// Once is a window of time before the request. The request is Skipped if a run with Once began in
+// that window, or after it. With Retry, only a run that has ended with status 0 counts. A client
+// may still undo a new grant, so a request with Block is not skipped for it at once. The request
+// waits until that run has ended, or until a [Renew] has shown that its command runs
+// ([SureAfter]). A request with a Turn above 1 is never skipped for its own earlier grant: that
+// hold ended, by its lease or limit, before the client heard of it.
 //
-// Now loses the idle time before an election, so these spans are also measured in Unix time,
-// which the leader writes into each entry. The longer of the two spans counts. The table forgets
-// a lock's runs with Once only when their window has passed. It refuses a new lock with Once if it
-// would have to remember more than 16,384.
+// The table's clock (see Time) loses the idle time before an election. So the age of a run is also
+// measured in Unix time, which the leader writes into each entry. The larger of the two ages
+// counts. The table forgets a lock's runs with Once only when their window has passed. It refuses
+// Once for a new lock if it would have to remember more than 16,384 such locks.
 //
 // # Deadlocks
 //
 // A request names the holds under which its client runs ([Extras].Inside). The table assumes that
-// such a hold lasts until the request is granted. When the request is queued, the table looks
-// for a cycle of holds and waiters that goes through the request, and from which none can escape.
-// It considers modes, slots, choices and the order of the queues, but no time limits. The result
-// describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
+// such a hold lasts until the request is granted. When the request is queued, the table looks for
+// a cycle of holds and waiters through the request, in which no hold can end and no waiter can be
+// granted. It considers modes, slots, choices and the order of the queues, but no time limits. The
+// result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
 // # Disconnected nodes
 //
@@ -110,8 +114,8 @@
 // refused, so that a saved job cannot run twice. A [Break], a Release by the fence alone, a
 // limit or an order ends it.
 //
-// If the lock cannot be kept, the job must go on running. So the hold is suspended first, and
-// the job is ended after that. The program that ends it may die in between; so a second
+// The hold is suspended first, and the job is ended after that, so that the job can go on running
+// if the Suspend fails. The program that ends the job may die between these steps. So a second
 // Suspend, with Ended, says that the job has ended.
 //
 // [Resume] gives the locks to a new holder. It is refused until the job has ended. In one step

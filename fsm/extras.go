@@ -20,8 +20,8 @@ type Extras struct {
 	NoDeadlock bool    // answer Deadlocked instead of closing a cycle
 }
 
-// Outer names a hold that a request has inherited. The fence alone is not enough, because the
-// hold may belong to another cluster.
+// Outer names a hold that a request has inherited: the client runs inside the command of that
+// hold. The fence alone is not enough, because the hold may belong to another cluster.
 type Outer struct {
 	Fence Fence
 	ID    RequestID
@@ -82,8 +82,9 @@ func WithoutRuns(c Command) (Command, error) {
 	return c, nil
 }
 
-// Aged returns a command that has been delayed by some time. A request with Once counts from the
-// moment when its client began to ask, so each node that keeps it must add to its Age.
+// Aged returns c with a delay added to its Age, if c is a request with Once. The window counts
+// from the moment when the client began to ask, so each node that delays the request must call
+// Aged.
 func Aged(c Command, by Millis) Command {
 	if a, ok := c.(Acquire); ok && a.Once != 0 {
 		a.Age += by

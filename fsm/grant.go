@@ -156,7 +156,7 @@ func (m *Machine) end(c *claim, cause Cause, exit Exit) {
 
 func (m *Machine) endHold(c *claim, cause Cause, by string) { m.endRun(c, cause, by, ExitUnknown) }
 
-// endRun is endHold for a hold whose command may have reported its end.
+// endRun is endHold with the exit status of the hold's command, which may be ExitUnknown.
 func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	m.remove(c)
 	e := m.holdEvent(EventReleased, c.hold)

@@ -22,8 +22,8 @@ type Hold struct {
 	Run        *Start      // nil unless the hold is a run
 }
 
-// Wait is a queued request; like Hold, never changed once in the table. Since, the priority and
-// Ticket decide its place in each of its queues.
+// Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
+// each queue follows from the fields Since, Request.Priority and Ticket.
 type Wait struct {
 	Ticket  Ticket
 	Ask     Ask
@@ -45,7 +45,7 @@ type Node struct {
 // its methods return are immutable and stay valid.
 type Machine struct {
 	now    Millis
-	format uint64 // that the cluster uses
+	format uint64 // the format that the cluster uses
 
 	// The last fence, ticket and incarnation that were given out. They only grow.
 	fence       Fence
@@ -53,8 +53,8 @@ type Machine struct {
 	incarnation Incarnation
 
 	locks     map[string]*lock // exactly those that are held or waited for
-	holds     pagedList[Hold]  // by fence
-	waits     pagedList[Wait]  // by ticket
+	holds     pagedList[Hold]  // the key is the fence
+	waits     pagedList[Wait]  // the key is the ticket
 	asks      map[Ask]*claim   // for each request of a node: the hold or waiter that it has now
 	hosts     map[string]*host // autounlock claims by host and pid
 	sessions  []*session       // open incarnations, sorted by number, lowest first

@@ -221,9 +221,9 @@ type OrderReport struct {
 	Cause ThawCause // with PartThawed: why the node has thawed
 }
 
-// OrderEnd ends an order, so that its nodes thaw. There are three reasons. The user that By
-// names has asked for it (OrderThawed). The requester of the order has gone (OrderRequester).
-// The node that By names no longer asks the leader about the order (OrderNodeAway).
+// OrderEnd ends an order, so that its nodes thaw. Reason is one of three values. OrderThawed: the
+// user By has asked for the thaw. OrderRequester: the requester of the order has gone.
+// OrderNodeAway: the node By has stopped asking the leader about the order.
 type OrderEnd struct {
 	Order  OrderID
 	By     string

@@ -142,8 +142,8 @@ func (l *orders) remember(o *Order) {
 	}
 }
 
-// eachOrder calls f for some of the open orders: those for which concerns(order) is true. The
-// orders are sorted by id. f may end other orders.
+// eachOrder calls f, in the order of the ids, for each open order for which concerns returns true.
+// f may end other orders.
 func (m *Machine) eachOrder(concerns func(*Order) bool, f func(*Order)) {
 	if !slices.ContainsFunc(m.orders.open, concerns) {
 		return // nearly always

@@ -7,8 +7,8 @@ const (
 	Done       Code = iota // done, or there was nothing to do; a repeated Acquire: its hold or waiter has ended
 	Granted                // Fence and Locks say what is held
 	Queued                 // Ticket and Place give the place in the queue
-	Busy                   // not granted and not queued; Owner has the lock
-	NotHeld                // a command with a Fence: that hold has ended, or is suspended (then Reason says so)
+	Busy                   // not granted and not queued; Owner says who is in the way
+	NotHeld                // a command with a Fence: that hold has ended, or is suspended (then Reason says so); Unpause: no such pause
 	Refused                // Reason says why, in words for the user
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
 	Stale                  // Ask.Seq was answered and forgotten: a late duplicate
@@ -26,7 +26,7 @@ type Result struct {
 	Code   Code
 	Fence  Fence    // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0
 	Locks  []string // Granted, Renew, Suspend: held locks; Queued, Deadlocked: those in Reason; Release, Break: released locks, at most 1024 names and 64 KiB together
-	Owner  string   // after the command: holder or first waiter of the first busy lock named; empty if none
+	Owner  string   // after the command: holder or first waiter of the first busy lock named, or empty; but see Skipped and OwnerPaused
 	Ticket Ticket   // Queued
 	Place  int      // Queued: 1 is next; 0 is not known (a repeated request)
 	Broken []string // Break: the owners of the ended holds, each once, up to the same limits
@@ -60,10 +60,10 @@ const (
 	// Ask and Process are those of the later request.
 	EventRenewed
 
-	EventAway // a waiter's node is disconnected: other waiters may pass the waiter
-	EventBack // the waiter's node is connected again, or its client asked at another node: nobody may pass the waiter
+	EventAway // a waiter is set aside, and others may pass it: its node is disconnected, or its host is drained
+	EventBack // a waiter that was set aside is back in its queues
 
-	// The next four events are about an order. Event.Order is the order as it was then. Of the
+	// The next five events are about an order. Event.Order is the order as it was then. Of the
 	// other fields, only By and At are set.
 	EventOrderOpened
 	EventOrderFreezing // all nodes are ready, and must freeze now

@@ -152,12 +152,12 @@ func (p Pauses) drains(host string) bool { return p.Covering(nil, host) != nil }
 // Pauses returns the pauses that are in effect.
 func (m *Machine) Pauses() Pauses { return m.pauses }
 
-// closed reports whether no request can be granted this lock now.
+// closed reports whether this lock is paused, or the table is still settling after a Recover.
 func (m *Machine) closed(name string) bool {
 	return m.settled != 0 || len(m.pauses) > 0 && m.pauses.Covering([]string{name}, "") != nil
 }
 
-// drained reports whether no request of this process can be granted anything now.
+// drained reports whether the host of this process is drained.
 func (m *Machine) drained(p Process) bool { return len(m.pauses) > 0 && m.pauses.drains(p.Host) }
 
 // pauseOwner returns OwnerSettling, OwnerDrained or OwnerPaused if a pause applies to a request.

@@ -29,9 +29,9 @@ func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
 
 func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 
-// place returns the position of a waiter's seat among the waiters of its lock, counted from 1.
-// It walks from the end of the queue, where a new waiter without a priority is. All waiters that
-// are set aside count as earlier ones.
+// place returns the position of a waiter's seat among the waiters of its lock, counted from 1. All
+// waiters that are set aside count as earlier ones. It counts the seats behind s, because a new
+// waiter without a priority has few or none.
 func (s *seat) place() int {
 	n := s.lock.waiting()
 	if !s.claim.away {

@@ -3,15 +3,16 @@ package fsm
 // fencesPerSecond is more than any cluster grants in a second.
 const fencesPerSecond = 1 << 20
 
-// Recover turns the table into the first table of a new cluster, which continues for a cluster
-// that is lost. The table may be old: the lost cluster may have gone on after it. Recover is not
-// a command, since the new cluster has no log yet. unix is the present Unix time, in seconds.
+// Recover turns the table into the first table of a new cluster, which replaces a lost cluster.
+// The table may be old: the lost cluster may have granted more locks since. Recover is not a
+// command, since the new cluster has no log yet. unix is the present Unix time, in seconds.
 //
-// The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their waiters and
-// orders end. New fences, tickets and incarnations are above unix × 2^20, and new orders are
-// above unix. So they differ from all that the lost cluster has given out, even if that cluster
-// began with a Recover, too. Nothing is granted until the span settle has passed. In this time,
-// the holders that the table lacks can learn of their loss, and end.
+// The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their
+// waiters and orders end; an order with ReleaseLock releases its hold. New fences, tickets and
+// incarnations are above unix × 2^20, and new order ids are above unix. So they differ from all
+// that the lost cluster has given out, even if that cluster began with a Recover, too. Nothing is
+// granted until the span settle has passed. In this time, the holders that the table lacks can
+// learn of their loss, and end.
 func (m *Machine) Recover(unix uint32, settle Millis) {
 	m.format = max(m.format, FormatPauses)
 	for _, c := range m.waiters(func(*claim) bool { return true }) {
@@ -20,7 +21,7 @@ func (m *Machine) Recover(unix uint32, settle Millis) {
 	for _, n := range m.Nodes() {
 		m.nodeGone(NodeGone{Node: n.Incarnation})
 	}
-	m.grantWaiters() // there are none, but this empties the list of dirty locks
+	m.grantWaiters() // grants nothing here, but empties m.dirty
 	m.events = nil
 	m.floor = max(uint64(unix)*fencesPerSecond, uint64(m.fence), uint64(m.ticket), uint64(m.incarnation))
 	m.fence, m.ticket, m.incarnation = Fence(m.floor), Ticket(m.floor), Incarnation(m.floor)

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// The smallest size of an encoded answer, session, hold, waiter and turn, in bytes. With these,
-// a false count in a corrupt snapshot cannot make Restore allocate too much memory.
+// Lower bounds for the size of an encoded answer, session, hold, waiter and turn, in bytes. With
+// these, a false count in a corrupt snapshot cannot make Restore allocate too much memory.
 const (
 	leastAnswer  = 10
 	leastSession = 20

@@ -20,8 +20,8 @@ type Moment struct {
 	Unix  Millis // on the leader's wall clock, since 1970; 0 if the entry had no such time
 }
 
-// Until returns the time from a to b, or 0 if b is not later. The table's clock loses time, and a
-// wall clock may be set back, so the clock that has counted more is the better one.
+// Until returns the time from a to b, or 0 if b is not later. It returns the longer span of the
+// two clocks, because the table's clock loses time, and a wall clock may be set back.
 func (a Moment) Until(b Moment) Millis {
 	span := b.Table - min(a.Table, b.Table)
 	if a.Unix != 0 && b.Unix > a.Unix {
@@ -71,7 +71,8 @@ type Start struct {
 }
 
 // SureAfter is how long a hold with Once must have lasted before a [Renew] shows that its command
-// runs. Until then, the client may still undo the grant, and another request must then run.
+// runs. Until then, the client may still undo the grant. Another request must then get the lock,
+// and not be skipped.
 const SureAfter = Millis(500)
 
 // confirm returns the start of a hold's run after a Renew.
@@ -82,7 +83,7 @@ func (m *Machine) confirm(run *Start) *Start {
 	return &Start{At: run.At, Once: true, Sure: true}
 }
 
-// Run is a hold with a [Start] that has ended. It is never changed.
+// Run records an ended hold that had a [Start]. It is never changed.
 type Run struct {
 	Start
 	Fence Fence
@@ -196,7 +197,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		run = h.good
 	}
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
-		return "", false // the client still asks, so this hold has ended before the client heard of it
+		return "", false // its own grant: the client still asks, so it never heard of that hold
 	}
 	if run != nil && run.At.Until(asked) < a.Once {
 		return run.Owner, true

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// The smallest size of an encoded run and history, in bytes.
+// Lower bounds for the size of an encoded run and history, in bytes.
 const (
 	leastRun     = 9
 	leastHistory = 6

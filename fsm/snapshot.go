@@ -232,7 +232,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 			return err
 		}
 	}
-	// Snapshots of the first release ended here.
+	// The remaining parts are optional. Snapshots of the first release have none of them.
 	if away := s.away(); len(away) > 0 {
 		b = appendNumbers(b, away)
 	}
@@ -256,7 +256,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	return write(binary.LittleEndian.AppendUint32(nil, sum))
 }
 
-// hasSuspension reports whether the hold has a suspension.
+// hasSuspension reports whether the hold is suspended, or was resumed and not renewed since.
 func (h *Hold) hasSuspension() bool { return h.Suspended != nil || h.Resumed != nil }
 
 func appendHold(b []byte, h *Hold) []byte {

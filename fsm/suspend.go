@@ -150,7 +150,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
 		Process: m.intern(c.Process), Autounlock: c.Autounlock,
 	}, h.Locks, nil, h.Suspended)
-	resumed.Run = h.Run // it is still the same run; no snapshot has the new hold yet
+	resumed.Run = h.Run // still the same run; the hold may be changed, since no snapshot has it yet
 	m.lockEnded(h.Fence)
 	m.grantWaiters()
 	return Result{Code: Granted, Fence: resumed.Fence, Locks: resumed.Locks, Owner: resumed.Owner}

@@ -9,7 +9,7 @@ type Table struct {
 	Waits []*Wait         // in the order of the queues: by ticket, unless some have a priority
 	Away  map[Ticket]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
 
-	Format  uint64 // that the cluster uses
+	Format  uint64 // the format that the cluster uses
 	Pauses  Pauses
 	Settled Millis // see [Machine.Settled]
 }

@@ -15,9 +15,9 @@ type turn struct {
 	at   Millis
 }
 
-// turns finds the turn of a claimant. Only the turns whose positions are in the map named live
-// are valid. A replaced turn stays in the slice named list until it reaches the front, or
-// until the method named note rebuilds this slice.
+// turns finds the turn of a claimant. An element of turns.list is valid only if turns.live has its
+// position. A replaced turn stays in the list until it reaches the front, or until turns.note
+// rebuilds the list.
 type turns struct {
 	list  []turn // sorted by at
 	first int    // the number of turns ever removed from list; live[who]-first is an index in list

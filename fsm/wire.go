@@ -14,9 +14,9 @@ var (
 	ErrCorrupt = errors.New("corrupt")
 )
 
-// version is the version of every encoding in this package, except for some snapshots and
-// entries. A snapshot has a higher version if it has suspensions, or if the cluster uses format
-// 2 or later, and an entry if it has a Unix time. It must be raised for a change that earlier releases cannot read.
+// version is the version of every encoding in this package. It must be raised for a change that
+// earlier releases cannot read. Some snapshots and entries have a higher version: see
+// versionSuspended, versionFormat and versionUnix.
 const version = 1
 
 func appendString(b []byte, s string) []byte {
@@ -99,8 +99,7 @@ func (r *reader) byte() byte {
 
 func (r *reader) version() { r.versionTo(version) }
 
-// versionTo reads a version. The version must be at least 1, and not higher than the parameter
-// named last.
+// versionTo reads a version from 1 to last. A higher version is [ErrNewer].
 func (r *reader) versionTo(last byte) byte {
 	v := r.byte()
 	switch {
