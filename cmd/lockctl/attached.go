@@ -23,8 +23,8 @@ const (
 	// grace is how long the command may take to end after a thaw that came too early. Then it
 	// is killed.
 	grace = 10 * time.Second
-	// The terminal sends a signal to all processes of a group. This process may get the signal
-	// later than the others, by signalLag at most.
+	// The terminal sends a signal to all processes of a group. signalLag is how much later than
+	// the command's process lockctl may get that signal.
 	signalLag = 100 * time.Millisecond
 )
 
@@ -233,8 +233,8 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 	}
 	defer hold.release(p)
 	req.Fence, req.ReleaseLock = hold.fence(), f.lock != ""
-	// Signals wait until the node has answered, because lockctl can then learn the order's
-	// number and end the order. An order that nobody ends lasts until its timeout.
+	// Handle signals only after the node has answered: lockctl needs the order's number to end the
+	// order. An order that nobody ends lasts until its timeout.
 	s, err := p.openOrder(ctx, req, &waiting{})
 	if err != nil {
 		if errors.Is(err, errNoAnswer) && !errors.As(err, new(unsent)) {
@@ -310,8 +310,8 @@ func (p *program) thawFailed(ctx context.Context, s *orderStream, o order) error
 	return nil
 }
 
-// dryRun prints what each node would freeze. The order has an action of its own, so a node that
-// does not know dry runs refuses it and freezes nothing.
+// dryRun prints what each node would freeze. A dry run has its own action name, so a node that
+// does not know dry runs refuses the order and freezes nothing.
 func (p *program) dryRun(ctx context.Context, req api.OrderRequest) error {
 	req.Action, req.Attached = req.Action+freezer.ActionDryRun, true
 	return p.runOrder(ctx, req, func(ctx context.Context, s *orderStream, id uint64) error {

@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	// maxColumn is the maximum width of a column, in characters. A longer cell shifts only the
-	// rest of its own line.
+	// maxColumn is the maximum width of a column, in characters, if cells are not shortened. A
+	// longer cell shifts only the rest of its own line.
 	maxColumn = 60
 
-	// A table for a terminal is as wide as the terminal at most, or minScreen if that is more.
-	// Its cells are shortened to minColumn at most.
+	// A table for a terminal is shortened to the terminal's width, but not below minScreen. No
+	// cell is shortened below minColumn.
 	minScreen = 80
 	minColumn = 5
 
@@ -81,7 +81,7 @@ func (c *columns) Flush() error {
 	return err
 }
 
-// measure returns the width of the widest cell in each column, of those whose widths count.
+// measure returns the width of each column's widest cell. It skips widths that counts rejects.
 func measure(rows [][]string, counts func(width int) bool) (widths []int) {
 	for _, row := range rows {
 		for i, cell := range row {

@@ -32,8 +32,8 @@ func (c credentials) files() keys.Files {
 }
 
 // chosen reports whether the user has chosen a role with a token or with --key-file. lockctl then
-// acts in that role, and does not look for an admin socket. A key in the environment is mainly
-// for lockersh.
+// acts in that role, and does not look for an admin socket. A key in the environment does not
+// count, because it is mainly for lockersh.
 func (c credentials) chosen() bool {
 	return c.keyFile != "" || c.tokenFile != "" || os.Getenv("LOCKERD_TOKEN") != ""
 }
@@ -51,15 +51,15 @@ func (c credentials) token() (t keys.Token, err error) {
 	return t, err
 }
 
-// route is a way to a node.
+// route says how to send a request to a node.
 type route struct {
 	scheme, host string
 	web          *http.Client
 	token        string // empty if there is none
 }
 
-// route returns the way to the admin socket or to the HTTP port. With a key or a token, it uses
-// TLS. The node must prove itself before it gets the token.
+// route returns the route to the admin socket or to the HTTP port. With a key or a token, the HTTP
+// port is reached over TLS, and the node must prove its identity before it gets the token.
 func (p *program) route() (route, error) {
 	plain := &net.Dialer{Timeout: dialTime}
 	t, err := p.token()
@@ -68,7 +68,7 @@ func (p *program) route() (route, error) {
 	}
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: plain.DialContext} // without a proxy
 	r := route{scheme: "http", host: p.addr, web: &http.Client{Transport: transport}, token: t.Text()}
-	r.web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // could leave TLS
+	r.web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could drop TLS
 	if p.socket != "" {
 		r.host = "lockerd"
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -105,7 +105,7 @@ func (p *program) route() (route, error) {
 	return r, err
 }
 
-// lookTime bounds each question of findAdminSocket.
+// lookTime bounds each request of findAdminSocket.
 const lookTime = 3 * time.Second
 
 // A scope says which nodes can carry out a command in place of the node at --addr.
@@ -116,10 +116,10 @@ const (
 	sameCluster scope = true
 )
 
-// findAdminSocket makes lockctl use an admin socket on this host, if the user may use one that
-// leads to the node at --addr, or to its cluster. It tries the path that this node reports, and
-// the default path. If the user has given no address and the default address does not answer,
-// lockctl uses whichever node answers at the default path.
+// findAdminSocket switches to an admin socket on this host, if the user may use it. The socket
+// must lead to the node at --addr or, with sameCluster, to any node of its cluster. The candidates
+// are the path that the node at --addr reports, and the default path. If the user gave no address
+// and the default address does not answer, any node at the default path is accepted.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	if p.socket != "" || p.chosen() {
 		return

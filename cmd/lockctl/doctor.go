@@ -88,7 +88,7 @@ Exit status: 0 if nothing is missing, 1 if something is, 64 for a wrong option o
 				return wrong
 			}
 			var members []api.Member
-			_ = p.get(cmd.Context(), "/v1/members", &members) // without an answer, no name is that of a node
+			_ = p.get(cmd.Context(), "/v1/members", &members) // without an answer, the list stays empty
 			if nodes := memberNames(members); !slices.Contains(nodes, args[0]) {
 				return fmt.Errorf("%q is neither a purpose nor a live node that %s knows%s", args[0], p.where(), suggest(args[0], append(nodes, purposes...)))
 			}

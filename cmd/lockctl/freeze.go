@@ -163,8 +163,8 @@ func (p *program) carryOut(cmd *cobra.Command, f *freezeOptions, action string, 
 	case cmd.Flags().Changed("lock") && f.lock == "":
 		return errors.New("--lock: the name of the lock is empty")
 	case strings.Contains(f.lock, ":"):
-		// In lockersh, several names with colons between them mean any one of these locks. A
-		// freeze needs one certain lock, to keep out the other users of this lock.
+		// In lockersh, a:b means either of these locks. A freeze needs one specific lock, to keep
+		// out the other users of that lock.
 		return fmt.Errorf("--lock %s: must name exactly one lock, without colons", plain(f.lock))
 	case f.dryRun && len(command) > 0:
 		return errors.New("--dry-run runs no command")

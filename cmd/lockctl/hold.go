@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// releaseTime bounds the release of a lock. After that, the cluster releases a lock with
-// autounlock itself when it notices that this process has ended.
+// releaseTime bounds the release of a lock, and its handover to an order. If the release fails and
+// the hold has autounlock, the cluster ends the hold when this process has ended.
 const releaseTime = 10 * time.Second
 
 // heldLock is the lock that is held while a freeze lasts. It is nil without --lock.
@@ -70,8 +70,8 @@ func (p *program) takeLock(ctx context.Context, name string, w *waiting) (*heldL
 	return h, nil
 }
 
-// lockServers returns nil if $IPCLOCKER_HOST names the lock servers. Otherwise it returns the
-// client address of the node that is asked to freeze.
+// lockServers returns the client address of the node that is asked to freeze. It returns nil if
+// $IPCLOCKER_HOST names the lock servers, or if the node has no such address.
 func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if os.Getenv("IPCLOCKER_HOST") != "" {
 		return nil, nil

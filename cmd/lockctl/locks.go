@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// maxCompared is the size of the largest table in which lockctl looks for a similar name.
+// lockctl looks for a similar name only in a table of at most maxCompared holds and waiters.
 const maxCompared = 10_000
 
 func (p *program) locksCommand() *cobra.Command {

@@ -1,4 +1,4 @@
-// Command lockctl shows and administers a lock cluster, over any node's HTTP port.
+// Command lockctl shows and administers a lock cluster, over a node's HTTP port or admin socket.
 package main
 
 import (
@@ -114,9 +114,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 // program is what the commands share.
 type program struct {
 	out     *getopt.Output
-	errs    io.Writer // for lockctl's own messages while a command runs
+	errs    io.Writer // standard error, for warnings and notes
 	addr    string
-	admin   string // admin socket, for users who may freeze
+	admin   string // value of --admin; a command that uses it copies it to socket
 	socket  string // if set, used instead of addr
 	timeout time.Duration
 	json    bool

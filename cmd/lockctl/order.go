@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 )
 
-// A node reports causeAsked if it has thawed on request. reasonThawed is the reason of an
-// order that a user has ended by a request to thaw.
+// causeAsked is the cause that a node reports if it thawed because the order had ended.
+// reasonThawed is the reason of an order that a user has ended by a request to thaw.
 const (
 	causeAsked   = "asked"
 	reasonThawed = "thawed"

@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// waitEvery is the time between two looks whether the holds of a pause have ended.
+// waitEvery is how often --wait checks whether the holds under a pause have ended.
 const waitEvery = 500 * time.Millisecond
 
 func (p *program) pauseCommand() *cobra.Command {
@@ -43,7 +43,7 @@ goes on serving. The host stays drained until lockctl resume --node NODE.`,
 	})
 }
 
-// beginsPause completes the command pause or drain.
+// beginsPause adds the flags and the action to the command pause or, if host is true, to drain.
 func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
 	var wait, anyHost bool
@@ -108,8 +108,8 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// If a member's host is "n7", Covering matches "n7." with any domain, even a mistyped one.
-		// The comparison of the lengths rejects such a match.
+		// Covering matches the host "n7" with "n7.DOMAIN" for any domain, even a mistyped one.
+		// Comparing the lengths rejects such a match.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil

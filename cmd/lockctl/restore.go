@@ -38,8 +38,9 @@ func (n *newCluster) addFlags(c *cobra.Command, dirHelp string) {
 	}
 }
 
-// becomeOwner makes root act as the owner of the directory. Otherwise lockerd, which runs as that
-// user, could not read the new files. That user could also make root follow a symbolic link.
+// becomeOwner makes root switch to the user who owns the directory. Otherwise lockerd, which runs
+// as that user, could not read the new files. Also, that user could trick root into following a
+// symbolic link.
 func (n *newCluster) becomeOwner() error {
 	var st syscall.Stat_t
 	if os.Geteuid() != 0 || syscall.Stat(n.dir, &st) != nil || st.Uid == 0 {

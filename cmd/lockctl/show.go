@@ -116,7 +116,7 @@ func (p *program) membersCommand() *cobra.Command {
 func (p *program) printMembers(list []api.Member) {
 	w := p.columns()
 	keyed := slices.ContainsFunc(list, func(m api.Member) bool { return len(m.Keys) > 0 })
-	end := func(cell string) { // of a row; a cluster without keys has no column for them
+	end := func(cell string) { // ends a row; a cluster without keys has no KEYS column
 		if keyed {
 			fmt.Fprint(w, "\t", cell)
 		}
@@ -145,7 +145,7 @@ func (p *program) printMembers(list []api.Member) {
 	}
 }
 
-// printRotation says which nodes have and which use each key, if there are several.
+// printRotation prints how many nodes have each key, and which use it, if there are several keys.
 func (p *program) printRotation(list []api.Member) {
 	having, using := make(map[string]int), make(map[string][]string)
 	for _, m := range list {

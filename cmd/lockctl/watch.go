@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// maxSilence is how long a stream may be silent before lockctl gives up. Nodes send an empty
-// line every 10 s. Tests change it.
+// maxSilence is how long a stream may be silent before lockctl gives up. Nodes send an empty line
+// every 10 s. It is a variable for the tests.
 var maxSilence = 35 * time.Second
 
 const (
