@@ -16,11 +16,12 @@
 //	info  unknown; it may take effect at any later time, or never
 //
 // The checks use each ok and each fail exactly as the client recorded it, with one exception.
-// The original protocol has no fences, so the checks look for them in the servers' event
+// IPC::Locker's original protocol has no fences, so the checks take them from the servers' event
 // streams. If the streams have gaps and do not show the fence, the operation counts as info.
-// The servers' event streams are used to learn more about info operations. The streams are
-// checked, too: against what clients were told, against each other, and for gaps in the
-// fences. A stream with gaps cannot prove that something did not happen.
+//
+// The streams also show what became of info operations. They are checked, too: against what
+// clients were told, against each other, and for gaps in the fences. A stream with gaps cannot
+// prove that something did not happen.
 //
 // A verdict is pass, fail or undecided. Undecided is not a pass, and has its own exit status.
 //

@@ -24,7 +24,7 @@ type audit struct {
 	lastFence uint64 // the highest fence in any stream
 }
 
-// segment is a part of a node's event stream without a gap.
+// segment is a stretch of one node's event stream that has no gap.
 type segment struct {
 	node   string
 	fences map[uint64]bool
@@ -54,9 +54,9 @@ func splitAtGaps(events []history.Event) (all []segment) {
 	return all
 }
 
-// sawAllBetween says whether one node's stream has no gap between the grants of two fences.
-// Then it also reported every release between them. If the parameter next is 0, the stream
-// must have no gap from the grant with the given fence until the end of the run.
+// sawAllBetween says whether some node's stream has no gap from the grant of fence to the grant
+// of next. Such a stream has reported every release in between. If next is 0, the stream must
+// have no gap from the grant of fence to the end of the run.
 func (a *audit) sawAllBetween(fence, next uint64) bool {
 	return slices.ContainsFunc(a.segments, func(s segment) bool {
 		switch {
@@ -83,8 +83,8 @@ func (a *audit) nextFence(lock string, fence uint64) uint64 {
 	return all[i]
 }
 
-// grantsOf returns the grants that an acquire may have got, by fence, as far as the servers
-// reported them.
+// grantsOf returns the grants, by fence, that the servers reported and that may belong to the
+// acquire p.
 func (a *audit) grantsOf(p history.Pair) map[uint64]history.Event {
 	all := map[uint64]history.Event{}
 	if granted(p) {
@@ -206,9 +206,9 @@ type waiterKey struct{ owner, lock string }
 // fenceRange is a range of granted fences, including both ends.
 type fenceRange struct{ first, last uint64 }
 
-// passedOverRanges finds the fences that were granted while a waiter was passed over because
-// its node was disconnected. If a stream has a gap in that time or just before it, its range
-// does not count.
+// passedOverRanges finds the fences that were granted while a waiter was passed over because its
+// node was disconnected. A stream yields no range if it has a gap during the disconnection, or
+// between the last grant and the disconnection.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string
@@ -248,8 +248,8 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 // show.
 //
 // Each stream is checked by itself, from one gap to the next. A node that is sent a snapshot
-// skips events; the jump in its fences or tickets shows it. Another check compares the streams
-// with each other.
+// skips events, so a jump in its fences or tickets also counts as a gap. The function streams
+// compares the streams with each other.
 func queue(in Input, a *audit) Result {
 	r := Result{Verdict: Pass}
 	type queued struct{ ticket uint64 }
@@ -301,9 +301,8 @@ func queue(in Input, a *audit) Result {
 			}
 		case "granted":
 			r.Looked++
-			// The variable q lacks requests for several locks, but such a request may be
-			// granted this lock alone. So a grant to a lower ticket than the first waiter's is
-			// no violation.
+			// A request for any of several locks is not in q, but may be granted this lock. So a
+			// grant is legal if its ticket is lower than the first ticket in q.
 			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0].ticket) {
 				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0].ticket)
 			}

@@ -134,7 +134,7 @@ func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
 		for _, l := range p.Return.Locks {
 			end := to
 			for _, b := range broken[l] {
-				// A break that overlaps the acquire may have ended this hold.
+				// A break may end this hold unless it returned before the acquire was called.
 				if b.from >= p.Call.Time || b.to > p.Call.Time {
 					end = min(end, max(b.from, p.Call.Time))
 				}
@@ -172,8 +172,9 @@ func exclusion(in Input, pairs []history.Pair) Result {
 	return r
 }
 
-// losses checks that no hold ends against the will of its owner, unless the run allows that.
-// Even then, no hold may end before its limit or lease.
+// losses checks that each hold ends for a cause that the history explains: a release, a break, a
+// death, or a limit or lease that has run out. Unless End.Loses is set, it also checks that no
+// client is told of a lost hold.
 func losses(in Input, pairs []history.Pair, a *audit) Result {
 	r := Result{Verdict: Pass}
 	died := deaths(in.Ops)
@@ -349,8 +350,7 @@ func recovery(in Input, pairs []history.Pair) Result {
 // another server leads.
 const fullDiskGrace = 4 * time.Second
 
-// refusals checks that no acquire is refused, except by a leader whose disk has just become
-// full.
+// refusals checks that no acquire is refused, except just after a node's disk was filled.
 func refusals(in Input, pairs []history.Pair) Result {
 	r := Result{Verdict: Pass}
 	var fills []time.Duration

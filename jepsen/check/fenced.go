@@ -2,13 +2,12 @@ package check
 
 import "github.com/lockerd/lockerd/jepsen/history"
 
-// fenced adds the missing fences to operations of the original protocol, which has none. Each
-// hold of this protocol has a user of its own. So fenced can find the fence in the servers'
-// events by the user.
+// fenced adds the missing fences to operations of IPC::Locker's original protocol, which has no
+// fences. The clients use a new user for each such hold, so the user identifies the grant in the
+// servers' events.
 //
-// If the events have no grant to this user, there are two cases. If the events are complete,
-// the operation stays without a fence. If they are incomplete, the outcome of the operation
-// counts as unknown.
+// If the events do not have exactly one grant to the user, the operation stays without a fence.
+// If the events are also incomplete, its outcome counts as unknown.
 func fenced(pairs []history.Pair, a *audit) []history.Pair {
 	for i := range pairs {
 		p := &pairs[i]

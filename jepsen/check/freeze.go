@@ -92,9 +92,9 @@ func (o *freezeOrder) mayCover(target string, from, to time.Duration) bool {
 	return o.call <= to && from <= o.thawedBy()
 }
 
-// thawedBy returns the time by which all targets of the order must have thawed. If the leader
-// gave up a node, its targets may stay frozen until the order's time limit, because the node
-// itself may hang.
+// thawedBy returns the time by which all targets of the order must have thawed. Normally that is
+// when the order was closed. If the client never heard of that, or the leader gave up a node, it
+// is the end of the order's time limit: a node that was given up may hang.
 func (o *freezeOrder) thawedBy() time.Duration {
 	switch {
 	case o.end < history.Forever && !strings.Contains(o.selfThawed, "gone"):
@@ -105,9 +105,8 @@ func (o *freezeOrder) thawedBy() time.Duration {
 	return o.call + prepareWithin + o.limit
 }
 
-// slowestControl returns the longest time that the control target took for an answer. It looks
-// at the probes between the times from and to. The control target is never frozen. It shows
-// how slow the machine was.
+// slowestControl returns the longest answer time of the control target between the times from and
+// to. The control target is never frozen, so this time shows how slow the machine was.
 func (f *freezes) slowestControl(from, to time.Duration) (most time.Duration) {
 	for _, p := range f.probes[history.Control] {
 		if p.from <= to && from <= p.to {
@@ -117,9 +116,9 @@ func (f *freezes) slowestControl(from, to time.Duration) (most time.Duration) {
 	return most
 }
 
-// late checks that nothing stays frozen for longer than its order's time limit, or after its
-// order is closed. The time limit counts from the moment of the freeze, so no probe waits
-// longer than that.
+// late checks that nothing stays frozen beyond its order's time limit, or after its order is
+// closed. The limit counts from the moment of the freeze, so no probe may wait longer than the
+// limit.
 func (f *freezes) late() Result {
 	r := Result{Verdict: Pass}
 	f.each(func(target string, p probe) {
@@ -198,8 +197,8 @@ func (f *freezes) early() Result {
 // until returns the earliest time at which the targets of the order may have run again. If the
 // order should not have ended, the second result says what is wrong. Otherwise it is empty.
 func (f *freezes) until(o freezeOrder) (until time.Duration, why string) {
-	// The servers start to count the time limit after the call. So the real deadline is not
-	// earlier than this one.
+	// The servers start to count the time limit after the call, so their deadline is no earlier
+	// than the one computed here.
 	deadline := o.call + f.in.End.shortest(o.limit)
 	faulty := f.in.End.Nemesis || slices.ContainsFunc(f.guards, func(at time.Duration) bool { return o.call <= at && at <= o.end })
 	switch {

@@ -8,8 +8,8 @@ type Growth struct {
 	Files      [2]int `json:"files"`
 }
 
-// These are the allowed increases. No client is connected any more, but a new leader has more
-// work than a follower, and two nodes may have two connections to each other.
+// These are the allowed increases. Some increase is normal even without clients: a node that has
+// become the leader has more work, and two nodes may have two connections to each other.
 const (
 	moreGoroutines = 60
 	moreFiles      = 30

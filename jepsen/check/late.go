@@ -19,14 +19,14 @@ const (
 	endsWithin    = 5 * time.Second
 	endsFarWithin = 15 * time.Second
 
-	// settleTime is how long the end of a hold may still be delayed after a fault was healed,
-	// or after there was a leader again. A partition is noticed within nine seconds; an
-	// election takes two.
+	// settleTime is how long the end of a hold may still be delayed after a fault was healed, or
+	// after a leader was elected. A client notices a partition within nine seconds; an election
+	// takes two.
 	settleTime = 9 * time.Second
 
-	// maxExcuse limits the total delay that a series of faults excuses. Between any two faults
-	// there is a leader for some time, and it can end the hold then. If a single fault lasts
-	// longer than longFault, the excess is added to the limit.
+	// maxExcuse limits the total delay that a series of faults excuses. Between two faults there
+	// is a leader for some time, which can end the hold. Each fault that lasts longer than
+	// longFault raises the limit by the difference.
 	maxExcuse = 30 * time.Second
 	longFault = 5 * time.Second
 )
@@ -108,8 +108,8 @@ type deadline struct {
 	grace time.Duration
 	why   string
 
-	// until is when a stopped owner continued. If that was before the hold had to end, the
-	// deadline does not count.
+	// until is when the stopped owner continued, or Forever if the deadline has another reason.
+	// The deadline does not count if the owner continued before the hold had to end.
 	until time.Duration
 }
 
@@ -152,8 +152,8 @@ func stopped(ops []history.Op) map[string][]interval {
 	return all
 }
 
-// lateEnds checks that a hold ends soon after its limit, after the death of its process, or
-// after the lease of an owner that was stopped. It may take some seconds, plus the time for
+// lateEnds checks that a hold ends soon after its limit, after the death of its process, or after
+// the lease of an owner that was stopped. The end may be late by some seconds, plus the time for
 // which faults were in the way.
 func lateEnds(s *runData) Result {
 	r := Result{Verdict: Pass}

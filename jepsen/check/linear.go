@@ -12,13 +12,12 @@ import (
 )
 
 // linearizable checks that some order of the operations on each lock explains all answers that
-// clients got. Where requests name several locks, it needs one order of the operations on all
-// of these.
+// clients got. Locks that requests name together need one common order; see parts.
 func linearizable(in Input, pairs []history.Pair, a *audit) Result {
 	return judge(parts(Operations(pairs, a, in.End.Loses)), a.missing)
 }
 
-// judge checks each part by itself. The parameter missing is the number of fences unseen.
+// judge checks each part by itself. missing is the number of fences that no stream reported.
 func judge(all []part, missing int) Result {
 	r := Result{Verdict: Pass}
 	var undecided []string
@@ -56,11 +55,11 @@ func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok 
 // Operations converts a history to the input of the model. It never changes what clients were
 // told.
 //
-// It replaces an unknown outcome if a server's event shows what happened. The operation took
-// effect at the time of the earliest such event, or before.
+// If a server's event shows what became of an operation with an unknown outcome, Operations uses
+// that outcome. The operation took effect no later than the earliest such event.
 //
-// The parameter loses says that holds may end without a release. Then a hold may also have
-// ended in a gap of all streams.
+// The parameter loses says that holds may end without a release. Such an end may be missing from
+// the events, if all streams have a gap at that time.
 func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
 	var ops []porcupine.Operation
 	add := func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration) {
@@ -106,7 +105,7 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 					out.Status, end = model.OK, max(e.Time, p.Call.Time)
 					ended[p.Call.Fence] = true
 				} else if seen {
-					continue // it ended in another way; that is added below
+					continue // the hold ended in another way; the loop over a.ends adds that
 				}
 			}
 			add(p, p.Call.Locks, in, out, end)
@@ -138,9 +137,9 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 		if _, seen := a.ends[p.Return.Fence]; !granted(p) || seen || !loses {
 			continue
 		}
-		// Find a stream without a gap from this grant to the next grant of the lock. It would
-		// have reported the end of this hold. Shared holds may go on beside the next grant, so
-		// for them the stream must have no gap until the end of the run.
+		// No stream reported the end of this hold, so it may have ended in a gap. A stream without
+		// a gap from this grant to the lock's next grant rules that out. A shared hold or a slot
+		// may outlast the next grant, so it needs a stream without a gap to the end of the run.
 		reported := !slices.ContainsFunc(p.Return.Locks, func(l string) bool {
 			next := uint64(0)
 			if p.Call.Mode == "" {

@@ -19,9 +19,9 @@ const (
 	transitTime = time.Second
 )
 
-// promptFaults are the faults that keep no request in transit. A request arrives at once, or
-// is lost and sent again with its new age. A slow disk keeps a request inside a server, which
-// can measure that time.
+// promptFaults are the faults that delay no request in transit. Under them, a request arrives at
+// once, or is lost and sent again with its new age. A slow disk delays a request inside a server,
+// and the server can measure that delay.
 var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "slowdisk"}
 
 // onceRequest is an acquire with a window, and the bounds that the clients know for it.
@@ -30,8 +30,9 @@ type onceRequest struct {
 	madeBy time.Duration // upper bound of the time at which the leader believes that the request was made
 	began  interval      // contains the beginning of its run, if it had one
 
-	// A run counts if it makes the cluster skip other requests. With Retry, that depends on the
-	// exit status, and on whether the cluster has learned it.
+	// A run counts if it makes the cluster skip other requests. With Retry, it counts only once
+	// the cluster has learned that its exit status is 0. counts says that this request's run
+	// certainly counts, mayCount that it possibly does.
 	counts, mayCount bool
 }
 
@@ -44,8 +45,8 @@ type schedule []onceRequest
 
 func isOnceRun(s *runData) bool { return s.End.Workload == "once" }
 
-// readSchedules uses only the history of the clients and the times of the faults, and no
-// events of the servers.
+// readSchedules returns the schedule of each lock. It uses only the history of the clients and
+// the times of the faults, and no events of the servers.
 func readSchedules(s *runData) (all []schedule) {
 	releases := map[uint64]history.Pair{} // by fence
 	for _, p := range s.pairs {
@@ -117,16 +118,16 @@ func (s schedule) runs() (all []*onceRequest) {
 	return all
 }
 
-// mayHaveRun says whether a run that counts may have begun in the window before the request q,
-// or later until the given time.
+// mayHaveRun says whether a run that counts may have begun between the start of q's window and
+// the time until. The window starts q.Call.Window before the call of q.
 func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 	return slices.ContainsFunc(s, func(o onceRequest) bool {
 		return o.mayCount && o.began.from <= until && o.began.to > q.Call.Time-q.Call.Window-clockError
 	})
 }
 
-// repeatedRuns checks that no job runs for a request if an earlier run certainly began less
-// than the window before the request was made, or later.
+// repeatedRuns checks that no request runs the job when it should have been skipped. It should
+// have been skipped if an earlier run certainly began after the start of the request's window.
 func repeatedRuns(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
@@ -145,13 +146,13 @@ func repeatedRuns(all []schedule) Result {
 	return r
 }
 
-// baselessSkips checks that a request is skipped only if a run may have begun less than the
-// window before the request was made, or later, but before the answer.
+// baselessSkips checks that a request is skipped only if a run may have begun between the start
+// of the request's window and the answer.
 //
-// A fault may keep a grant from its client. The cluster then takes the run back, but has
-// already skipped other requests for it. The client asks again, and may itself be skipped for a
-// later run. So under faults, the run that justifies a skip may begin after the answer. The limit
-// is then the latest answer to any skipped request that was open at the time of this answer.
+// Under faults, the run that justifies a skip may begin after the answer. A fault may keep a
+// grant from its client. The cluster then takes the run back, but has already skipped other
+// requests for it. The client asks again, and may itself be skipped for a later run. So the run
+// may begin until the last answer to any skipped request that was open at this request's answer.
 func baselessSkips(all []schedule, faults bool) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
@@ -175,9 +176,10 @@ func baselessSkips(all []schedule, faults bool) Result {
 	return r
 }
 
-// firings checks that each firing has exactly one run that counts. It is only for runs of the
-// harness without faults. It leaves out a firing that a slow machine has moved too close to
-// the run of another firing, or has spread over more than the window.
+// firings checks that each firing (all clients ask to run one job) has exactly one run that
+// counts. It applies only without faults. It leaves out a firing whose runs all failed. It also
+// leaves out one that a slow machine has moved too close to another firing's run, or has spread
+// over more than the window.
 func firings(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {

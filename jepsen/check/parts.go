@@ -189,11 +189,10 @@ type prefix struct {
 // shortest finds the earliest moment at which an illegal history is already illegal. It
 // returns the prefix up to that moment.
 //
-// A prefix has the operations that had returned by some moment. It also has operations that
-// had been called but not returned by then, with an unknown outcome. If such an operation is an
-// acquire that was granted in the end, it may already have taken effect, but only as this
-// grant. Reads that had not returned are left out, and so are requests that were refused in the
-// end: they change nothing. So every prefix of a legal history is legal.
+// A prefix has the operations that had returned by some moment. Operations that were still open
+// then get an unknown outcome. An open acquire that was granted later may already have taken
+// effect, but only as that grant. Open reads are left out, and so are open requests that were
+// refused later: they change nothing. So every prefix of a legal history is legal.
 func (p part) shortest() prefix {
 	ops := p.ops
 	var moments []int64 // when operations returned

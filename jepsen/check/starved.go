@@ -9,8 +9,8 @@ import (
 
 const (
 	// A waiter is starved if it waited for at least starvedAfter, while at least starvedGrants
-	// later requests got the lock. The time allows for a partition, which is noticed within
-	// nine seconds, and for a fault, which lasts five seconds at most.
+	// later requests got the lock. The time allows for a partition, which a client notices within
+	// nine seconds, and for a fault, which is scheduled for five seconds at most.
 	starvedAfter  = 15 * time.Second
 	starvedGrants = 20
 )
@@ -18,8 +18,9 @@ const (
 // waiter is a request that waited, or may have waited.
 type waiter struct {
 	history.Pair
-	// since is when the client was told that its request is queued. Before that, its node may
-	// have been partitioned. If the client was not told, the time of the call takes its place.
+	// since is when the client was told that its request is queued. Earlier time does not count,
+	// because a partition may have kept the request from the leader. If the client was never told,
+	// since is the time of the call.
 	since time.Duration
 	until time.Duration
 }

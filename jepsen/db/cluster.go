@@ -33,7 +33,8 @@ type Options struct {
 	Disks  string // directory in a tmpfs, for mount points and sockets
 	Logs   string // directory for the output of the nodes
 
-	// Pidstatd is the path of the pidstatd program. If it is empty, every host has a node.
+	// Pidstatd is the path of the pidstatd program. If it is set, the cluster gets one more host,
+	// which runs pidstatd and no node; see Far.
 	Pidstatd string
 
 	// Volumes gives each node executors, and a second file system that they can freeze.
@@ -43,7 +44,7 @@ type Options struct {
 	// empty, the nodes run with --insecure.
 	Lockctl string
 
-	// DialAdmin connects to an admin socket. If it is nil, this process connects itself.
+	// DialAdmin connects to an admin socket. If it is nil, this process connects directly.
 	DialAdmin func(socket string) (net.Conn, error)
 }
 

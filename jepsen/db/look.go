@@ -70,8 +70,8 @@ const (
 	maxAnswer      = 16 << 20 // bytes
 )
 
-// observer is the client for the HTTP ports of the nodes. It uses a source address that no
-// fault disconnects.
+// observer is the client for the HTTP ports of the nodes. It has its own source address, which
+// the packet filters and delays of faults exempt. A link that is down cuts it off too.
 var observer = &http.Client{Transport: &http.Transport{
 	DialContext: (&net.Dialer{
 		Timeout:   time.Second,

@@ -21,7 +21,8 @@ import (
 // and the fence. The second element is nil if it is not known yet, as in the call of a read,
 // or if there is none, as for a free lock.
 //
-// An operation with an unknown outcome is the last one of its process. Knossos expects that.
+// Knossos expects an operation with an unknown outcome to be the last one of its process. So
+// clients take a new process number after such an operation.
 //
 // Knossos pairs each line of a numbered process with its call. Notes of clients are neither
 // calls nor returns. So they have the process :note, and :of has the client's number. Lines of

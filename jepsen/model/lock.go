@@ -47,18 +47,17 @@ type Input struct {
 	// First says that an Acquire of any one of Locks does not wait. So it must get the first
 	// free one.
 	First bool
-	// Queue says that earlier requests may wait for the lock. Then an Acquire may be told
-	// "busy" although the lock is free or has room.
+	// Queue says that earlier requests may wait for the lock. With it, StepJoint allows the answer
+	// "busy" for a free lock, and StepPermits for a held lock that has room. Step ignores it.
 	Queue bool
-	// Prev is set for a granted Acquire. It is the token that was granted before this one, for
-	// the same lock or the same joint state. With it, porcupine need not try other orders of
-	// the grants.
+	// Prev is the token of the grant before this Acquire's grant, for the same lock or the same
+	// joint state. With it, porcupine need not try other orders of the grants. Step ignores it.
 	Prev uint64
 
 	Index int // of the operation in the history
 
-	// Repeated allows the answer OK to a Release even if the hold ended in another way. A
-	// client that repeats a request cannot know what ended the hold.
+	// Repeated allows the answer OK to a Release even if the hold ended in another way. The client
+	// may have repeated the request, and then cannot know what ended the hold.
 	Repeated bool
 }
 

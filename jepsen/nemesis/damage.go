@@ -90,7 +90,7 @@ func snapFlip(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error
 	return e.damageSnapshots(ctx, rng, flip)
 }
 
-// snapCut removes the end of the newest snapshot, or of each one, in the same way.
+// snapCut is like snapFlip, but removes the end of the file instead of flipping a bit.
 func snapCut(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	return e.damageSnapshots(ctx, rng, cut)
 }

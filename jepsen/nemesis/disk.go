@@ -72,8 +72,8 @@ func (e *Env) reportFrozen(n *db.Node, frozen bool) {
 	}
 }
 
-// slowDisk blocks the disks of nodes for 20 to 170 ms at a time, again and again. That is no
-// reason for a node to end.
+// slowDisk blocks the disks of nodes for 20 to 170 ms at a time, again and again. The nodes must
+// keep running.
 func slowDisk(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	some := e.pickNodes(ctx, rng)
 	pause := time.Duration(20+rng.IntN(150)) * time.Millisecond

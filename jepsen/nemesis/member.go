@@ -91,8 +91,8 @@ func replace(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 
 // member removes one or more servers from the cluster: the leader or others, running or not.
 // Servers that were down are started again after the removal. A removed server may end when it
-// learns of its removal, but keeps its data until the fault is healed. Then it returns as a
-// new server with an empty disk. The remaining voters can always elect a leader.
+// learns of its removal. Its data stays until the heal, which starts a new server on an empty
+// disk in its place. The remaining voters can always elect a leader.
 func member(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	gone := []*db.Node{e.pickNode(ctx, rng)}
 	if n := len(e.Cluster.Nodes); n > 3 && rng.IntN(2) == 0 {
@@ -123,7 +123,7 @@ func member(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, 
 	return did, e.replaceAllRemoved(gone, ids), nil
 }
 
-// replaceAllRemoved replaces all servers that were removed.
+// replaceAllRemoved returns a heal function that replaces the removed servers.
 func (e *Env) replaceAllRemoved(gone []*db.Node, ids []string) func() error {
 	return func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), injectTime)

@@ -20,8 +20,8 @@ type Env struct {
 	Cluster *db.Cluster
 	Rec     *history.Recorder
 	// Freezing must be called before the file system of a directory is frozen, and after it is
-	// thawed. It tells the parent process. The parent survives this process, and can then thaw
-	// the file system. The field Freezing may be nil.
+	// thawed. It tells the parent process, which thaws the file system if this process dies.
+	// Freezing may be nil.
 	Freezing func(dir string, frozen bool)
 	// Clocks says that the nodes were built with adjustable clocks.
 	Clocks bool

@@ -65,8 +65,8 @@ type relay struct {
 }
 
 func newRelay(port string, least, most time.Duration, overtake bool) (*relay, error) {
-	// The veth end will not be in the bridge any more. Then the kernel might answer ARP
-	// requests there with our own addresses. The value 8 forbids that: see ip-sysctl.
+	// Once the veth end has left the bridge, the kernel might answer ARP requests there with our
+	// own addresses. arp_ignore=8 forbids that: see ip-sysctl.
 	if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+port+"/arp_ignore", []byte("8"), 0o644); err != nil {
 		return nil, err
 	}
@@ -106,9 +106,9 @@ func (r *relay) close() {
 	r.done.Wait()
 }
 
-// Each frame has a virtio_net_hdr before it, see linux/virtio_net.h. The kernel leaves
-// checksums and the division into packets to the network card, and there is none. The header
-// says what is still to do, so that the receiving kernel can handle the frame.
+// Each frame has a virtio_net_hdr before it, see linux/virtio_net.h. The kernel leaves checksums
+// and the division into packets to the network card, but no real card handles these frames. The
+// header tells the receiving kernel which of that work is still to do.
 const (
 	frameHeader = 10 // bytes
 	maxFrame    = frameHeader + 1<<16

@@ -4,6 +4,6 @@
 // the namespace, so the kernel removes it when this process ends. The process must itself run
 // in an empty network namespace (see package run). Otherwise New returns an error.
 //
-// Each host has nftables rules that drop packets from a set of source addresses. So a cut works
-// in one direction. To disconnect two hosts, cut both.
+// Each host has nftables rules that drop packets from a set of source addresses. So Host.Cut
+// works in one direction. To disconnect two hosts, call it on both.
 package netns

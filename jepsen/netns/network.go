@@ -203,9 +203,9 @@ func (h *Host) Within(f func() error) error {
 	})
 }
 
-// onOwnThread calls f on a locked thread, and then returns the thread to our network
-// namespace. The thread must not end. If the thread has started a process with a Pdeathsig,
-// the kernel sends this signal to the process when the thread ends.
+// onOwnThread calls f on a locked thread, and then returns the thread to our network namespace.
+// It keeps the thread alive, because f may start a process with a Pdeathsig. The kernel sends
+// that signal when the thread that started the process ends.
 func onOwnThread(f func() error) error {
 	runtime.LockOSThread()
 	home, err := os.Open("/proc/thread-self/ns/net")

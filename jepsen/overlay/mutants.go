@@ -146,9 +146,8 @@ func (s *Snapshot) held() uint64 {
 		Patches: []Patch{
 			{"cluster/leaderterm.go", "return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)", "return t.base + fsm.Millis(time.Now().Round(0).Sub(t.from.Round(0))/time.Millisecond)"},
 		},
-		// The fault shows if the leader's clock is set forward while a lock is held. This
-		// rarely happens twice in a run: after that clock is set back, no hold reaches its
-		// limit any more.
+		// The fault shows if the leader's clock is set forward while a lock is held. It rarely
+		// shows twice in a run: after the clock is set back, no hold reaches its limit any more.
 		Workload: "timeout", Nemesis: []string{"clockjump"}, Nodes: 3,
 		Rhythm: gen.Rhythm{
 			Shortest: 300 * time.Millisecond, Longest: time.Second,

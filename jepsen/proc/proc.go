@@ -27,9 +27,8 @@ type Proc struct {
 	unexpected []string      // unexcused ends of processes
 }
 
-// Start starts the program. Start calls enter with a function that starts the process, and
-// enter must call this function. Before that, enter may for example switch to the network of
-// another host.
+// Start starts the program. It passes the function that starts the process to enter, which must
+// call it. enter may first switch to the network of another host, for example.
 func (p *Proc) Start(enter func(func() error) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,8 +211,8 @@ func (p *Proc) Continue() error {
 	return nil
 }
 
-// Stopped says whether all threads of a process are stopped. It reads their states: field 3 of
-// proc_pid_stat(5).
+// Stopped says whether each thread of a process is stopped, in uninterruptible sleep, or dead. It
+// reads their states: field 3 of proc_pid_stat(5).
 func Stopped(pid int) bool {
 	stats, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	if err != nil || len(stats) == 0 {

@@ -137,8 +137,8 @@ func niceStep(d time.Duration) time.Duration {
 // maxPoints limits the points of successful operations in a picture.
 const maxPoints = 10_000
 
-// latency draws each operation as a point at the time of its call and the height of its
-// latency.
+// latency draws operations as points: x is the time of the call, y the latency. In a long history
+// it draws only a sample of the successful ones; see maxPoints.
 func (v *view) latency(b *bytes.Buffer) {
 	v.begin(b, height, "latency by outcome (blue ok, orange fail, red unknown), faults shaded, leaders below")
 	y := func(d time.Duration) float64 { // logarithmic, 0.1 ms to 100 s

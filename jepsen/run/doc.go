@@ -1,3 +1,3 @@
 // Package run does one run: it starts a sandbox, a cluster, clients, faults (the nemesis) and
-// observers, applies the checks, and stores the results.
+// observers. It also stores and loads the history and the verdicts of a run.
 package run

@@ -27,7 +27,7 @@ const (
 	superviseEvery = time.Second            // between checks for nodes that have ended; these are started again
 	minWorkTime    = 3 * time.Second        // clients continue this long after the recovery
 	workTime       = 20 * time.Second       // then at most this much longer, until the workload has done its part
-	cleanTime      = 45 * time.Second       // until the holds of abandoned users have ended, and the waiters of lost nodes, which the cluster keeps for 30 s
+	cleanTime      = 45 * time.Second       // until the table is empty; the cluster keeps the waiters of a lost node for 30 s
 	agreeTime      = 10 * time.Second       // until all nodes have applied the same index
 	lookEvery      = 100 * time.Millisecond // between two checks of the leader, or of the holds
 )
@@ -60,7 +60,7 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	}
 	for _, n := range s.cluster.Nodes {
 		if n.Volume != nil {
-			s.freezing(n.Volume.Dir, true) // a fault or an order may freeze it at any time
+			s.freezing(n.Volume.Dir, true) // an order may freeze it at any time
 		}
 	}
 	in, err = s.run(ctx)
@@ -88,8 +88,9 @@ func (s *session) clusterOptions(dir string) db.Options {
 		o.Lockctl = s.Lockctl
 	}
 	if s.work.Freezes {
-		// While this process is connected to an admin socket, that node freezes none of its
-		// descendants. So transfers and removals need a relay, as orders do.
+		// A node freezes no descendant of a process that is connected to its admin socket, and the
+		// processes to freeze are our children. So transfers and removals need a relay, as orders
+		// do.
 		o.Volumes, o.DialAdmin = true, workload.DialRelay
 	}
 	return o
@@ -181,10 +182,10 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	return errors.Join(err, <-worked, ctx.Err())
 }
 
-// goOn lets the clients work for a while after the last heal. They get more time if the
-// workload is not done: a short run may have had no moment for a rare action, such as an order
-// to all nodes. They also get more time if no lock was granted since the heal: dead processes
-// may still hold all locks until their deaths are noticed.
+// goOn lets the clients work for a while after the last heal. They get more time if the workload
+// has not yet produced what it exists for (see check.Worked): a short run may have had no moment
+// for a rare action, such as an order to all nodes. They also get more time if no lock was
+// granted since the heal: dead processes may hold all locks until their deaths are noticed.
 func (s *session) goOn(ctx context.Context, healed time.Duration) {
 	_ = sleep(ctx, minWorkTime)
 	for until := time.Now().Add(workTime); !s.done(healed) && time.Now().Before(until) && ctx.Err() == nil; {
@@ -208,7 +209,8 @@ func (s *session) recovered(ctx context.Context, end *check.End) error {
 	defer cancel()
 	var err error
 	for {
-		// A node may take some time to end. It is then started again.
+		// A node may end some time after its fault was healed, so each try starts the nodes that do
+		// not run.
 		try, cancel := context.WithTimeout(wait, superviseEvery)
 		err = errors.Join(nemesis.Supervise(s.cluster), s.cluster.AwaitReady(try))
 		cancel()

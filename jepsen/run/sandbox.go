@@ -113,9 +113,9 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// guard keeps each file system open that is frozen in the sandbox. When the sandbox has ended,
-// guard thaws those that are still frozen. Otherwise they would stay frozen for ever, and keep
-// their loop devices.
+// guard holds a descriptor of each file system that the sandbox reports as frozen. When the
+// sandbox has ended, guard thaws them. Otherwise they would stay frozen for ever, and keep their
+// loop devices.
 func guard(told io.Reader, pid int, ended <-chan struct{}) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(told)

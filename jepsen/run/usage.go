@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/db"
 )
 
-// usageTries is how often a node is asked, since it may answer slowly on a busy machine.
+// usageTries is how many times a node is asked, since it may answer slowly on a busy machine.
 const usageTries = 5
 
 // usage asks all nodes for their numbers of goroutines and open files. It leaves out nodes that
@@ -29,8 +29,8 @@ func (s *session) usage(ctx context.Context) map[string]db.Usage {
 	return all
 }
 
-// settleTime is how long nodes may take to close what their clients used. A node needs nine
-// seconds to notice a cut connection.
+// settleTime is how long nodes may take to close what their clients used. A node needs some
+// seconds to notice that a connection was cut.
 const settleTime = 12 * time.Second
 
 // growth compares each node's goroutines and open files now, without clients, with those

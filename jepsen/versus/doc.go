@@ -16,5 +16,6 @@
 //     process.
 //   - All times come from CLOCK_MONOTONIC. [Death] measures from just before it kills the holder
 //     to the very start of the next command.
-//   - A test passes only if it has measured something, and could have found a fault. For example, the processes of [Counter] must lose additions when they use no lock.
+//   - A test passes only if it has measured something, and could have found a fault. For
+//     example, the processes of [Counter] must lose additions when they use no lock.
 package versus

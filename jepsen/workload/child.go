@@ -100,8 +100,8 @@ func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 		}
 	}
 	if _, err := os.Stat(fmt.Sprint("/proc/", pid)); err == nil {
-		// Another thread has got the pid meanwhile. So pidstatd cannot know that the child is
-		// dead, and the harness has to end the hold.
+		// Another process or thread has got the pid meanwhile. So pidstatd cannot know that the
+		// child is dead, and the janitor has to end the hold.
 		c.env.Rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.Reuse, Value: strconv.Itoa(pid)})
 		c.env.Abandon(user)
 	}

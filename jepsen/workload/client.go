@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// opTime is how long a client tries one operation. A fault lasts at most five seconds, an
-	// election takes two, and the detection of a partition nine.
+	// opTime is how long a client tries one operation. A fault is scheduled for at most five
+	// seconds, an election takes two, and a client notices a partition within nine.
 	opTime = 20 * time.Second
 
 	retryDelay     = 50 * time.Millisecond
@@ -115,8 +115,8 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		c.env.Rec.Add(done)
 		return nil, nil
 	case errors.Is(err, client.ErrTimeout):
-		// The client library guarantees that the request was withdrawn, so the janitor is not
-		// needed.
+		// The client library must withdraw the request by itself, so the janitor leaves this user
+		// alone.
 		done.Type, done.Error = history.Info, "gave up"
 		c.env.Rec.Add(done)
 		c.newIdentity()

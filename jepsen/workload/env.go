@@ -47,8 +47,9 @@ type Env struct {
 	pidMu sync.Mutex // held while a process with a chosen pid is started
 }
 
-// rawUses is how often raw clients use a lock before another lock takes its place. Without
-// retries many outcomes are unknown, and each may double the work of the linearizability check.
+// rawUses is how many times clients use a lock with Env.Raw before another lock takes its place.
+// Without retries many outcomes are unknown, and each may double the work of the linearizability
+// check.
 const rawUses = 200
 
 // lockNames returns the names of locks for the next request.
@@ -125,8 +126,8 @@ type Workload struct {
 	Drive func(ctx context.Context, e *Env) error
 	// Far puts the clients on a host that has a pidstatd, but no node.
 	Far bool
-	// Loses says that holds may end without a release: by a limit, by a break, or with their
-	// processes.
+	// Loses says that holds may end without a release: by a limit, a lease or a break, or with
+	// their processes.
 	Loses bool
 	// Freezes gives the nodes executors, and volumes to freeze.
 	Freezes bool

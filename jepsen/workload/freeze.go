@@ -195,9 +195,8 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 	}
 }
 
-// await reads reports of an order until the order is in the given state, or closed. If the
-// timeout or the stream ends first, ok is false. Then the result last is the latest report
-// that has arrived.
+// await reads reports of an order until the order is in the given state, or closed. It returns
+// the latest report. ok is false if the timeout, ctx or the stream ends first.
 func await(ctx context.Context, lines <-chan freezeRecord, timeout time.Duration, state string) (last freezeRecord, ok bool) {
 	limit := time.NewTimer(timeout)
 	defer limit.Stop()

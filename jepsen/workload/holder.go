@@ -131,7 +131,7 @@ func (h *holder) close() {
 // addByHolder adds an element to the set through a holder process. In some cases it stops the
 // holder between its read and its write.
 func (c *Client) addByHolder(ctx context.Context, a gen.Action) error {
-	c.newIdentity() // a hold that is not released ends with its lease
+	c.newIdentity() // the previous holder's hold may last until its lease ends
 	lock := Lock(a.Locks[0])
 	h, err := c.startHolder(lock)
 	if err != nil {

@@ -20,9 +20,9 @@ const (
 	failShare = 0.5
 )
 
-// jobTimes are the durations of a lock's jobs, firing after firing. A short job ends before
-// most clients have asked. The longest job still runs at the next firing, whose requests must
-// then wait. The run of that firing still begins more than a window before the firing after it.
+// jobTimes are the durations of a lock's jobs, firing after firing. A short job ends before most
+// clients have asked. The longest job still runs at the next firing, so that firing's run begins
+// late. It still begins more than a window before the following firing.
 var jobTimes = []time.Duration{shortJob, firingPeriod + firingSpread*4/5, shortJob, onceWindow + firingSpread/2}
 
 // request is the part of one client in a firing.
@@ -37,8 +37,8 @@ type request struct {
 }
 
 // fire starts firings until ctx ends, and waits for their requests and jobs. The locks take
-// turns, so a fault at any time hits some firing. Every second lock counts only runs that
-// succeed.
+// turns, so a fault at any time hits some firing. On locks with an odd number, only successful
+// runs count.
 func fire(ctx context.Context, e *Env) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

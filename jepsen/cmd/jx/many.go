@@ -25,7 +25,7 @@ import (
 type job struct {
 	workload string
 	nemesis  []string
-	keys     bool   // even without --keys
+	keys     bool   // the run uses keys even without --keys
 	seed     uint64 // 0 means the seed of the options plus the job's index
 }
 
@@ -91,8 +91,8 @@ func cmdCI(ctx context.Context, args []string, out io.Writer) (int, error) {
 	return o.many(ctx, out, selection, true)
 }
 
-// briefRun is the length of a short run. In runs shorter than this, the default pauses between
-// faults are too long.
+// briefRun is the length below which jx all uses gen.Brisk. For shorter runs, the default pauses
+// between faults are too long.
 const briefRun = 30 * time.Second
 
 func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
@@ -234,7 +234,7 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 		next.Workload, next.Nemesis, next.Seed = j.workload, j.nemesis, cmp.Or(j.seed, o.Seed+uint64(i))
 		next.Binary, next.Clocks, next.Race = programs[clock], clock, o.Race && !clock
 		next.Keys = o.Keys || j.keys
-		// The time limit ends no run that has started.
+		// The deadline of ctx must not interrupt a run that has started.
 		if err := next.prepare(context.WithoutCancel(ctx)); err != nil {
 			m.ended(exitHarness, err)
 			break
@@ -302,8 +302,8 @@ type manyRuns struct {
 	err   error // of the test harness
 }
 
-// run does one run. If the parameter together is set, it prints the output of the run in one
-// piece.
+// run does one run. The parameter together says that other runs go on at the same time. The
+// output of the run is then printed in one piece.
 func (m *manyRuns) run(c run.Config, together bool) {
 	out := m.out
 	var said bytes.Buffer

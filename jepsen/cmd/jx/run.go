@@ -26,7 +26,7 @@ import (
 // options are the options of all commands that run clusters.
 type options struct {
 	run.Config
-	jobs  int    // at the same time, for commands that do many runs
+	jobs  int    // number of runs at the same time, for commands that do many
 	spare bool   // of runs that passed, keep only the figures
 	root  string // directory of all stored runs
 }
@@ -224,7 +224,7 @@ func commit(ctx context.Context) string {
 	return strings.TrimSpace(string(b))
 }
 
-// one is the function that does a single run. It starts a sandbox for the run.
+// one does a single run, in a sandbox.
 func one(c run.Config) (int, error) { return oneTo(c, os.Stdout) }
 
 func oneTo(c run.Config, out io.Writer) (int, error) {
@@ -283,7 +283,7 @@ func cmdProber(_ context.Context, args []string, out io.Writer) (int, error) {
 	return exitPass, workload.Prober(args, os.Stdin, out)
 }
 
-// cmdRelay is the process that requests a freeze. The freeze workload starts it.
+// cmdRelay is a process that carries one connection to an admin socket; see workload.Relay.
 func cmdRelay(_ context.Context, args []string, out io.Writer) (int, error) {
 	return exitPass, workload.Relay(args, os.Stdin, out)
 }
