@@ -101,9 +101,8 @@ var passedOn = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }
 
-// failed runs the hook for an error, if the user has set one. If the hook fails, the result is
-// the hook's exit status. Otherwise failed prints the error, and the result is the error's
-// number.
+// failed runs the hook for an error, if the user has set one. If the hook fails, failed returns
+// the hook's exit status. Otherwise it prints the error, and returns its errno.
 func (o *options) failed(err error) int {
 	e := &checkpoint.Error{Class: checkpoint.Perm, Errno: syscall.EIO}
 	errors.As(err, &e)

@@ -15,9 +15,9 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/tty"
 )
 
-// outsideID is an id that no process of a checkpoint has. If the leader of the eldest process's
-// session or group is not in the checkpoint, CRIU assumes that it was a shell. CRIU then uses
-// its own session or group instead.
+// outsideID is an id that no process of a checkpoint has. If the eldest process has this
+// session or group id in the images, CRIU finds no leader for it. CRIU assumes that the leader
+// was a shell, and uses its own session or group instead.
 const outsideID = 1
 
 // editTree makes the processes join our session and group, unless keepSession or keepGroup
@@ -42,10 +42,9 @@ func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 		if kept[*sid] {
 			return false
 		}
-		// With keepSession, a process joins CRIU's session only if CRIU's session has the old
-		// id. It has this id if the leader of the eldest process's session was not
-		// checkpointed: a helper process (see stage.go) then takes the leader's pid, and runs
-		// CRIU.
+		// With keepSession, a process joins CRIU's session in one case: it was in the eldest
+		// process's session, and the leader was not checkpointed. A helper (see stage.go) then
+		// takes the leader's pid and runs CRIU, so CRIU's session has the old id.
 		joins := !keepSession || int(*sid) == root.Session && m.process(root.Session) == nil
 		// A process that keeps its own session cannot join our group: a group lies within one
 		// session.

@@ -155,9 +155,9 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 	return r, nil
 }
 
-// If the disk or a quota is full, explainFull returns an error that names the directory and
-// says what to do. It returns errors of Writer and Safe unchanged. The parameter in is the
-// directory in which the private directory is.
+// explainFull turns an error about a full disk or quota into one that names the directory and
+// says what to do. An error about another file, such as one of Writer or Safe, stays unchanged.
+// The parameter in is the parent of the private directory.
 func (o *Order) explainFull(err error, in string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
@@ -298,8 +298,9 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 	}
 	switch o.TCP {
 	case TCPRestore:
-		// The nftables lock needs no other program, but it takes kernel time while the
-		// processes are frozen. So it is used only if connections are to be restored.
+		// CRIU can block the connections' packets with nftables. That needs no other program,
+		// but takes kernel time while the processes are frozen. So it is done only if
+		// connections are to be restored.
 		args = append(args, "--tcp-established", "--network-lock", "nftables")
 	case TCPClose:
 		args = append(args, "--tcp-close")
@@ -408,7 +409,7 @@ func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *pri
 // For example, a checkpoint to /dev/stdout would replace this link, which all programs use.
 func replaceable(path string) error {
 	switch st, err := os.Stat(path); {
-	case err != nil: // there is no such file, or the later attempt to create it reports the reason
+	case err != nil: // the file is missing, or creating it will fail later with the same error
 		return nil
 	case st.IsDir():
 		return fail(Args, syscall.EISDIR, "%s is a directory", path)

@@ -52,9 +52,9 @@ func startAs(l missingLeader, name string, env []string) (pid int, err error) {
 	return 0, fmt.Errorf("start a process with pid %d: %w", l.PID, os.NewSyscallError("clone3", errno))
 }
 
-// cloneExec calls clone, and exec in the child. Between the two, the child has only one thread
-// of the Go program. During this time the child must not allocate, grow the stack or run a
-// signal handler. So all signals are blocked until just before exec.
+// cloneExec calls clone, and then exec in the child. Until exec, the child has only one thread
+// of the Go program, so it must not allocate, grow the stack or run a signal handler. All
+// signals are therefore blocked until just before exec.
 //
 //go:norace
 //go:noinline

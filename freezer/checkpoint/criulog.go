@@ -61,7 +61,7 @@ type verdict struct {
 	say   string // our explanation; "" keeps CRIU's words
 }
 
-// Each line of the log, from the first, is compared with all verdicts in this order. The first
+// Each error of the log, from the first, is compared with all verdicts in this order. The first
 // match counts, because later lines are mostly consequences. CRIU's exit status does not help:
 // it is 1 for every error.
 var verdicts = []verdict{

@@ -16,10 +16,10 @@ import (
 )
 
 // criuScript runs CRIU and reports its exit status. The requester is the process that called
-// startCRIU. When the requester has ended, or has closed its end of the pipe at descriptor 3,
-// the script removes the private directory, even if nobody read the status. Descriptor 3 is a
-// pipe whose other end only the requester has. Descriptor 4 is a pipe for the status, 5 is the
-// lock file of the private directory, and 6 is the directory itself.
+// startCRIU. Descriptor 3 is a pipe whose other end only the requester has. When the requester
+// closes that end, or ends, the script removes the private directory, even if nobody read the
+// status. Descriptor 4 is a pipe for the status, 5 is the lock file of the private directory,
+// and 6 is the directory itself.
 //
 // The script ignores SIGXFSZ. So CRIU is not killed when it reaches its file size limit. Its
 // write fails instead, and CRIU cleans up. See abort.
@@ -35,11 +35,11 @@ read -r never <&3
 rm -rf /proc/self/fd/6/*
 exec rmdir -- "$dir"`
 
-// CRIU runs hookScript, and closes all descriptors that it does not know. So the hook uses
-// files to talk to the requester. When the images are complete and the processes are still
-// frozen, the hook reports this. It then waits until the requester unlocks the file "verdict".
-// If the file "go" does not exist then, CRIU lets the processes run on. This also happens if
-// the requester dies, because its lock is released too.
+// hookScript is a hook that CRIU runs. CRIU closes all descriptors that it does not know, so
+// the hook talks to the requester through files. When the images are complete and the processes
+// are still frozen, the hook writes to the FIFO "held". It then waits until the requester
+// unlocks the file "verdict", or dies. If the requester has created the file "go", CRIU
+// finishes its work. Otherwise the hook fails, and CRIU lets the processes run on.
 const hookScript = `#!/bin/sh
 cd "${0%/*}" || exit 1
 [ "$CRTOOLS_SCRIPT_ACTION" = post-dump ] || exit 0
@@ -214,9 +214,10 @@ func (k *criuProcess) end(early bool) {
 }
 
 // abort makes CRIU end early. CRIU runs code inside the processes, and has to restore their
-// registers afterwards. If CRIU is killed before that, the processes can die. So abort first
-// sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next write fails, and
-// CRIU restores the processes and gives up. It is killed if that takes too long.
+// registers afterwards. If CRIU is killed before it has restored them, the processes can die.
+// So abort first sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next
+// write fails, and CRIU restores the processes and gives up. If CRIU takes too long, abort
+// kills it.
 func (k *criuProcess) abort() {
 	none := &unix.Rlimit{}
 	k.eachInGroup(k.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })

@@ -6,26 +6,26 @@
 //	job, err := checkpoint.Restart(ctx, checkpoint.Plan{File: "/var/jobs/render.ckpt"})
 //	status, err := job.Wait()
 //
-// [AtStage] must be the first call in the program's main function. CRIU (https://criu.org)
-// saves and restores the processes, and writes a directory of images. This package makes one
-// safe file of that directory. Its restart follows the rules of cr_restart(1) of Berkeley Lab
-// Checkpoint/Restart (BLCR).
+// [AtStage] must be called at the beginning of the program's main function. CRIU
+// (https://criu.org) saves and restores the processes, and writes a directory of images. This
+// package makes one safe file of that directory. Its restart follows the rules of cr_restart(1)
+// of Berkeley Lab Checkpoint/Restart (BLCR).
 //
 // # The file
 //
-// A context file is a tar archive, or one compressed with zstd. Its first member is the
-// manifest ([Manifest]). The manifest says what was checkpointed, where and when. It also has
-// the size and the CRC-32C of every other member. The other members are CRIU's images. A
-// context file can be written to a pipe, and read from one.
+// A checkpoint is stored in a context file: a tar archive, optionally compressed with zstd. Its
+// first member is the manifest ([Manifest]). The manifest says what was checkpointed, where and
+// when. It also has the size and the CRC-32C of every other member. The other members are
+// CRIU's images. A context file can be written to a pipe, and read from one.
 //
-// CRIU's images and the unfinished file are in a private directory beside the context file. So
-// there has to be room for twice the processes' memory. When all data is on the disk, the file
-// gets its name. Then its directory is synced too.
+// By default, CRIU's images and the unfinished file are in a private directory beside the
+// context file. So there has to be room for twice the processes' memory. When all data is on
+// the disk, the file gets its name. Then its directory is synced too.
 //
 // # What becomes of the processes
 //
 // If the processes are to run on, they do so as soon as CRIU has their images; the file is
-// written afterwards. If they are to be stopped, ended or signalled, they stay frozen until
+// written afterwards. If they are to get a signal other than SIGCONT, they stay frozen until
 // the file is on the disk. CRIU freezes them with ptrace(2), never with SIGSTOP. So the kernel
 // lets them run on if CRIU is killed. But they may die then, because only CRIU can restore
 // their registers. If the calling program ends, CRIU lets them run on: CRIU waits for a file
@@ -38,11 +38,12 @@
 //
 // # Restart
 //
-// Every member is read and compared with the manifest before CRIU is started. By default the
-// eldest process is our child, has its old pid, and joins our session and process group. Other
-// settings may need one or more helpers between us and the eldest process: further processes
-// of this program (see stage.go). A helper is the first process of a new pid namespace, or it
-// replaces a session or group leader that was not checkpointed.
+// Every member is read and compared with the manifest before CRIU is started. The eldest
+// process is the one from which all other saved processes descend. By default it is our child,
+// has its old pid, and joins our session and process group. Other settings may need one or more
+// helpers between us and the eldest process: further processes of this program (see stage.go).
+// A helper is the first process of a new pid namespace, or it replaces a session or group
+// leader that was not checkpointed.
 //
 // # Invariants
 //

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A restart that is given up must not let the restored processes run. CRIU traces the
-// processes until the last moment. If CRIU ended first, they would run. So they are killed
-// first, and CRIU after them.
+// A restart that is given up must not let the restored processes run. CRIU traces the processes
+// until the last moment. They would start to run when CRIU ends. So they are killed first, and
+// CRIU after them.
 
 // giveUp kills CRIU and all processes that it has restored or started. One of them may be a
 // child in which CRIU tries kernel features. If only CRIU were killed, that child would stay,
@@ -38,8 +38,8 @@ func (o *restoreOrder) killBelow(criu int) {
 }
 
 // abandon kills the processes that a run of CRIU has left, and reaps those that are our
-// children by then. If CRIU has failed, it has already killed the processes. But this process
-// still has to reap those that are its children: the job's eldest process, and orphans.
+// children: the job's eldest process, and orphans. If CRIU has failed, it has already killed
+// the processes, but we still have to reap them.
 func (o *restoreOrder) abandon() {
 	o.kill()
 	all, err := readTable()

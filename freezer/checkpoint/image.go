@@ -22,9 +22,9 @@ const (
 	imageService = 0x55105940
 )
 
-// maxImage is the largest image that we read as a whole, in bytes. We read only lists as a
-// whole, such as the list of files. Their entries have a few hundred bytes each. We never read
-// the images of memory as a whole.
+// maxImage is the largest image that we read as a whole, in bytes. Such images are lists, for
+// example of files, with a few hundred bytes for each entry. The images of memory are only
+// copied.
 const maxImage = 256 << 20
 
 var errImage = errors.New("not an image of CRIU")

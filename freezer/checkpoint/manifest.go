@@ -203,9 +203,9 @@ func (m *Manifest) describeHost() {
 	m.Features = cpuFeatures()
 }
 
-// instructions are the beginnings of some words in /proc/cpuinfo. These words stand for
-// processor instructions that a program may have detected, and will go on using. Other words
-// depend on the version of the kernel.
+// instructions are prefixes of the amd64 flags in /proc/cpuinfo that a restart compares. These
+// flags stand for processor instructions that a program may have detected, and will go on
+// using. Other flags depend on the version of the kernel.
 var instructions = []string{
 	"sse", "ssse", "avx", "amx", "aes", "vaes", "pclmulqdq", "vpclmulqdq", "fma", "f16c", "bmi", "abm", "adx", "sha", "gfni",
 	"movbe", "popcnt", "xsave", "rdrand", "rdseed", "erms", "fsrm", "cx16", "rtm", "clflushopt", "clwb", "movdir", "lahf_lm",

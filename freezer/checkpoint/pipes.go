@@ -14,8 +14,8 @@ import (
 // A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The
 // job would see a false end of its input, or die of SIGPIPE. So such a job is refused before
 // any of its processes is ended, unless the restart is to give it new streams. Only the
-// standard streams are checked. Programs inherit other pipes without knowing it, for example
-// from a build tool.
+// standard streams are checked, because programs inherit other pipes without knowing it, for
+// example from a build tool.
 
 // pipeEnd is one end of a pipe or FIFO, which is identified by its inode.
 type pipeEnd struct {

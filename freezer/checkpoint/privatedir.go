@@ -15,10 +15,10 @@ import (
 // process that may need the directory keeps the lock file in it locked (flock(2)). If the lock
 // file is not locked, killed processes have left the directory behind.
 //
-// The private directory may be in another user's directory. That user can rename it and put
-// something else in its place: a program that CRIU would run, or a link to a place where root
-// would write. So a checkpoint uses its name only to create and remove it, and an open
-// descriptor of it for everything else. A restart uses its name: see Restart.
+// The private directory may be in another user's directory. That user can rename the private
+// directory and put something else in its place: a program that CRIU would run, or a link to a
+// place where root would write. So a checkpoint uses the path only to create and remove the
+// directory, and an open descriptor for everything else. A restart uses the path: see Restart.
 type privateDir struct {
 	dir    string   // its path
 	handle *os.File // an open descriptor of the directory

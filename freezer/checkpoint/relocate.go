@@ -80,8 +80,8 @@ func canonical(all []Relocation) ([]Relocation, error) {
 const anyMount = -1
 
 // editFiles applies the relocations to the file names in the images. It also removes the sizes
-// of files that were open for writing. CRIU would insist on these sizes, but they have often
-// changed since.
+// of files that were open for writing. CRIU refuses a file whose size differs, and such files
+// have often changed since the checkpoint.
 func editFiles(dir string, all []Relocation) error {
 	return editImage(filepath.Join(dir, "files.img"), func(e *fdinfo.FileEntry) (changed bool) {
 		if r := e.GetReg(); r != nil {

@@ -38,9 +38,9 @@ type Plan struct {
 	// sends nothing. SIGSTOP leaves all processes stopped. SIGCONT is sent when the processes
 	// already run, and continues those that were stopped when checkpointed.
 	Signal syscall.Signal
-	// OurTime leaves the job in our time namespace. Without it, CRIU cannot checkpoint this
-	// process and the job together. With it, the job has the monotonic clock of this host. That
-	// clock may be behind the old one, because it starts again at each boot. See
+	// OurTime leaves the job in our time namespace, so that CRIU can checkpoint this process
+	// and the job together. The job then has the monotonic clock of this host. That clock may
+	// be behind the job's old clock, because it starts again at each boot. See
 	// time_namespaces(7).
 	OurTime bool
 	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
@@ -315,9 +315,9 @@ func (o *restoreOrder) restore(ctx context.Context, input *os.File) error {
 	}
 	defer output.Close()
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = input, output, output
-	// If CRIU fails, it kills the processes that it has restored. Some of them are orphans
-	// then. We can find and reap them only if they are our children. Their pids are free only
-	// after that.
+	// If CRIU fails, it kills the processes that it has restored, and some of them become
+	// orphans. Their pids stay in use until they are reaped. So we adopt the orphans, to reap
+	// them.
 	defer adoptOrphans()()
 	err = cmd.Run()
 	switch {
@@ -378,8 +378,8 @@ func waitFor(pid int) (status syscall.WaitStatus, err error) {
 // Wait waits for the end of the eldest process. The others may live on.
 func (j *Job) Wait() (syscall.WaitStatus, error) { return j.wait() }
 
-// PID returns the pid of the job's eldest process or, if the job has a stage, the pid of the
-// stage.
+// PID returns the pid of the job's eldest process or, if helpers stand between us and that
+// process, the pid of the first helper (the stage).
 func (j *Job) PID() int {
 	if j.stage != nil {
 		return j.stage.cmd.Process.Pid
@@ -387,7 +387,7 @@ func (j *Job) PID() int {
 	return j.Manifest.Root
 }
 
-// If Plan.Signal has left the processes stopped, Continue lets them run. Processes that were
+// Continue lets the processes run if Plan.Signal has left them stopped. Processes that were
 // already stopped when checkpointed stay stopped.
 func (j *Job) Continue() error {
 	if j.stage != nil {

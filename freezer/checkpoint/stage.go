@@ -31,8 +31,9 @@ const (
 // stageSocket is the descriptor of a stage's socket.
 const stageSocket = 3
 
-// AtStage must be the first call in main of a program that uses this package. AtStage does not
-// return in the helper processes that this package starts.
+// AtStage must be called at the beginning of main in a program that uses this package. Only
+// functions of the same kind may be called before it. AtStage does not return in the helper
+// processes that this package starts.
 func AtStage() {
 	if len(os.Args) != 1 {
 		return

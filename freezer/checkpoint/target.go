@@ -96,9 +96,8 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 }
 
 // namespaces lists the namespaces that a process has to share with us, or with the eldest
-// process. CRIU does save some processes of other namespaces, but with the pids that they have
-// there. Here, other processes may have these pids, and then CRIU cannot restore the saved
-// ones.
+// process. CRIU would save some processes of other namespaces, with the pids that they have
+// there. In our namespace these pids may be in use, and then the restart fails.
 var namespaces = []struct {
 	name   string
 	eldest bool   // compare with the eldest process, and not with us

@@ -76,8 +76,8 @@ func (u *User) checkMayRead(dir string, m *Manifest) error {
 	return nil
 }
 
-// do calls f with the user's rights on files. They hold only in the goroutine that runs f. See
-// credentials(7) and setfsuid(2).
+// do calls f with the user's rights on files. These rights apply only in the goroutine that
+// runs f. See credentials(7) and setfsuid(2).
 func (u *User) do(f func() error) error {
 	result := make(chan error, 1)
 	go func() {
@@ -125,8 +125,8 @@ func (u *User) become() error {
 // partEnd is the suffix of the name of an unfinished file.
 const partEnd = ".part"
 
-// userFile is a file that is made for a user. It has another name until it is complete. Its
-// directory stays the same, whatever the user renames.
+// userFile is a file that is made for a user. Its name ends in partEnd until it is complete.
+// Its directory is held open, so it stays the same whatever the user renames.
 type userFile struct {
 	*os.File
 	user *User
@@ -181,9 +181,9 @@ func (u *User) create(path string) (f *userFile, err error) {
 	return f, nil
 }
 
-// lock locks an open unfinished file. It returns ENOENT if the name part now means another file
-// or none. Only the process that has locked the file may remove or rename it, so the name keeps
-// its meaning until then.
+// lock locks an open unfinished file. It returns ENOENT if the name f.part() now means another
+// file or none. Only the process that has locked the file may remove or rename it, so other
+// checkpoints leave the name alone after lock has succeeded.
 func (f *userFile) lock(fd int) error {
 	if err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return err
@@ -230,8 +230,8 @@ func (f *userFile) publish(sync bool) error {
 	})
 }
 
-// discard removes the unfinished file. If the file already has its final name, discard leaves it
-// there: the unfinished file is then another checkpoint's.
+// discard removes the unfinished file. If our file already has its final name, discard removes
+// nothing: a file with the name f.part() then belongs to another checkpoint.
 func (f *userFile) discard() {
 	_ = f.user.do(func() error {
 		if err := f.lock(int(f.Fd())); err != nil {

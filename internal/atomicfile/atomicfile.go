@@ -9,7 +9,7 @@ import (
 )
 
 // TempPrefix begins the names of unfinished files. After a crash, such a file may stay. The
-// prefix has a dot, so that other programs do not take the file for a finished one.
+// prefix begins with a dot, so that other programs do not take the file for a finished one.
 const TempPrefix = ".tmp-"
 
 // Write replaces a file by one with the given content. At any moment, the path has either the

@@ -20,9 +20,9 @@ const (
 	Program = "lockersh-checkpoint"
 	// Name is the name of the program's process (argv[0]). The first argument is a [Job] in
 	// JSON, the others are the command. Without a command, the program only checks whether a
-	// command could be saved. If the command could be saved, the program writes the Job with
-	// the field Ended filled in, and lockersh passes this Job on when it runs the command.
-	// Otherwise the program writes the reason.
+	// command could be saved. If so, it prints the Job with the field Ended filled in, and
+	// lockersh passes this Job back when it runs the command. Otherwise the program prints the
+	// reason.
 	Name = "lockersh-batch"
 )
 
@@ -48,14 +48,14 @@ const (
 type Job struct {
 	Lock     string        `json:"lock"`            // the lock's name in messages
 	Name     string        `json:"name"`            // the lock's name in file names, see FileName
-	Dir      string        `json:"dir,omitempty"`   // directory of the context files; if empty, a context is made only on request, in the working directory
+	Dir      string        `json:"dir,omitempty"`   // directory of the checkpoint files; if empty, they are made only on request, by default in the working directory
 	Every    time.Duration `json:"every,omitempty"` // time from one checkpoint to the next, in ns
 	Compress bool          `json:"zstd,omitempty"`
 	Wait     time.Duration `json:"wait"`            // how long the command may take to ask for its checkpoint after it got the signal, in ns
-	Trust    bool          `json:"trust,omitempty"` // restore contexts that other users could have written
+	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
 	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
 	Verbose  bool          `json:"verbose,omitempty"`
-	Apart    bool          `json:"apart,omitempty"` // the runner is the first process of a pid namespace
+	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a pid namespace
 }
 
 // maxName is the largest length of the lock's part of a file name, in bytes. A whole file name

@@ -12,7 +12,7 @@ import (
 // Name returns a name of the HTTP API in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }
 
-// Duration returns a time in milliseconds, rounded for people.
+// Duration formats a number of milliseconds, rounded for people.
 func Duration[T int64 | uint64](ms T) string {
 	d := time.Duration(ms) * time.Millisecond
 	if d >= 10*time.Second {
@@ -21,11 +21,11 @@ func Duration[T int64 | uint64](ms T) string {
 	return d.Round(10 * time.Millisecond).String()
 }
 
-// Time returns a Unix time in milliseconds as local time.
+// Time formats a Unix time, given in milliseconds, as local time.
 func Time(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
 
-// Lines describes the holders of a lock, its pauses, its usual time, and the places of those
-// waiters for whose owners the function yours returns true.
+// Lines describes the holders of a lock, its pauses, and how long a run usually takes. It adds
+// the place of each waiter for whose owner the function yours returns true.
 func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	lock := Name(why.Lock)

@@ -20,8 +20,8 @@ const (
 // contains one of the private characters. [Decode] turns the result back into the same name, for
 // every name.
 func Encode(name string) string {
-	// Each of the private characters begins with one of these pairs of bytes. If a name has
-	// such a character, it is encoded too. Otherwise two names could get the same encoding.
+	// Each of the private characters begins with one of these pairs of bytes. Such a character
+	// in a name is encoded byte by byte too, or else two names could get the same encoding.
 	if utf8.ValidString(name) && !strings.Contains(name, "\xee\xbe") && !strings.Contains(name, "\xee\xbf") {
 		return name
 	}

@@ -149,7 +149,8 @@ func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 		c.from.mu.Lock()
 		c.from.conns[c] = struct{}{}
 		c.from.mu.Unlock()
-		// A reload during the handshake has not seen this connection.
+		// If the credentials were reloaded during the handshake, CloseUntrusted has missed this
+		// connection.
 		if now := c.from.now.Load(); now != used && !now.trusts(c) {
 			err = fmt.Errorf("%w: its key or its authority has just been removed", ErrUntrusted)
 		}

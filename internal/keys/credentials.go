@@ -29,7 +29,7 @@ type Credentials struct {
 type loaded struct {
 	text  [4][]byte // of the files, to notice a change
 	keys  []Key
-	certs []*tls.Certificate // one for each key; nil for a key without a secret
+	certs []*tls.Certificate // one for each key; none with roots, or for the key of a token
 
 	own   *tls.Certificate // the site's own certificate, or nil
 	roots *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
@@ -108,8 +108,8 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 	return nil
 }
 
-// loadOwn also checks the certificate as the others will. So a wrong file fails here, where the
-// error can name it.
+// loadOwn loads the site's own authorities and certificate. It checks the certificate as the
+// other side of a connection will. So a wrong file fails here, where the error can name it.
 func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
 	if l.roots = x509.NewCertPool(); !l.roots.AppendCertsFromPEM(ca) {
 		return fmt.Errorf("%s has no certificate in PEM: give the certificate of the authority", c.files.CA)

@@ -101,14 +101,16 @@ func (k Key) Sign(role, name string, expires time.Time) (Token, error) {
 
 var errNoToken = errors.New("this is not a whole token: lockctl token makes one")
 
-// ParseToken reads a token, and checks that it is whole. That proves nothing, because the token
-// itself names its authority. Nodes use [Credentials.CheckToken].
+// ParseToken reads a token, and checks that it is whole. A forged token passes this check,
+// because the signature is checked with a public key from the token itself. Nodes use
+// [Credentials.CheckToken].
 func ParseToken(text string) (Token, error) {
 	t, _, err := parseToken(text)
 	return t, err
 }
 
-// parseToken also returns the key that has signed the token, without its secret.
+// parseToken is like ParseToken, and also returns the key that has signed the token, without
+// its secret.
 func parseToken(text string) (t Token, signer Key, err error) {
 	text = trim(text)
 	rest, ok := strings.CutPrefix(text, tokenPrefix)

@@ -25,8 +25,8 @@ import (
 	"time"
 )
 
-// Names of the sockets. Even a single server connects to its own peer port. That is a socket too,
-// because other users could connect to a TCP port.
+// Names of the sockets. Even a single server connects to itself as a peer. It uses a UNIX
+// socket for that too, because other users could connect to a TCP port.
 const (
 	clientSocket = "sock"
 	adminSocket  = "admin.sock"
@@ -41,8 +41,8 @@ const (
 	lockPause = 5 * time.Millisecond
 )
 
-// stateDir returns the state directory, and creates it. Hosts may share a home directory, so each
-// has its own.
+// stateDir returns the state directory, and creates it. Hosts may share a home directory, so
+// each host has its own state directory.
 func stateDir() (string, error) {
 	home := os.Getenv("HOME")
 	if !isOurs(home) { // sudo may keep the variable of the calling user
@@ -103,8 +103,9 @@ func connect(ctx context.Context, dir string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", path)
 }
 
-// lockFile locks a file with flock(2), until the result is closed. While another process has the
-// lock, it asks the function needed whether to go on. If not, both results are nil.
+// lockFile locks a file with flock(2), until the result is closed. While another process has
+// the lock, lockFile keeps calling the function needed. If needed returns false, both results
+// are nil.
 func lockFile(ctx context.Context, path string, needed func() bool) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

@@ -53,7 +53,7 @@ func Claim(ctx context.Context) (*Server, error) {
 	return s, nil
 }
 
-// listen opens the sockets in a new directory, and tells the clients where they are.
+// listen opens the sockets, and points the link "run" to their directory, for the clients.
 func (s *Server) listen() (err error) {
 	state := filepath.Dir(s.Data)
 	if s.sockets, err = makeSocketDir(state); err != nil {
@@ -81,9 +81,9 @@ func makeSocketDir(state string) (string, error) {
 	return os.MkdirTemp("/tmp", "lockerd-")
 }
 
-// StayReachable opens the sockets again if clients can no longer find them. The runtime directory
-// is removed when the user logs out, but jobs may go on. A new server would lack their anchors.
-// After an error, the server must end.
+// StayReachable opens the sockets again if clients can no longer find them. The runtime
+// directory is removed when the user logs out, but jobs may go on. A new server would lack the
+// anchors of these jobs. After an error, the server must end.
 func (s *Server) StayReachable() error {
 	own, err := s.lock.Stat()
 	if named, _ := os.Stat(s.lock.Name()); err != nil || named == nil || !os.SameFile(own, named) {

@@ -121,8 +121,8 @@ func Number(text []byte, bits int) (n uint64, ok bool) {
 }
 
 // ReadFrom reads from the open stat file of a process. The descriptor belongs to that one
-// process. After the process has ended, the error is ESRCH, even if a new process has the same
-// pid.
+// process. After the process has been reaped, the error is ESRCH, even if a new process has the
+// same pid.
 func ReadFrom(fd int) (Stat, error) {
 	var text [1024]byte // long enough for all fields that Parse reads
 	for {
@@ -144,7 +144,7 @@ func Read(pid int) (Stat, error) { return ReadFile("/proc/" + strconv.Itoa(pid) 
 
 // ReadFile reads the stat file of a process or a thread.
 func ReadFile(path string) (Stat, error) {
-	// Not by package os, which would try to add the file to the runtime's poller.
+	// Package os is avoided, because it would try to add the file to the runtime's poller.
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return Stat{}, err

@@ -1,18 +1,19 @@
 // Package runner runs a command for lockersh, and makes checkpoints of the command. The runner
 // is a process between lockersh and the command. Lockersh and its guard treat the runner as the
 // command. The runner starts the command, or restores it as its child. It makes the
-// checkpoints, and ends in the same way as the command.
+// checkpoints, and ends in the same way as the command. The file of a checkpoint is called a
+// context.
 //
 // The runner is a separate process, so that no context is restored or written after the lease
-// has ended. The guard kills all descendants of lockersh, and so the runner too. It does so
+// has ended. The guard ([job.Guard]) kills all descendants of lockersh, including the runner,
 // even if lockersh itself no longer runs. On a host that was asleep, the guard may act too
 // late. For this case the names of the contexts include the fence; see [series].
 //
-// The command gets a session of its own. CRIU refuses a process whose session leader is
-// outside its pid namespace, and it cannot restore a terminal on another host. The command
-// does not inherit the lock's anchor, a connection that CRIU could not restore. So the lock
-// ends with its lease, or when lockersh releases it. Processes that a killed command has left
-// would run on without the lock, so the runner kills them.
+// The command gets a session of its own. CRIU refuses a process whose session leader is outside
+// its pid namespace, and it cannot restore a terminal on another host. The command does not
+// inherit the lock's anchor, a connection that CRIU could not restore. Without an anchor, the
+// lock ends with its lease, or when lockersh releases it. Processes that a killed command has
+// left would run on without the lock, so the runner kills them.
 package runner
 
 import (

@@ -40,8 +40,8 @@ func (r *runner) listen() (l *net.UnixListener, err error) {
 	return l, os.Setenv(self.SocketVariable, l.Addr().String())
 }
 
-// serve passes the command's requests on to the method watch. It returns the function stop,
-// which ends this.
+// serve passes the command's requests on to the method watch. It does so until the function
+// stop is called.
 func (r *runner) serve(l *net.UnixListener) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	o := self.Options{
@@ -103,10 +103,10 @@ const otherPatience = 5 * time.Second
 // pollInterval is the pause between two checks whether that lockersh has ended.
 const pollInterval = 50 * time.Millisecond
 
-// listenAlone opens the socket for a command with --checkpoint. Its lock is always exclusive.
-// If another lockersh still listens there when the time in the parameter patience has passed,
-// it has a lock of the same name in another cluster. Both would write their fences to the same
-// file, so listenAlone fails.
+// listenAlone opens the socket for a command with --checkpoint. The lock of such a command is
+// exclusive. So if another lockersh still listens at the path after the time patience, that
+// lockersh has a lock of the same name in another cluster. Both would write their fences to the
+// same file, so listenAlone fails.
 func listenAlone(dir, lock string, patience time.Duration) (*net.UnixListener, error) {
 	for until := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		l, err := listen(dir, lock, 1)

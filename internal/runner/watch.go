@@ -24,8 +24,8 @@ import (
 //	           The command asks for a checkpoint by itself:          saving
 //	asking   the command was told to ask for a checkpoint
 //	           A signal asks for more than the last one did:         asking or saving, as in running
-//	           The command asks:                                              saving
-//	           The command does not ask in time:                              running
+//	           The command asks:                                     saving
+//	           The command does not ask in time:                     running
 //	           The signal was batch.Drain, and it comes again:       running
 //	           The lock is lost:                                     running
 //	saving   a checkpoint is being made
@@ -81,7 +81,7 @@ func (r *runner) watch() {
 			case running:
 				r.checkpointFor(batch.Save)
 			case saving:
-				r.overdue = true // unless the current checkpoint succeeds
+				r.overdue = true // a new checkpoint follows if the current one fails
 			}
 		case <-r.askTimeout:
 			if r.state == asking {
@@ -184,8 +184,8 @@ type attempt struct {
 	kills  bool            // the checkpoint ends the command if it succeeds
 }
 
-// save begins a checkpoint. In a series, the checkpoint is the next context, and the file that
-// the command asked for is ignored. A restart would not look for a context elsewhere.
+// save begins a checkpoint. In a series, the checkpoint is the next context. The file that the
+// command asked for is then ignored, because a restart looks only in the series.
 func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	o := checkpoint.Order{
 		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress,

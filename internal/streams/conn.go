@@ -27,7 +27,7 @@ const (
 	maxUnsent = 256 << 10 // bytes that wait to be written; then Write waits
 	maxUnread = 1 << 20   // bytes of one stream that wait to be read; then the stream fails
 	freeRead  = 4 << 10   // bytes of one stream that do not count in Config.Memory
-	maxQueued = 4 << 20   // bytes that wait to be written; then the connection fails. End frames do not wait at maxUnsent
+	maxQueued = 4 << 20   // bytes that wait to be written; then the connection fails. Needed for end frames, which ignore maxUnsent
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
 )
 
@@ -184,7 +184,8 @@ func (c *Conn) read() error {
 	}
 }
 
-// find returns the stream with a number. It accepts a new one.
+// find returns the stream with a number, or nil. If the frame opens a new stream, find passes
+// that stream to Accept.
 func (c *Conn) find(number uint64, kind byte) *Stream {
 	c.mu.Lock()
 	s := c.streams[number]

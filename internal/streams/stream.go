@@ -92,7 +92,7 @@ func (s *Stream) charge(unread int) bool {
 
 func (s *Stream) receiveEnd() { s.fail(io.EOF) }
 
-// fail ends the stream after the bytes that have arrived.
+// fail ends the stream. Read returns the bytes that have arrived, and then err.
 func (s *Stream) fail(err error) {
 	s.mu.Lock()
 	if s.err == nil {
@@ -102,7 +102,8 @@ func (s *Stream) fail(err error) {
 	s.signal()
 }
 
-// HasEnded reports whether the other side has closed the stream, or the connection has ended.
+// HasEnded reports whether no more bytes can arrive: one side has closed the stream, too many
+// bytes were unread, or the connection has ended.
 func (s *Stream) HasEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

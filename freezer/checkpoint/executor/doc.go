@@ -4,20 +4,19 @@
 // # A checkpoint
 //
 // A checkpoint order names a process, or the lock that the process holds. To suspend the lock,
-// the executor stops the job, writes the file, has the table suspend the lock, and then ends
-// the job: so a lock is suspended only if the file is complete. If the table refuses, the job
-// runs on, and the file is removed. If the table does not answer before the order ends, the
-// job runs on, and the file stays. If a late answer says that the lock is suspended, the
-// executor ends the job.
+// the executor stops the job, writes the file, has the cluster's lock table suspend the lock,
+// and then ends the job. So a lock is suspended only if the file is complete. If the table
+// refuses, the job runs on, and the file is removed. If the table does not answer before the
+// order ends, the job runs on, and the file stays. If a late answer says that the lock is
+// suspended, the executor ends the job.
 //
 // When all processes of the job have ended, the executor tells the table. Only then can
 // another process get the lock. If this program is killed after the lock is suspended, but
 // before the job has ended, the job runs on, and its lock stays suspended. The next start of
 // this program then ends the job ([Executor.Recover]).
 //
-// A job with a second hold is refused, because it would lose that hold. If one lockersh runs
-// another one, and that one runs the job, the hold of the outer lockersh counts as a second
-// hold.
+// A job with a second hold is refused, because it would lose that hold. If the job runs under
+// two nested lockersh, the hold of the outer lockersh counts as a second hold.
 //
 // Every checkpoint file lists all locks that the job held, even if the order names a process
 // or suspends no lock. If a file lists locks, the executor restarts it only while the table has
@@ -27,15 +26,16 @@
 // # A restart
 //
 // The job is restored, but stays stopped. Then the executor asks for the lock for the job's
-// eldest process, with the fence and the file id of the suspension. The job runs only if that
-// is granted: if two nodes restart one file, one gets the lock, and the other's job never
-// runs. When the job runs, the table is told. If this program is killed or the order ends, the
-// job may end before the table is told. In that case the table suspends the hold again, and
-// keeps it for the file. If this program is killed after it has let the job run, but before it
-// has told the table, its next start tells the table.
+// eldest process, with the fence and the file id of the suspension. The job runs only if the
+// lock is granted. So if two nodes restart one file, only one of the two jobs runs. When the
+// job runs, the executor tells the table. If this program is killed or the order ends, the job
+// may end before the table is told. In that case the table suspends the hold again, and keeps
+// it for the file. If this program is killed after it has let the job run, but before it has
+// told the table, its next start tells the table.
 //
 // The job's parent is a separate process of this program, in its own session ([AtParent]). It
 // outlives the process that started it. The hold does not depend on this parent: the hold ends
 // when the job ends. If the parent is killed before the job may run, the executor kills all
-// processes in the parent's session. Otherwise CRIU and the stopped job would stay there.
+// processes in the parent's session. CRIU and the stopped job would otherwise stay in that
+// session.
 package executor

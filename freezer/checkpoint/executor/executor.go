@@ -179,9 +179,9 @@ func checkFile(path string) error {
 	return nil
 }
 
-// Prepared is an order that can be carried out. The order ends when Thaw is called. The
-// methods have the same names as those of cluster.Prepared. The names were chosen for orders
-// to freeze. Here, Freeze carries out a checkpoint or a restart.
+// Prepared is an order that can be carried out. The order ends when Thaw is called. The methods
+// are those of cluster.Prepared, whose names come from freeze orders. Here, Freeze carries out
+// a checkpoint or a restart.
 type Prepared struct {
 	run  func(ctx context.Context) (text string, err error)
 	once sync.Once

@@ -46,7 +46,7 @@ func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 			return err
 		}
 	}
-	// Stopped processes start no new ones.
+	// Stop all descendants first, so that none of them starts a new process.
 	for until := time.Now().Add(stopTime); time.Now().Before(until) && ctx.Err() == nil; time.Sleep(time.Millisecond) {
 		more, err := v.stopBelow()
 		if err != nil {
@@ -92,8 +92,8 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 	return nil
 }
 
-// leftInSession returns the living processes of the job that are in a session, or descend from
-// a process in it. If there are none, it returns the other living processes there.
+// leftInSession looks at the living processes that are in a session, or descend from a process
+// in it. It returns those that belong to the job. If none does, it returns the others.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {

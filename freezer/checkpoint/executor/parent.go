@@ -24,7 +24,8 @@ const parentName = "lockerd-job"
 // parentSocket is the descriptor of the parent's socket to the executor.
 const parentSocket = 3
 
-// restored is the parent's answer to the [RestartSpec], and then to the verdict.
+// restored is the parent's answer to the [RestartSpec]. The answer to the verdict has this type
+// too, and uses only Failed.
 type restored struct {
 	Failed string
 	PID    int    // of the job's eldest process, or of the helper process above it if there is one: see checkpoint.Job.PID

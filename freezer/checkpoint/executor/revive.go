@@ -179,8 +179,8 @@ func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job re
 	}
 }
 
-// confirm tells the table that the job runs. If ctx ends, the call goes on in the background
-// until this executor is closed. After that, [Executor.Recover] has to tell the table.
+// confirm tells the table that the job runs. If ctx ends, the call goes on in the background.
+// If this executor is closed first, [Executor.Recover] of the next one tells the table.
 func (x *Executor) confirm(ctx context.Context, order uint64, locks Locks, fence uint64, pid int) error {
 	done := make(chan error, 1)
 	x.work.Go(func() {

@@ -145,9 +145,9 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	}, nil
 }
 
-// advised says what to do if a job cannot be saved because it has a connection. The command of
-// a lockersh inherits a connection from lockersh, unless lockersh-checkpoint runs between the
-// two.
+// advised adds advice to the error for a job that cannot be saved because of a connection. The
+// command of a lockersh inherits a connection from lockersh, unless lockersh-checkpoint runs
+// between the two.
 func advised(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
@@ -240,10 +240,9 @@ func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err err
 	return list, err
 }
 
-// jobOf returns the eldest process to save. If the parameter pid is a lockersh, this is the
-// command of lockersh, because the connection of lockersh itself cannot be saved. A lockersh
-// has the hold itself if it waits for all processes that its command has started (lockersh
-// --wait-all).
+// jobOf returns the eldest process to save. If the process pid is a lockersh, jobOf returns its
+// command, because the connection of lockersh cannot be saved. A lockersh has the hold itself
+// if it waits for all processes that its command has started (lockersh --wait-all).
 func jobOf(pid int, hold *Hold) (int, error) {
 	start, err := startOf(pid)
 	if err != nil {
@@ -301,7 +300,7 @@ func readText(pid int, which string) ([]byte, error) {
 }
 
 // children returns the children of a process. Each thread has a list of the children that it
-// has started (proc_pid_task_tid_children(5)), so the lists of all threads are read.
+// has started (proc_tid_children(5)), so the lists of all threads are read.
 func children(pid int) (all []int, err error) {
 	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	if err != nil {

@@ -8,8 +8,8 @@
 //
 // A job also locks this file (flock(2)) while it must not be checkpointed. The job locks the
 // file, checks the fence and which steps are already done, does the next step, and unlocks the
-// file. If a checkpoint were made in between, the restored job would repeat this step, with a
-// fence that is no longer its own.
+// file. If a checkpoint were made between the check and the step, the restored job would repeat
+// the step, with a fence that is no longer its own.
 //
 // The file always has the same size. If the size had changed, CRIU would not restore a process
 // that had the file open for reading.

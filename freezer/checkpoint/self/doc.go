@@ -55,7 +55,7 @@
 //
 // # Invariants
 //
-// A caller that never ends the protocol is dropped after a time ([Options.Patience]). A server
-// makes one checkpoint at a time. The server opens no file, and writes into no pipe, for a
-// caller that may not ask for a checkpoint.
+// The server drops a caller that does not send its request and close the connection within
+// [Options.Patience]. A server makes one checkpoint at a time. The server opens no file, and
+// writes into no pipe, for a caller that may not ask for a checkpoint.
 package self

@@ -76,8 +76,8 @@ type server struct {
 }
 
 // Serve answers requests until ctx ends, and closes the listener. Checkpoints that are not
-// finished then are given up. Serve returns when all its requests have ended. An error comes
-// from the listener.
+// finished then are given up. Serve returns when all its requests have ended. It returns an
+// error only if the listener fails.
 func Serve(ctx context.Context, l *net.UnixListener, o Options) error {
 	s := &server{Options: o, busy: make(chan struct{}, 1)}
 	s.Patience = cmp.Or(s.Patience, defaultPatience)
