@@ -14,7 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockerd is a cluster. Autounlock ends a lock when its client ends, as a lease of etcd does.
+// lockerd is a cluster. Its clients use autounlock, which ends a lock with its client, as a lease
+// of etcd does.
 type lockerd struct {
 	*farm.Farm
 	name                 string

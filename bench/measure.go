@@ -56,7 +56,7 @@ func (s *system) connectAll(ctx context.Context, clients, waiters int) error {
 	return g.Wait()
 }
 
-// turn has the figures of one measurement.
+// turn has the figures of one measurement, at the indexes rate, p50 and p99.
 type turn [3]float64
 
 const (

@@ -45,10 +45,10 @@ func (o *Output) Write(b []byte) (n int, err error) {
 // (checkfds in runtime/fds_unix.go).
 //
 // The parent may also have opened the null device for reading and writing, as Python's
-// subprocess.DEVNULL does. This looks the same. So IsClosed returns true only if the parent is
-// a shell, because a shell opens >/dev/null for writing only. If the file is also our input or
-// error output, or the shell's own output, the runtime has not opened it, and IsClosed returns
-// false. It also returns false if the kernel does not let us compare the files.
+// subprocess.DEVNULL does. A shell opens >/dev/null for writing only, so IsClosed can tell the
+// two cases apart only if the parent is a shell. For other parents it returns false. If the file
+// is also our input or error output, or the shell's own output, the runtime has not opened it,
+// and IsClosed returns false. It also returns false if the kernel refuses to compare the files.
 func (o *Output) IsClosed() bool {
 	f, ok := o.Writer.(*os.File)
 	if !ok {

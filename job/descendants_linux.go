@@ -15,13 +15,12 @@ import (
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It
 // knows them by three ties: a parent that is the command or a descendant, the command's mark
-// in the environment, and an open file of the command. It finds a process that has none of
-// these ties, such as a daemon with its own environment and no inherited descriptors, only
-// through the wrapper. After it has signalled a process, it finds that process until the
-// process ends.
+// in the environment, and an open file of the command. After it has signalled a process, it
+// finds that process until the process ends.
 //
-// The wrapper, which is the program that runs the command, is a subreaper. So as long as the
-// wrapper exists and its pidfd is known, all descendants are found.
+// A daemon with its own environment and no inherited descriptors has none of these ties. It is
+// found only as a descendant of the wrapper, the program that runs the command. The wrapper is a
+// subreaper, so all descendants are found as long as it exists and its pidfd is known.
 type descendantFinder struct {
 	wrapper    int // pidfd of the program that runs the command, or -1; find does not return this program
 	wrapperPID int
@@ -39,8 +38,8 @@ type descendantFinder struct {
 // A search of the process table can miss a process that is in the middle of execve(2), because
 // its environment cannot be read at that moment. It can also miss a process that was forked
 // after the search began, if the parent ended before the search reached the parent. So a
-// search makes further passes as long as it finds new processes, up to maxPasses. One search
-// that finds nothing is not enough: the command and its descendants count as ended only after
+// search makes further passes as long as new pids appear, up to maxPasses. One search that
+// finds nothing is not enough: the command and its descendants count as ended only after
 // several such searches in a row. The constant searches says how many.
 const (
 	searches    = 3
@@ -207,7 +206,7 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 }
 
 // pidfdOf returns the pidfd of a process that was found, and keeps it in pidfds. ok is false if
-// the process has ended.
+// the process has ended, or if it has another parent now and neither the mark nor the file.
 func (k *descendantFinder) pidfdOf(p process) (fd int, ok bool) {
 	if fd, ok := k.pidfds[p.pid]; ok {
 		return fd, true

@@ -38,7 +38,8 @@ func Detach(name string, args ...string) (*os.File, error) {
 	return ours, nil
 }
 
-// awaitLauncher waits until the launcher has exited, and returns an error if it has failed.
+// awaitLauncher waits for the launcher, the child that starts the detached process and exits. It
+// returns an error if the launcher has failed.
 func awaitLauncher(pid int) error {
 	status, err := reap(pid)
 	if err != nil {

@@ -72,9 +72,9 @@ func AtGate() {
 // status has no meaning.
 func waitAtGate(sock, parent int, path string, argv []string) int {
 	unix.CloseOnExec(sock)
-	// The kernel is to kill the command when our parent dies. That setting belongs to one
-	// thread (prctl(2)). If it were made at the fork, another thread without it might execute
-	// the command.
+	// The kernel must kill the command when our parent dies. Each thread has its own setting for
+	// that (prctl(2)), and a setting made at the fork covers only the first thread. So make it
+	// here, on the thread that executes the command.
 	runtime.LockOSThread()
 	if err := dieWithParent(); err != nil {
 		return reportError(sock, err)

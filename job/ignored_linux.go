@@ -20,8 +20,7 @@ import (
 // them on, but they give each job its own process group. So the parent counts only if it is in
 // our process group.
 
-// shells lists programs. If one of these programs ignores a signal, its children ignore the
-// signal too.
+// shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}
 
 // inheritIgnored makes this program ignore the signals that were ignored when it was started.

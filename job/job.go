@@ -46,7 +46,7 @@ type Exit struct {
 	Left int
 	// Remains is the number of processes that the command started and that still run after a
 	// signal has ended the command. Only processes in our session count: the others have left
-	// it on purpose. If the command ended by itself, Remains is 0.
+	// it on purpose. Remains is 0 if the command ended by itself, after Lost, and with WaitAll.
 	Remains int
 }
 
@@ -108,8 +108,7 @@ type change struct {
 
 // Prepare starts the process that will execute the command, so that its pid is known. The
 // caller must then call Open or Abandon. main must have called [AtGate]. Prepare fails if the
-// command is not in PATH. The error has the exit status of a shell that cannot run a command;
-// see [StartCode].
+// command is not in PATH. [StartCode] turns the error into an exit status.
 func Prepare(o Options) (*Job, error) {
 	if len(o.Argv) == 0 || o.Argv[0] == "" {
 		return nil, &StartError{Name: "", Err: errors.New("empty command")}
@@ -319,7 +318,7 @@ func (j *Job) run() {
 			case !j.witness.has(l.signal):
 			case l.seen:
 				j.witness.forget(l.signal)
-			default: // it may be a new signal, which we will receive in a moment
+			default: // the witness may have a new signal to the group, which reaches us in a moment
 				j.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
 			}
 		case <-lost:
@@ -406,8 +405,8 @@ func (j *Job) checkWitnessLater(d time.Duration, l lateSignal) {
 // stopToo stops this process too when the command has stopped. The shell that waits for us
 // then sees the same as if it had started the command itself.
 func (j *Job) stopToo() {
-	// If no shell controls our process group, nothing would continue us. The command may also
-	// have been stopped and continued together with us before we learned of the stop.
+	// Stop only if our parent is a shell with job control, which can continue us. Also check that
+	// the command is still stopped: it may have been continued before we learned of the stop.
 	if j.tty && !orphanedGroup() && isStopped(j.pid) {
 		j.stoppedToo = true
 		_ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) // this thread may run a little after that

@@ -42,9 +42,9 @@ func forwarded() iter.Seq[syscall.Signal] {
 }
 
 // Notify catches the signals that we pass on to a command, even before there is a command. The
-// caller reads the channel first, and later gives it to [Start] in Options.Signals. So no
-// signal is lost in between. Signals that were ignored when the program started stay ignored,
-// also in the command.
+// caller gives the channel to the Job in Options.Signals, and reads it itself until the command
+// starts. So no signal is lost in between. Signals that were ignored when the program started
+// stay ignored, also in the command.
 func Notify() chan os.Signal { return NotifyBut() }
 
 // NotifyBut is Notify without the given signals, which the caller handles itself.

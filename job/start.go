@@ -17,7 +17,7 @@ const (
 	CodeNotFound      = 127
 )
 
-// StartError is returned by Start when the command cannot be run.
+// StartError is the error for a command that cannot be run.
 type StartError struct {
 	Name string
 	Err  error
@@ -26,7 +26,7 @@ type StartError struct {
 func (e *StartError) Error() string { return fmt.Sprintf("cannot run %q: %v", e.Name, e.Err) }
 func (e *StartError) Unwrap() error { return e.Err }
 
-// StartCode returns the exit status for an error of Start: 127 if the command does not exist,
+// StartCode returns the exit status for a [StartError]: 127 if the command does not exist,
 // and 126 if it cannot be executed.
 func StartCode(err error) int {
 	if errors.Is(err, fs.ErrNotExist) {

@@ -19,8 +19,8 @@ import (
 // ownProgram is the path by which this program starts itself again.
 var ownProgram, errOwnProgram = os.Executable()
 
-// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. Only anchors are passed between
-// processes, and an anchor needs a node on this host.
+// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. The only descriptor that is received
+// here is the output of a [Standby]: an anchor would need a node on this host.
 const receiveFlags = 0
 
 // dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether

@@ -2,8 +2,8 @@ package job
 
 import "golang.org/x/sys/unix"
 
-// orphanedGroup reports whether our process group is orphaned: no shell of our session controls
-// it.
+// orphanedGroup reports whether our parent is outside our session, or inside our process group.
+// In both cases, the parent is not a shell that runs us as a job.
 func orphanedGroup() bool {
 	parent := unix.Getppid()
 	psid, err := unix.Getsid(parent)

@@ -214,7 +214,7 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 // sent its LOCK.
 func swaps(order []*waiter) int {
 	n := 0
-	var latest time.Time // when the last LOCK of the clients so far was sent
+	var latest time.Time // the latest time at which a client before w sent its LOCK
 	for _, w := range order {
 		if w.queued.Before(latest) {
 			n++

@@ -70,7 +70,7 @@ func (r *pairsResult) table() [][]any {
 
 func (r *pairsResult) missed() []string { return nil } // there are no goals
 
-// window is the time whose samples count, after the warm-up.
+// window is the time after the warm-up. Only the pairs that end in it are measured.
 type window struct{ begin, end time.Time }
 
 // measure runs the clients against the servers at the ports.

@@ -17,7 +17,7 @@ import (
 // makeKey is the advice for a node that lacks a key.
 const makeKey = `run "lockctl keygen >server.key" once, copy the file to all hosts, and run "lockerd --key-file server.key ..."`
 
-// validateAccess checks the options for keys and permissions. The node reads the files.
+// validateAccess checks the options for keys and permissions. The node checks the files later.
 func (o *options) validateAccess() error {
 	a := o.access
 	own := a.TLSCert != "" || a.TLSKey != "" || a.TLSCA != ""
@@ -41,7 +41,7 @@ func (o *options) validateAccess() error {
 // secured reports whether the node has a key or a certificate.
 func (o *options) secured() bool { return o.access.KeyFile != "" || o.access.TLSCert != "" }
 
-// warnOfAccess logs what is open to others.
+// warnOfAccess warns of key files and ports that other users or hosts can use freely.
 func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.Logger) {
 	for _, path := range []string{o.access.KeyFile, o.access.TLSKey} {
 		if info, err := os.Stat(path); err == nil && info.Mode()&0o006 != 0 {

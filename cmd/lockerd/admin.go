@@ -57,9 +57,9 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	return nil, fmt.Errorf("%w (set by %s; off means no admin socket)", err, given)
 }
 
-// abstractAdmin opens an admin socket without a file (unix(7)), for a node that has no default
-// path. Otherwise nobody could administer such a node without a key. lockctl learns the name
-// from the node's status.
+// abstractAdmin opens an admin socket without a file (unix(7)), if the default path is unknown or
+// cannot be used. Without this socket, an administrator would need a key. lockctl learns the
+// socket's name from the node's status.
 func abstractAdmin() (*adminPort, error) {
 	ln, err := net.Listen("unix", "@lockerd-admin-"+rand.Text())
 	if err != nil {
@@ -68,8 +68,8 @@ func abstractAdmin() (*adminPort, error) {
 	return &adminPort{Listener: onlyAdmins{ln}, peers: map[net.Conn]int{}}, nil
 }
 
-// onlyAdmins closes the connections of all users but root and this program's own. It replaces the
-// permissions of a socket's file. Otherwise any process could escape a freeze by connecting.
+// onlyAdmins accepts only root and the user that lockerd runs as. An abstract socket has no file
+// permissions, so without this check any process could escape a freeze by connecting.
 type onlyAdmins struct{ net.Listener }
 
 func (l onlyAdmins) Accept() (net.Conn, error) {

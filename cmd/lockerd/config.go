@@ -115,8 +115,7 @@ func tomlValue(v any, kind string) (string, error) {
 	return "", errors.New("wants " + wants[kind])
 }
 
-// The map wants has the texts for errors about a value of the wrong type. Each text says what
-// the option needs. Its key is the type that the option needs.
+// The map wants describes the valid values of each type of option, for error messages.
 var wants = map[string]string{
 	"string":      `a text in quotes`,
 	"port":        `a number, or a service name in quotes`,
@@ -200,7 +199,7 @@ func (o *options) validate(ctx context.Context) error {
 	return o.validateReach(ctx)
 }
 
-// isBelow reports whether a path is a directory, or is inside it.
+// isBelow reports whether path is dir itself, or is inside dir.
 func isBelow(path, dir string) bool {
 	path, _ = filepath.Abs(path) // it fails only without a working directory
 	dir, _ = filepath.Abs(dir)
@@ -242,8 +241,8 @@ func (o *options) validateExecutors(uid int) error {
 	return nil
 }
 
-// maxHookTimeout is the maximum of --hook-timeout. The time in which a node must prepare for an
-// order is limited, and the other steps need the rest of it.
+// maxHookTimeout is the maximum of --hook-timeout. A node has a limited time to prepare for an
+// order, and the hooks must leave some of that time for the other steps.
 const maxHookTimeout = 30 * time.Second
 
 // validateReach checks the addresses for other nodes. It returns an error if other nodes would

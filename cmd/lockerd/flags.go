@@ -143,7 +143,8 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	return o, fs, o.complete(getenv)
 }
 
-// settlePath makes a port that is already set override a path from a later source.
+// settlePath marks --path as set if --port is set. So a path from a later source cannot override
+// the port.
 func (o *options) settlePath() {
 	if o.set["path"] == "" {
 		o.set["path"] = o.set["port"]

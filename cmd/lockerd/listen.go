@@ -19,8 +19,8 @@ import (
 // listeners has the open ports of a node. They are opened first, so that lockerd fails at once
 // if a port is in use.
 type listeners struct {
-	client, peer, http net.Listener // nil if turned off
-	pidstat            *net.UDPConn // nil if turned off
+	client, peer, http net.Listener // peer is nil on an agent; http is nil if turned off
+	pidstat            *net.UDPConn // nil if the node does not answer: see listenPidstat
 	pidstatPort        uint16       // the port of pidstat on all hosts; 0 if turned off
 	admin              *adminPort   // nil if turned off
 }

@@ -43,8 +43,8 @@ func (o *options) dialPeerSocket(ctx context.Context, _ string) (net.Conn, error
 
 // idleWatch decides when the local server ends.
 type idleWatch struct {
-	applied uint64    // the last log entry
-	since   time.Time // since when nothing has happened
+	applied uint64    // the index of the last applied log entry
+	since   time.Time // when the server was last seen in use
 }
 
 // reasonToEnd returns why the local server should end now, or "".

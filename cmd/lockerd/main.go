@@ -143,7 +143,8 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		cfg.PidstatPort = -1 // in Config, 0 means the default port
 	}
 	if o.local {
-		cfg.Advertise, cfg.Dial = "local:1", o.dialPeerSocket // the socket's path may differ at the next start
+		// Advertise a fixed address, because the socket's path may differ at the next start.
+		cfg.Advertise, cfg.Dial = "local:1", o.dialPeerSocket
 	}
 	if o.gossip != off {
 		cfg.Gossip = o.gossip
@@ -200,9 +201,9 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	return code
 }
 
-// webLimit closes idle connections to the HTTP port and to the admin socket while these two
-// have many connections together. Otherwise idle connections could use up the limit maxWeb,
-// and new clients would have to wait.
+// webLimit closes idle connections while the HTTP port and the admin socket together have more
+// than maxWeb/2 connections. Otherwise idle connections could use up the limit maxWeb, and new
+// clients would have to wait.
 type webLimit struct {
 	setKeepAlives func(bool) // a method of the server
 

@@ -28,9 +28,9 @@ func (o *options) pidstatPort(ctx context.Context) (uint16, error) {
 	return port, nil
 }
 
-// hostNamespace is the end of the result of pidprobe.Here if this program is not in a
-// container. It is the inode number of the first pid namespace, which is the same on every host
-// (PROC_PID_INIT_INO in include/linux/proc_ns.h).
+// Outside a container, the result of pidprobe.Here ends with hostNamespace. This is the inode
+// number of the first pid namespace, which is the same on every host (PROC_PID_INIT_INO in
+// include/linux/proc_ns.h).
 const hostNamespace = "/4026531836"
 
 // listenPidstat opens the port on which the node answers pidstat's questions. If --pidstat-port

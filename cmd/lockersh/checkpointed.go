@@ -196,11 +196,11 @@ func (b *batchCommand) status(code int) int {
 	return code
 }
 
-// mark returns the mark that all processes of the job have in their environment. It is the same
-// for every hold, because restored processes keep the environment of the hold in which they
-// were started. lockersh tells its guard this mark only when it has the lock. So the guard of a
-// lockersh that waits never kills the job of another one. Without --checkpoint the mark is
-// empty, because lockersh never restores such a command.
+// mark returns the mark that all processes of the job have in their environment. It depends only
+// on the directory and the lock, because restored processes keep the environment of an earlier
+// hold. A lockersh tells its guard this mark only after the grant. Otherwise the guard of a waiter
+// could kill the holder's job. Without --checkpoint the mark is empty, because lockersh never
+// restores such a command.
 func (b *batchCommand) mark() string {
 	if b == nil || b.Dir == "" {
 		return ""

@@ -59,8 +59,7 @@ func runInPlace(s *settings) (code int, err error) {
 	}
 	signals := job.Notify()
 	id := newID()
-	// Start the keeper before taking the lock, so that a keeper that cannot start is noticed
-	// in time.
+	// Start the keeper now. If it cannot start, lockersh fails before it waits for the lock.
 	keeper, err := job.Detach(keeperName)
 	if err != nil {
 		return exitInternal, err

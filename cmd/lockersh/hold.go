@@ -156,18 +156,16 @@ func takeAnchor(l *client.Locker) *os.File {
 	return anchor
 }
 
-// withoutAutounlock asks for the same hold again, without autounlock. Then the hold ends by
-// its lease or its release, and not with the command's process. Without an anchor, autounlock
-// would free the lock when the command ends. At that moment, the guard may still be killing
-// the processes that the command has started.
+// withoutAutounlock asks for the same hold again, so that only its lease or a release ends it. A
+// hold with a guard but no anchor needs this. Autounlock would free its lock as soon as the
+// command's process ends, while the guard may still be killing the command's descendants.
 func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 	o := s.locker
 	o.Autounlock, o.Try = false, true
 	o.User, o.Request = l.User(), l.Grant().ID
 	o.Locks = l.LockNames()
 	o.All = len(o.Locks) > 1
-	// A pause lasts twice the ConnectDelay at most, so eight tries and their pauses fit into the
-	// lease.
+	// A pause lasts twice the ConnectDelay at most, so the pauses of eight tries fit into the lease.
 	o.ConnectTries, o.ConnectDelay = 8, o.Lease/16
 	ctx, cancel := context.WithTimeoutCause(context.Background(), o.Lease,
 		fmt.Errorf("%w has answered since the grant, and the lease of %v is over", client.ErrNoServer, o.Lease))
@@ -317,9 +315,9 @@ func startGuard(s *settings, id string) (*guard, error) {
 	return g, nil
 }
 
-// watch tells the guard which processes to kill. It must be called before the command runs. By
-// the parameter mark, the guard also finds processes that were restored from a checkpoint. The
-// mark is empty if there can be none.
+// watch tells the guard which processes to kill, and when the lease ends. It must be called
+// before the command runs. With the parameter mark, the guard also finds processes that were
+// restored from a checkpoint. The mark is empty without --checkpoint.
 func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark string) error {
 	if g == nil {
 		return nil
@@ -412,8 +410,8 @@ func lockCode(err error) int {
 	return exitInternal
 }
 
-// environment returns the variables that describe the lock to the command with a pid, as changes
-// to our own environment.
+// environment returns the variables that describe the lock to the command, as changes to our own
+// environment. The parameter pid is the command's process.
 func (s *settings) environment(l *client.Locker, id string, pid int) []string {
 	changes := append(lockVariables(l.LockNames(), l.Fence()), holdsVariable+"="+s.holdsValue(l, pid))
 	if mark := s.batch.mark(); mark != "" {

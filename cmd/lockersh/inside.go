@@ -18,7 +18,7 @@ import (
 // FENCE:REQUEST/PID/MODE/OWNER.
 const holdsVariable = "LOCKER_HOLDS"
 
-// outerHold is a hold of a lockersh whose command has started this one.
+// outerHold is the hold of another lockersh, whose command has started this lockersh.
 type outerHold struct {
 	transport.Outer
 	pid   int // of that command
@@ -40,7 +40,7 @@ func outerHolds(value string) (list []outerHold) {
 	return list[max(0, len(list)-transport.MaxInside):]
 }
 
-// holdsValue returns the value of holdsVariable for the command with a pid, which runs under l.
+// holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
 func (s *settings) holdsValue(l *client.Locker, pid int) string {
 	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(), l.User()}
 	var words []string
@@ -114,12 +114,12 @@ func reenter(s *settings) (code int, err error) {
 	return 0, nil
 }
 
-// proofPause is the time between two looks at the processes that may wait for this one.
+// proofPause is the time between two checks whether an outer command waits for this lockersh.
 const proofPause = 100 * time.Millisecond
 
 // watchDeadlock warns if the request is part of a cycle. The wait goes on, because the outer command
-// may have started this lockersh in the background, and may end without it. But if this lockersh
-// waits for the lock of a command that certainly waits for it, watchDeadlock returns an error.
+// may have started this lockersh in the background, and may end first. watchDeadlock returns an
+// error only without --timeout, if the command that has the lock certainly waits for this lockersh.
 func (s *settings) watchDeadlock(ctx context.Context) error {
 	var cycle string
 	select {

@@ -76,7 +76,7 @@ func run(args []string) int {
 	return s.ended(do(s))
 }
 
-// ended prints what the options allow about the end of lockersh, and returns the exit status.
+// ended prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *settings) ended(code int, err error) int {
 	switch {
 	case errors.Is(err, client.ErrSkipped):
@@ -102,8 +102,8 @@ type misuse struct{ error }
 
 // failed prints why lockersh ends, and returns the exit status. The types signalled and misuse
 // have their own statuses; for any other error, failed returns its first argument. For a signal
-// it prints nothing. After a SIGINT from a terminal, it ends lockersh with SIGINT instead of
-// returning.
+// it prints nothing. If the signal is SIGINT and lockersh has a terminal, failed ends lockersh
+// with SIGINT instead of returning.
 func failed(code int, err error) int {
 	switch err := err.(type) {
 	case signalled:

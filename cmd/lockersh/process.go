@@ -51,15 +51,13 @@ func lockForProcess(s *settings) (code int, err error) {
 			_ = l.Close() // the process keeps the lock
 		}
 	}()
-	// A node on another host does not see the process end, so the lock would never be
-	// released.
+	// Ask for an anchor, to test that a node on this host watches the process. A node on another
+	// host does not see the process end, so the lock would never be released.
 	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 	defer cancel()
 	anchor, anchorErr := l.Anchor(ctx)
 	switch {
 	case anchorErr == nil:
-		// We do not need the anchor itself. But we got it only because a node on this host
-		// watches the process.
 		anchor.Close()
 	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit:
 		// The lock then ends when the time of --hold has passed.

@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// busy is the error if lockersh has given up because others have the lock. A wait that ends
-// without any answer is not busy: --quiet and --busy-status must not hide a dead cluster.
+// busy is the error if lockersh has given up because others have the lock. If no server has
+// answered, the error is another one: --quiet and --busy-status must not hide a dead cluster.
 type busy struct{ error }
 
 // setHooks lets the client tell lockersh what happens during the wait.
@@ -118,7 +118,7 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 	}
 }
 
-// ownerTime bounds the question who holds the lock, after lockersh has given up waiting.
+// ownerTime is the timeout for asking who holds the lock, after lockersh has given up waiting.
 const ownerTime = 500 * time.Millisecond
 
 // namingHolder adds the owner of the lock to the error of a wait that took too long. The lock may
@@ -144,7 +144,7 @@ func delayedSignal(signals <-chan os.Signal) syscall.Signal {
 	}
 }
 
-// explainTime bounds the questions of --verbose.
+// explainTime is the timeout for asking why the lock is not granted (--verbose).
 const explainTime = 2 * time.Second
 
 // explainWait prints what keeps the lock from being granted. It prints to standard error, because

@@ -124,8 +124,8 @@ func (o *options) exec(command string, stderr io.Writer) int {
 	return complain(stderr, code, "exec failed: '%s': %v", strings.Join(argv, " "), reason(err))
 }
 
-// lookup finds a program as execvp(3) does. It also accepts one in the current directory if
-// PATH includes that directory.
+// lookup finds a program as execvp(3) does. Unlike exec.LookPath, it accepts a program in the
+// current directory if PATH includes that directory.
 func lookup(name string) (string, error) {
 	path, err := exec.LookPath(name)
 	if errors.Is(err, exec.ErrDot) {

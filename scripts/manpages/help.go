@@ -26,7 +26,7 @@ const (
 	exitStatus  = "EXIT STATUS"
 )
 
-// headings has the section for each word that begins one in a help text. Text under another
+// headings maps the headings of a help text to the sections of the page. Text under another
 // heading belongs to the description.
 var headings = map[string]string{
 	"Usage": synopsis, "Options": options, "Flags": options, "Global Flags": global,
@@ -114,7 +114,7 @@ type option struct {
 func (h *help) options() (all []option) {
 	for _, i := range h.items(options) {
 		if m := longOption.FindStringSubmatch(i.term); m != nil {
-			// pflag shows an optional value as NAME[=DEFAULT]. It never is a word of its own.
+			// pflag shows an optional value as NAME[=DEFAULT]. Such a value is never a separate word.
 			all = append(all, option{m[1], i.text, m[2] != "" && !strings.Contains(i.term, "[=")})
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// escapes keeps characters that roff would replace with typographic ones, so that a reader can
-// copy commands from the page.
+// escapes protects the characters that roff would replace with typographic ones, so that a reader
+// can copy commands from the page.
 var escapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, "~", `\(ti`, "^", `\(ha`)
 
 // escape returns a line of text for roff. The \& keeps a dot at its start from being a request.

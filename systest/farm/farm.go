@@ -187,8 +187,8 @@ func (f *Farm) Running() []*Node {
 	return slices.DeleteFunc(slices.Clone(f.Nodes), func(n *Node) bool { return !n.Running() })
 }
 
-// AwaitReady waits until every running node has read the newest table, and until all of them
-// know the same leader.
+// AwaitReady waits until all running nodes can serve, and know the same leader. Each server
+// then has the newest table.
 func (f *Farm) AwaitReady(ctx context.Context) error { return f.awaitReady(ctx, f.Running()) }
 
 func (f *Farm) awaitReady(ctx context.Context, nodes []*Node) error {

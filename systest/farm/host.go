@@ -122,16 +122,16 @@ func rename(name string) error {
 }
 
 // CanName says whether this process may set host names, which [Options].Named needs. In a
-// container, even root is not allowed to set them.
+// container, even root may lack that right.
 func CanName() bool {
 	c := exec.Command("true")
 	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUTS}
 	return c.Run() == nil
 }
 
-// onOwnThread calls f on a thread that goes back to our network and our host's name afterwards.
-// The thread must not end: the kernel would take that for the end of the program, and kill the
-// nodes that the thread has started (Pdeathsig).
+// onOwnThread calls f on a locked thread, and then restores the thread's network and host name.
+// The thread must live on, because the kernel kills the nodes that a thread has started when that
+// thread ends (Pdeathsig).
 func onOwnThread(f func() error) error {
 	runtime.LockOSThread()
 	var homes []*os.File

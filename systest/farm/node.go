@@ -82,7 +82,7 @@ func (n *Node) Start() error {
 }
 
 // Within calls f on the node's host: in its network and under its name. Processes that f starts
-// are there too. The function f must do its work in the goroutine that calls it.
+// run there too. This applies only to the calling goroutine, so f must do its work itself.
 func (n *Node) Within(f func() error) error {
 	if !n.named {
 		return f()
