@@ -316,7 +316,7 @@ func TestCloseReportsAFailedThaw(t *testing.T) {
 }
 
 // Close does not wait forever for a guard that hangs. Its error names the order that is still
-// frozen. The guard thaws when it runs again. Only then does the next executor call the thaw hooks.
+// frozen. The guard thaws when it runs again. A later executor calls the thaw hooks after that.
 func TestExecutorDoesNotWaitForAHungGuard(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
@@ -395,7 +395,7 @@ func TestPreparedOrderIsNotFrozenYet(t *testing.T) {
 		if frozenFS(t, point) || countStopped(t) > 0 || p.Cause() != "" {
 			t.Error("the prepared order has frozen something, or has ended")
 		}
-		// If another order freezes the same target first, this one is refused.
+		// If another order freezes the same target first, the prepared order is refused.
 		other, _ := prepareAndFreeze(t, x, spec.action, spec.text, time.Minute)
 		if _, err := p.Freeze(t.Context()); !errors.Is(err, ErrAlreadyFrozen) && !errors.Is(err, ErrHeld) {
 			t.Errorf("%s: got %v, want %v or %v", spec.action, err, ErrAlreadyFrozen, ErrHeld)

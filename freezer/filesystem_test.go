@@ -47,7 +47,7 @@ func TestWriterWaitsForTheThaw(t *testing.T) {
 		t.Run(fstype, func(t *testing.T) {
 			var options []string
 			if fstype == "xfs" {
-				options = []string{"inode32"} // a careless remount by QueryFS would change this
+				options = []string{"inode32"} // a careless remount by QueryFS would change this to inode64
 			}
 			point := newFS(t, fstype, options...)
 			had := optionsOf(t, point)
@@ -438,7 +438,7 @@ func TestFSMountedTwiceIsFrozenOnce(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", m, err, ErrAlreadyFrozen)
 		}
 	}
-	if err := ThawFS(t.Context(), first); err != nil { // this also thaws what was frozen with it
+	if err := ThawFS(t.Context(), first); err != nil { // this thaws all file systems of the order
 		t.Error(err)
 	}
 	<-g.Done()
@@ -566,7 +566,7 @@ func (k *fsKiller) round(kill func(detached bool), detached, afterFreeze bool) {
 func (k *fsKiller) killRequester(detached bool) {
 	k.requester.kill()
 	k.onlyGuardThaws = !detached
-	if detached { // the guard does not thaw then
+	if detached { // a detached freeze outlives its requester
 		if err := ThawFS(k.Context(), k.points[1]); err != nil && !errors.Is(err, ErrNotFrozen) {
 			k.Fatal(err)
 		}

@@ -191,7 +191,7 @@ func TestRecoverAfterGuardAndRequesterKilled(t *testing.T) {
 }
 
 // Recover continues a process only if its start time, boot and pid namespace are those in the
-// journal. Otherwise another process has the pid now.
+// journal. Otherwise the pid may belong to another process.
 func TestRecoverSparesReusedPIDs(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 0")
@@ -366,7 +366,7 @@ func TestAdoptedFreezeThatStaysFrozenIsAnError(t *testing.T) {
 	}
 }
 
-// The context ends when the guard has frozen, and before the requester has read its answer.
+// The context ends after the guard has frozen the target, but before Freeze gets the answer.
 func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
@@ -518,7 +518,7 @@ func TestFreezeThaw(t *testing.T) {
 	}
 }
 
-// The thaw takes long here, because the guard hangs.
+// The test makes the guard hang, so that the thaw lasts until the signal has arrived.
 func TestFreezeThawReportsASignalDuringTheThaw(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)

@@ -17,7 +17,7 @@ const (
 type thawDelays map[string][]time.Duration
 
 // measure is called right after the cause of a thaw. It waits until a condition holds, and
-// records under the cause how long that took.
+// records under the cause how long that took, minus the stalls of the machine.
 func (p thawDelays) measure(tb testing.TB, cause, what string, is func() bool) {
 	tb.Helper()
 	p.measureFrom(tb, cause, what, time.Now(), measureStalls(), is)

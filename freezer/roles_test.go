@@ -133,7 +133,7 @@ func forkUntil(total *atomic.Int64, most int64) {
 }
 
 // playForkChain has a child that forks and ends. Its child does the same, and so on, until
-// stdin is closed. For each line of input it prints how many forks there were.
+// stdin is closed. For each line of input, the first process prints how many forks there were.
 func playForkChain([]string) {
 	over, hops := newSharedCounter(), newSharedCounter()
 	lowerPriority()
@@ -146,9 +146,9 @@ func playForkChain([]string) {
 	os.Exit(0)
 }
 
-// forkAndExit does not use package atomic: under the race detector, that could wait for a lock
-// that another thread held at the fork. It is not needed, since only one process counts at a
-// time.
+// forkAndExit counts without package atomic, which is safe: only one process counts at a time.
+// Under the race detector, an atomic operation could wait for a lock that another thread held
+// at the fork.
 //
 //go:norace
 //go:nosplit
@@ -195,7 +195,7 @@ func playLeaderless([]string) {
 		}
 		exit()
 	}()
-	if unix.Gettid() != os.Getpid() { // the init function below has locked main to it
+	if unix.Gettid() != os.Getpid() { // the init function below keeps main on the first thread
 		panic("not the first thread")
 	}
 	_, _, _ = syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0)

@@ -186,8 +186,8 @@ func TestNoParentSeesAStop(t *testing.T) {
 	}
 }
 
-// A process with the role "parent" does notice a stop. Otherwise the test above would prove
-// nothing.
+// A process with the role "parent" does notice a stop. Otherwise TestNoParentSeesAStop would
+// prove nothing.
 func TestParentRoleNoticesAStop(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "parent 1 0")
@@ -363,7 +363,8 @@ func TestProcessThatEndedIsNotFrozen(t *testing.T) {
 }
 
 // Another program has stopped the process, but one of its threads cannot stop. The guard can
-// only wait. It must sleep between its passes, since it has priority over all other processes.
+// only wait. Since it has priority over all other processes, it must sleep between its passes
+// over the process table.
 func TestThreadThatCannotStopIsReported(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "vfork thread")
@@ -458,7 +459,7 @@ func TestCancelledSecondStopIsThawed(t *testing.T) {
 	}
 }
 
-// For each process that is stopped, a new one starts.
+// A new process starts each time a batch of processes is about to be stopped.
 func TestGivesUpOnEndlessNewProcesses(t *testing.T) {
 	needIsolation(t)
 	startRole(t, "sleepers 3")

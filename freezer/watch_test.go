@@ -144,12 +144,12 @@ func TestClosedExecutorLeavesDetachedGuards(t *testing.T) {
 	mustThaw(t, g)
 }
 
-// A guard that was stopped by a signal still thaws. Its requester sends it SIGCONT with each
-// request, and an executor sends it SIGCONT at the deadline.
+// A guard that was stopped by a signal still thaws. Its requester sends it SIGCONT for Extend,
+// State and Thaw. An executor sends it SIGCONT after the deadline.
 func TestStoppedGuardStillThaws(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
-	// stop stops a guard. It fails if the guard has thawed before.
+	// stop stops a guard. It returns an error if the guard has already thawed.
 	stop := func(g *Guard) error {
 		s, err := g.State()
 		if err != nil {

@@ -259,8 +259,8 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 	}
 }
 
-// TestLargestCommandCanBeDecoded encodes and decodes commands, a result and an event with every
-// field at its largest valid size.
+// TestLargestCommandCanBeDecoded encodes and decodes commands, a result and an event. Most of
+// their fields have the largest valid size.
 func TestLargestCommandCanBeDecoded(t *testing.T) {
 	big := func(i, n int) string { return fmt.Sprintf("%0*d", n, i) }
 	var locks, owners []string

@@ -32,7 +32,7 @@ func (s *script) entry() Entry {
 	}
 	e := Entry{Now: s.now}
 	if s.extras {
-		s.now += Millis(s.next(100) / 99 * 50_000) // so that waiting outweighs a priority
+		s.now += Millis(s.next(100) / 99 * 50_000) // a rare jump, so that waiting time can outweigh a priority
 		e.Unix = 1000 + s.now + Millis(s.next(30))
 	}
 	for range 1 + s.next(2) {
@@ -61,7 +61,7 @@ func (s *script) proposal() Proposal {
 	return p
 }
 
-// command adds the parts of FormatRuns to a plain command.
+// command makes a plain command, and may add the parts of FormatRuns: see the field extras.
 func (s *script) command() Command {
 	c := s.plainCommand()
 	if !s.extras && len(s.b)%16 != 0 {
@@ -180,7 +180,8 @@ func (s *script) plainCommand() Command {
 	return s.pause()
 }
 
-// pause begins a pause, or more often ends one, so that most requests can still be granted.
+// pause makes a Tick, a Pause or an Unpause. If the table has pauses, Unpause ends one of them,
+// so that most requests can still be granted.
 func (s *script) pause() Command {
 	c := Unpause{Scope: min(Scope(s.next(6)), ScopeHost)}
 	switch c.Scope {

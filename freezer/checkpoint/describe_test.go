@@ -6,7 +6,7 @@ import (
 )
 
 // A job may have files open in directories that are cleaned up automatically, such as /tmp.
-// Advice warns about them, because a restart needs them.
+// Advice warns about these files, because a restart needs them.
 func TestAdviceNamesTemporaryFiles(t *testing.T) {
 	now := time.Now()
 	for want, files := range map[string][]File{

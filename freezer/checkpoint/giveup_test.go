@@ -32,8 +32,8 @@ func spin([]string) {
 }
 
 // inSigreturn reports whether a process is in rt_sigreturn(2). This is the last system call
-// that CRIU lets the process make. The call restores the registers of the process. If CRIU
-// then let go of the process, the process would run. See proc_pid_syscall(5).
+// that CRIU lets the process make. The call restores the registers, so the process would run if
+// CRIU detached from it afterwards. See proc_pid_syscall(5).
 func inSigreturn(pid int) bool {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
 	return err == nil && strings.HasPrefix(string(text), fmt.Sprint(unix.SYS_RT_SIGRETURN, " "))

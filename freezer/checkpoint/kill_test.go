@@ -27,8 +27,8 @@ type killStats struct {
 }
 
 // The test kills a process that takes part in a checkpoint, at a random moment. Then either
-// there is no file, or the file is complete and can be restarted. The job runs on, unless the
-// checkpoint was to end it and the file is complete. No other file is left.
+// there is no file, or the file is complete and can be restarted. No private directory is left.
+// The job may end only if the file is complete and the order has a signal, or if CRIU was killed.
 func TestKilledAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)

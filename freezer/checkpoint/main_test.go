@@ -214,9 +214,8 @@ func (j *job) awaitProgress(tb testing.TB) {
 	j.await(tb, "the job to count further", func() bool { return j.number() > n+1 })
 }
 
-// save checkpoints the job and kills it. Before that, the functions in the parameter change
-// can edit the order, for example to set another signal. The method save returns the file and
-// the report.
+// save checkpoints the job and, by default, kills it. The functions in the parameter change can
+// edit the order first, for example to set another signal.
 func (j *job) save(tb testing.TB, change ...func(*Order)) (file string, r *Report) {
 	tb.Helper()
 	o := Order{Target: Tree(j.pid()), File: j.path("job.ckpt"), Signal: syscall.SIGKILL, CRIU: needCRIU(tb)}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// startMarked starts a process with the mark of a cr_restart whose job has the given pid.
+// startMarked starts a process that looks like the cr_restart of the given job: see Job.Mark.
 func startMarked(t *testing.T, omit Omit, job int) (pid int) {
 	t.Helper()
 	j := &Job{Manifest: &Manifest{Root: job}}

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// A job is not checkpointed if a pipe connects it with a process outside the job. It runs on.
-// Pipes between processes of the job are allowed.
+// If a pipe connects a job with a process outside the job, the checkpoint is refused, and the
+// job runs on. Pipes between processes of the job are allowed.
 func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 	t.Parallel()
 	c := needCRIU(t)

@@ -16,7 +16,7 @@ import (
 )
 
 // field returns the number that follows a name, such as "pid", in the last line that the job
-// has printed. The job must have the role "count".
+// has printed. The role "count" prints such lines, and "spin" prints one.
 func (j *job) field(name string) int {
 	lines := j.lines()
 	words := strings.Fields(lines[len(lines)-1])

@@ -47,7 +47,8 @@ func TestOnlyOneCheckpointWritesTheUnfinishedFile(t *testing.T) {
 	}
 }
 
-// The sync of the directory can fail after the file got its final name.
+// If the sync of the directory fails, discard is called for a file that already has its final
+// name. By then, the name of the unfinished file can belong to the next checkpoint.
 func TestDiscardKeepsTheFileOfTheNextCheckpoint(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can write files for other users")

@@ -252,7 +252,7 @@ func TestRestartNeedsTheSuspendedLock(t *testing.T) {
 	}
 }
 
-// children also finds processes that another thread than the main one has started.
+// The function children finds the child processes of all threads, not only of the main one.
 func TestChildrenOfAllThreadsAreFound(t *testing.T) {
 	started := make(chan *exec.Cmd)
 	go func() {

@@ -26,7 +26,7 @@ func runLeaderless() {
 }
 
 // TestProcessLivesWithoutItsFirstThread kills a process that runs on although its first thread
-// has ended. /proc/PID/stat has the state of the first thread.
+// has ended. It looks like a zombie, because /proc/PID/stat has the state of the first thread.
 func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), leaderlessVariable+"=1")
@@ -51,7 +51,7 @@ func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
 	}
 }
 
-// A number of an ended process can later belong to a thread of another process.
+// The pid of an ended process can later be the id of a thread of another process.
 func TestThreadWithTheNumberOfAnEndedProcessIsSkipped(t *testing.T) {
 	tasks, err := os.ReadDir("/proc/self/task")
 	if err != nil {

@@ -561,7 +561,7 @@ func TestRecoverRemovesFilesOfAKilledCheckpoint(t *testing.T) {
 	}
 }
 
-// The job's environment names the fence file of another lock. The restart must not write to it.
+// The job's environment names the fence file of another lock. A restart leaves that file alone.
 func TestFenceFileOfAnotherLockIsUntouched(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create fence files")
@@ -587,8 +587,8 @@ func TestFenceFileOfAnotherLockIsUntouched(t *testing.T) {
 	}
 }
 
-// In its new pid namespace, a restarted job has its old pid. In our namespace, the parent of
-// the job can have the same pid.
+// In its new pid namespace, a restarted job has its old pid. In our namespace, the job's parent
+// can have the same pid. placeFenceOf must still read the job's environment, not the parent's.
 func TestFenceFileIsFoundIfTheParentHasTheJobsPID(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create fence files")
@@ -650,8 +650,8 @@ func TestJobDoesNotRunWithItsOldFence(t *testing.T) {
 	}
 }
 
-// While a job has locked its fence file, it is not checkpointed. A restart creates the file
-// again if it is missing, and writes the new fence to it.
+// A checkpoint waits while the job's fence file is locked. If the fence file is missing, a
+// restart creates it again, and writes the new fence to it.
 func TestJobIsNotSavedWhileItLocksItsFenceFile(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create fence files")
