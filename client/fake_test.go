@@ -511,8 +511,8 @@ func newLocker(t testing.TB, o Options, fakes ...*fake) *Locker {
 	return l
 }
 
-// until waits until the function ok returns true. The error message describes this condition
-// with the text in the parameter what.
+// until waits until ok returns true. The parameter what describes the condition, for the error
+// message.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(testTimeout)

@@ -318,7 +318,7 @@ func TestOwnerIsToldOfABrokenLock(t *testing.T) {
 	}
 }
 
-// A second BREAK could end the hold of the next owner.
+// A repeated BREAK_LOCK could end the hold of the next owner.
 func TestBreakIsNotRepeatedAfterALostAnswer(t *testing.T) {
 	for name, answer := range map[string]string{
 		"no answer": "",
@@ -774,8 +774,8 @@ func TestQueries(t *testing.T) {
 	}
 }
 
-// A balancer whose servers are down accepts connections and resets them, and a web server
-// answers in its own protocol.
+// Other programs may listen at the address. A load balancer whose servers are down accepts
+// connections and resets them. A web server or an SSH server answers in its own protocol.
 func TestPingFailsWithoutALockServer(t *testing.T) {
 	for name, serve := range map[string]func(*net.TCPConn){
 		"reset": func(c *net.TCPConn) { _ = c.SetLinger(0) },
@@ -916,8 +916,8 @@ func TestLocksInARowShareAConnection(t *testing.T) {
 	until(t, "the end of the connection", func() bool { return f.open.Load() == 0 })
 }
 
-// TestCancelledWhileTheLeaseIsRenewed cancels a Lock that was granted after a wait, while it
-// renews its lease. The lock must not stay held.
+// After a wait, Lock renews the lease of the new hold before it returns.
+// TestCancelledWhileTheLeaseIsRenewed cancels Lock at that moment. The hold must end.
 func TestCancelledWhileTheLeaseIsRenewed(t *testing.T) {
 	f := newFake(t, 2, nil)
 	f.table.hold("l", "other")

@@ -9,8 +9,8 @@ import (
 )
 
 // TestLockersShareConnections has 100 Lockers hold a lock each, while 20 more wait for one of
-// these locks. They need few connections, unless the server is of the first release. When the
-// server closes all connections, no hold ends, and everyone is served in the end.
+// these locks. They need few connections if the server can carry streams. Then the server
+// closes all connections. No hold may end, and every waiter must get the lock in the end.
 func TestLockersShareConnections(t *testing.T) {
 	for _, carries := range []bool{true, false} {
 		t.Run(fmt.Sprint("streams=", carries), func(t *testing.T) {

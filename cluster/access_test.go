@@ -67,7 +67,7 @@ func (k *keyedNode) logged() string {
 	return k.text.String()
 }
 
-// wantRefusal calls try, which must fail. The node must count that, and log it with the text.
+// wantRefusal calls try, which must fail. The node must count the refusal, and log it with text.
 func (k *keyedNode) wantRefusal(name string, reason access.Reason, text string, try func() error) {
 	k.t.Helper()
 	counted, old := k.access.Refusals(reason), len(k.logged())
@@ -119,7 +119,8 @@ func listenLocal(t *testing.T) net.Listener {
 	return ln
 }
 
-// greetAs opens a link, and returns the server's refusal. If there is none, it asks a question.
+// greetAs opens a link, and asks the question that method names. It returns an error if the
+// server refuses the link or the question.
 func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error {
 	conn, err := dial(k.t.Context(), k.addr)
 	if err != nil {
@@ -178,7 +179,7 @@ func TestPeerPortRefusesStrangers(t *testing.T) {
 	}
 }
 
-// Somebody between two nodes answers that it knows no TLS.
+// An attacker between two nodes answers that it knows no TLS. The node must still use only TLS.
 func TestNodeDoesNotFallBackToPlaintext(t *testing.T) {
 	t.Parallel()
 	k, ln := newKeyedNode(t), listenLocal(t)
@@ -213,7 +214,7 @@ func TestNodeDoesNotFallBackToPlaintext(t *testing.T) {
 	}
 }
 
-// gossipAs joins the node's gossip as a member, with a gossip key. Without one, it uses plaintext.
+// gossipAs joins the node's gossip as member m. secret is the gossip key; nil means plaintext.
 func (k *keyedNode) gossipAs(m gossip.Member, secret []byte) error {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name, conf.BindAddr, conf.BindPort, conf.SecretKey, conf.LogOutput = m.ID, "127.0.0.1", 0, secret, io.Discard

@@ -164,9 +164,9 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 				}
 				proc.anchor(t, res.Fence)
 				proc.die(t)
-				// One report covers all holds of a process, and the nodes learned of the hold
-				// of lock a before the hold of lock b. So when lock b is released, the nodes
-				// have already decided whether the report includes the hold of lock a.
+				// One report of a death covers all holds of the process that the node knows.
+				// The nodes learned of the hold of lock a first. So once lock b is released,
+				// they have decided whether to report the hold of lock a too.
 				b := other.fence(ctx, t)
 				for _, n := range f.nodes {
 					if n.isAnchored(res.Fence) != (n == f.nodes[i]) {
@@ -194,8 +194,8 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 
 func (n *Node) isAnchored(f fsm.Fence) bool { return len(n.liveness.Anchored([]fsm.Fence{f})) > 0 }
 
-// TestAnchorClosesWithItsHold makes anchors before the table has the hold, for holds that end
-// in several ways, for holds that have ended already, and for a process of another host.
+// TestAnchorClosesWithItsHold makes anchors for four cases: a hold that is not granted yet, holds
+// that end in several ways, holds that have ended already, and a process of another host.
 func TestAnchorClosesWithItsHold(t *testing.T) {
 	f := newFarm(t, 1)
 	n := f.nodes[0]

@@ -7,8 +7,8 @@ import (
 )
 
 // A node joins again, finds that its waiter was granted, and renews the hold. Then it notices
-// that the client has hung up. The client may be gone, or may have got this same hold from
-// another node. In that case its job runs, and the hold must stay.
+// that the client has hung up. If the client is gone, the hold must end. If the client has got
+// the same hold from another node, its job runs, and the hold must stay.
 func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 	for _, moves := range []string{"never", "before the renewal", "after the renewal"} {
 		t.Run("the client moves "+moves, func(t *testing.T) {

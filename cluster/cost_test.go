@@ -28,7 +28,7 @@ func TestCostOfAPair(t *testing.T) {
 	}).leader()
 	for _, c := range []struct {
 		clients       int
-		allocs, calls float64 // the most for a pair
+		allocs, calls float64 // upper limits for one lock and its release
 	}{
 		{1, 180, 20},
 		{64, 100, 3},

@@ -141,8 +141,8 @@ func TestTruncationDoesNotHideAHungAppend(t *testing.T) {
 }
 
 // TestStoppedNodeDoesNotBlameItsDisk stops a node for a long time while it writes to its log, as
-// SIGSTOP does, or the suspension of a virtual machine. Afterwards, the write may not have
-// ended when the node checks its disk.
+// SIGSTOP or the suspension of a virtual machine does. The write is still under way at the next
+// check of the disk, but must not count as hung.
 func TestStoppedNodeDoesNotBlameItsDisk(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		hang := make(chan struct{})

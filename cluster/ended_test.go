@@ -9,7 +9,7 @@ import (
 )
 
 // TestEveryNodeKnowsWhyAHoldEnded ends a hold through one node. As soon as that node has
-// answered, every node can tell the cause, also an agent.
+// answered, every server and agent can tell the cause.
 func TestEveryNodeKnowsWhyAHoldEnded(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)

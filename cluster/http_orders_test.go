@@ -37,7 +37,7 @@ type orderFarm struct {
 	execs map[string]*fakeExecutor
 	paths map[string]string // paths of the admin sockets, by node
 	urls  map[string]string // URLs of the TCP ports, by node
-	log   logBuffer         // what the HTTP servers log
+	log   logBuffer         // the log of the HTTP servers, and the refusals that n1 logs
 }
 
 // logBuffer collects log lines.
@@ -69,7 +69,7 @@ func newOrderFarm(t *testing.T) *orderFarm {
 	dir := t.TempDir()
 	f := newFarm(t, 1, func(cfg *Config) {
 		cfg.Executor = s.exec(cfg.Name)
-		// The node logs refusals itself.
+		// The node, not its HTTP server, logs refused callers. Collect only those lines.
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &s.log, Exclude: func(_ hclog.Level, msg string, _ ...any) bool { return msg != "refused" }})
 	})
 	server := f.nodes[0]

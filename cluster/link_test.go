@@ -20,7 +20,7 @@ import (
 )
 
 // TestRefusalsAreLoggedOnce connects a node to a server that refuses it. The node tries again
-// every second, but logs a reason only when it is new.
+// every second. It logs a refusal only if the previous try had another result.
 func TestRefusalsAreLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
 	n := &Node{log: hclog.New(&hclog.LoggerOptions{Output: &log}), liveness: &liveness.Watch{}}

@@ -89,8 +89,8 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	// The node also notices the death of a second holder. By then it would also have reported
-	// the stopped process, if it took that process for dead.
+	// Kill a second holder, and wait until the node reports its death. A node that took the
+	// stopped process for dead would have reported that process by then.
 	other, q := sleeper(t)
 	if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"b"}, Process: q, Autounlock: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
 		t.Fatalf("got %+v, %v; want granted", res, err)
@@ -115,8 +115,8 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 	}
 }
 
-// TestNodeNoticesDeathsThatItMissed kills a holder while its node is stopped. The node finds
-// that out when it starts again.
+// TestNodeNoticesDeathsThatItMissed kills a holder while its node is down. The node notices the
+// death when it starts again.
 func TestNodeNoticesDeathsThatItMissed(t *testing.T) {
 	f := newFarm(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -495,7 +495,7 @@ func TestDeathHintIgnoresContainers(t *testing.T) {
 	_ = cmd.Wait()
 	p.Host = n.host
 	contained := fsm.Process{Host: n.host, PID: p.PID, Boot: startInNamespace(t, p.PID)}
-	otherName := p // the dead process, under another name of this host. This host's own clients do not send that name, so the node does not watch processes under it
+	otherName := p // the dead process, under another name of this host; the node watches no processes under that name
 	otherName.Host, otherName.Start, otherName.Boot = n.host+".example", 0, ""
 	for lock, q := range map[string]fsm.Process{"a": contained, "b": otherName} {
 		if res := n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: q, Autounlock: true}, func(fsm.Event) {}); res.Code != fsm.Granted {

@@ -169,9 +169,9 @@ func TestThreeNodesFoundOneCluster(t *testing.T) {
 	}
 }
 
-// TestPairsFormOneCluster starts four servers in two pairs: each server first finds only its
-// pair. The servers must go on looking for the rest, because only all four together may form
-// the cluster.
+// TestPairsFormOneCluster starts four servers in two pairs. n1 and n2 start first, and find only
+// each other. n3 and n4 know only each other's addresses. So n1 and n2 must go on looking,
+// because only all four together may form the cluster.
 func TestPairsFormOneCluster(t *testing.T) {
 	f := newFarm(t, 4, func(c *Config) {
 		if c.Name > "n2" {

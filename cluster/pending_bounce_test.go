@@ -73,8 +73,8 @@ func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 
 // TestALateAnswerToAJoin gives a node two answers to its first request to join, both with the
 // same incarnation. The second answer comes after the cluster has given up that incarnation.
-// The node must not use the incarnation again: it would repeat the numbers of old requests,
-// and take old answers for new ones.
+// The node must not use the incarnation again. Otherwise it would reuse the numbers of old
+// requests, and mistake their answers for answers to new requests.
 func TestALateAnswerToAJoin(t *testing.T) {
 	pending := newPendingRequests("n")
 	pending.answer(fsm.Ask{}, fsm.Result{Node: 1})

@@ -32,8 +32,8 @@ func (r *recordingRoute) take() []fsm.Proposal {
 	return got
 }
 
-// pendingTest is the pending requests of a node, and one client. The node has joined as
-// incarnation 7.
+// pendingTest has the pending requests of a node, and one client. After newPendingTest, the node
+// has joined as incarnation 7.
 type pendingTest struct {
 	t       *testing.T
 	pending *pendingRequests
@@ -289,8 +289,8 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 
 // TestAReleaseAskedForAgain loses the answer to a release, and the cluster gives up the
 // incarnation that sent it. The node sends the release again, and the answer is that there is
-// no hold. The first release may have ended the hold, or not, so the result is unsure. Without
-// such a loss it is sure.
+// no hold. The first release may or may not have ended the hold, so the result counts as unsure.
+// If no answer was lost, the same result counts as sure.
 func TestAReleaseAskedForAgain(t *testing.T) {
 	for _, command := range []fsm.Command{fsm.Release{Fence: 5}, fsm.Break{Locks: []string{"a"}, Fence: 5}} {
 		for _, lost := range []bool{false, true} {
@@ -317,8 +317,8 @@ func TestAReleaseAskedForAgain(t *testing.T) {
 	}
 }
 
-// TestBreakOfUnknownEffectIsNotRepeated breaks whatever hold a lock has. If an earlier copy may
-// have taken effect, a second one could break the next owner's hold.
+// TestBreakOfUnknownEffectIsNotRepeated sends a Break without a fence. If the first copy may have
+// taken effect, the node must not send a second one: it could end the next owner's hold.
 func TestBreakOfUnknownEffectIsNotRepeated(t *testing.T) {
 	command := fsm.Break{Locks: []string{"a"}}
 	for _, lost := range []bool{false, true} {
@@ -343,8 +343,8 @@ func TestBreakOfUnknownEffectIsNotRepeated(t *testing.T) {
 	}
 }
 
-// A Withdraw would not end a hold that a Renew has attached again. So the node repeats the
-// request first.
+// After a rejoin, the node attaches to a hold with a Renew, and then the client cancels. A
+// Withdraw of a Renew ends no hold. So the node repeats the Acquire, and withdraws that.
 func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 	for _, answered := range []bool{true, false} {
 		pt := newPendingTest(t)
@@ -370,7 +370,6 @@ func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 	}
 }
 
-// TestCancelAtEveryStage cancels a request at every stage.
 func TestCancelAtEveryStage(t *testing.T) {
 	undo := fsm.Withdraw{Ask: fsm.Ask{Node: 7, Seq: 1}}
 	t.Run("before it is sent", func(t *testing.T) {
@@ -518,8 +517,8 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 	}
 }
 
-// TestFailedBreakIsNotSentLater breaks a lock while the leader does not answer, and gives up. By
-// the time of the next leader, the lock may have another holder.
+// TestFailedBreakIsNotSentLater gives up a Break that the leader does not answer. The next leader
+// must not get that Break, because the lock may have another holder by then.
 func TestFailedBreakIsNotSentLater(t *testing.T) {
 	pt := newPendingTest(t)
 	n := &Node{ctx: t.Context(), pending: pt.pending, cfg: Config{NoLeaderGrace: time.Minute}}

@@ -21,7 +21,7 @@ func TestServerLearnsCommandsAndStatusOfAnotherNode(t *testing.T) {
 		earlier, elsewhere := own, own
 		earlier.Start, elsewhere.Boot = 1, "another boot"
 		list := []fsm.Process{own, earlier, elsewhere}
-		// All nodes of a simulation share a host, so Commands by itself asks no other node.
+		// All simulated nodes share a host, so Commands asks no other node. Send the query directly.
 		remote, err := decoded[[]string](asks.peers.byID(other.id).query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
 		must(t, err)
 		for _, got := range [][]string{remote, asks.Commands(t.Context(), list)} {

@@ -83,8 +83,8 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	hold("of-m1", "b2", true)
 	awaitHeld("another machine", "next", "unbound", "of-m1", "old", "other", "z2")
 
-	// The machine is unknown, so nothing ends. Then the second machine has a new boot id, and
-	// only the holds of its own earlier boots end.
+	// On an unknown machine, nothing ends. Then machine m2 reboots, and only the holds of m2's
+	// earlier boots end.
 	restart("", "")
 	hold("z3", "", false)
 	awaitHeld("unknown machine", "next", "unbound", "of-m1", "old", "other", "z2", "z3")

@@ -10,9 +10,9 @@ import (
 )
 
 // TestAServerThatWasSentASnapshotStartsAgain stops a server for so long that the other
-// servers' logs no longer have all that it missed. It gets a snapshot when it is back. Its own
-// log would then have a gap, so the entries before the gap must be dropped. After that, the
-// server must still be able to start.
+// servers' logs no longer have all the entries that it missed. After its restart it gets a
+// snapshot, which leaves a gap in its log. The server must drop the entries before the gap, and
+// must still be able to start afterwards.
 func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 	f := newFarm(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -49,8 +49,8 @@ func (o tableOf) QueueLen(lock string) (n int) {
 }
 
 // TestTranscriptsWorkAcrossNodes plays transcripts on a real cluster. The clients are connected
-// to different nodes, and must get the same answers as on one node. Transcripts that change the
-// time or contain fences are left out.
+// to different nodes, and must get the same answers as on one node. Transcripts that need the
+// fake node (its clock, failures, host or version), or that contain fences, are left out.
 func TestTranscriptsWorkAcrossNodes(t *testing.T) {
 	f := newFarm(t, 3)
 	f.leader()

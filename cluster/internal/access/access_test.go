@@ -41,7 +41,7 @@ func newControl(t *testing.T, c Config, log hclog.Logger) (*Control, *table) {
 	return a, m
 }
 
-// caller reads "ROLE USER ADDRESS".
+// caller makes a Caller from a text of the form "ROLE USER ADDRESS".
 func caller(text string) Caller {
 	f := strings.Fields(text)
 	c := At(f[2] + ":1")
@@ -223,7 +223,7 @@ func TestWrongRulesAreNamed(t *testing.T) {
 	}
 }
 
-// Only the entry "*" lets a caller in of which nothing is known.
+// FuzzRule checks that only the entry "*" matches a caller without a role, user or address.
 func FuzzRule(f *testing.F) {
 	f.Add("role:client host:192.0.2.0/24 user:ann")
 	f.Add("host:[::1]")

@@ -19,10 +19,9 @@ import (
 // has to wait.
 var clientRequests = [...]string{"", "user slow\nloc", "user W%d\nlocks a\nblock 1\nLOCK\n"}
 
-// TestManyClientsProcess is the client side of TestTenThousandClientsCostLittleMemory, and
-// opens the connections. That test starts it in a process of its own, because of the limit on
-// open files. In a normal test run, without the variable LOCKERD_TEST_CROWD,
-// TestManyClientsProcess does nothing.
+// TestManyClientsProcess opens the connections for TestTenThousandClientsCostLittleMemory. It
+// runs in a process of its own, because of the limit on open files. In a normal test run, without
+// the variable LOCKERD_TEST_CROWD, it does nothing.
 func TestManyClientsProcess(t *testing.T) {
 	addr := os.Getenv("LOCKERD_TEST_CROWD")
 	if addr == "" {

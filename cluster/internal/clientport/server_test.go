@@ -36,7 +36,7 @@ func talk(t testing.TB, addr net.Addr, request string) string {
 	return string(b)
 }
 
-// expect reads as many bytes as the parameter want has, and checks that they are equal to it.
+// expect reads len(want) bytes, and checks that they equal want.
 func expect(t testing.TB, r io.Reader, want string) {
 	t.Helper()
 	b := make([]byte, len(want))

@@ -71,7 +71,8 @@ func TestChartsCoverOneHour(t *testing.T) {
 	}
 }
 
-// FuzzQuery also checks that the link to a lock leads to that lock.
+// FuzzQuery checks that readQuery limits the length of a value, and that the link to a lock
+// leads to that lock.
 func FuzzQuery(f *testing.F) {
 	f.Add("name=a%2Fb&q=+x")
 	f.Add("caf\xe9 &#;%")
@@ -107,8 +108,7 @@ func FuzzProgram(f *testing.F) {
 	})
 }
 
-// BenchmarkRecord measures the node's work for publishing an event and the recorder's work for
-// it together.
+// BenchmarkRecord measures the time to publish an event, plus the time to record it.
 func BenchmarkRecord(b *testing.B) {
 	for _, locks := range []int{100, 100_000} {
 		b.Run(fmt.Sprint(locks, "locks"), func(b *testing.B) {

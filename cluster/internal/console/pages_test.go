@@ -24,7 +24,7 @@ type site struct {
 	web *httptest.Server
 }
 
-// serve returns when the recorder runs.
+// serve starts a console, and waits until it records the node's events.
 func serve(t *testing.T, rules ...access.Rule) site {
 	t.Parallel()
 	n := consoletest.New(t, rules...)
@@ -49,7 +49,7 @@ func (s site) get(path, token string) (code int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-// check wants the texts in a page, in this order. A text after "!" must be absent.
+// check checks that a page has the texts, in this order. A text that begins with "!" must be absent.
 func (s site) check(path, token string, texts ...string) {
 	s.t.Helper()
 	code, body := s.get(path, token)

@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// keyed is a member whose keys are single letters.
+// keyed is a gossip member with keys. The id of each key is one letter.
 type keyed struct {
 	*Gossip
 	ids   atomic.Value // string
@@ -111,7 +111,7 @@ func TestMembersTalkAtEveryStepToTheFirstKey(t *testing.T) {
 	t.Parallel()
 	a := startKeyed(t, "a", "", false, nil)
 	b := startKeyed(t, "b", "x", true, a)
-	awaitTalk(t, a, b) // these members have no list of servers, so b would stop looking for a once it has met c
+	awaitTalk(t, a, b) // before c starts: without a list of servers, b stops looking for a once it has met any member
 	c := startKeyed(t, "c", "x", true, b)
 	awaitTalk(t, a, b, c)
 	before := b.list.Load()

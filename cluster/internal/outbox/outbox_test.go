@@ -118,7 +118,8 @@ func TestOutboxGivesUpOnASilentPeer(t *testing.T) {
 	})
 }
 
-// TestOneFrameMayBeLargerThanTheLimit sends a large lock table to an agent.
+// TestOneFrameMayBeLargerThanTheLimit sends one frame of more than maxWaiting bytes, as a server
+// does when it sends a large lock table to an agent.
 func TestOneFrameMayBeLargerThanTheLimit(t *testing.T) {
 	here, there := net.Pipe()
 	o := New(here)

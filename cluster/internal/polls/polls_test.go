@@ -104,8 +104,8 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	expect(c, 5, two)
 
 	// A new hold may belong to a new process with the same pid. So an answer ends only the
-	// holds that the node had known for more than pollFresh when the answer came, or before its
-	// first question if the process has no boot id.
+	// holds that the node had known for more than pollFresh when the answer came. If the process
+	// has no boot id, the answer also ends the holds that the node knew before its first question.
 	ends := func(q fsm.Process, want ...fsm.Fence) {
 		t.Helper()
 		if gone, _ := p.deathOf(q); !slices.Equal(gone.Fences, want) {

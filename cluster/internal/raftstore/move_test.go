@@ -179,9 +179,9 @@ func tailOf(t testing.TB, dir string) string {
 	return files[len(files)-1]
 }
 
-// TestDamagedSegmentsAreRefused flips a bit in each byte of a log, one at a time, and cuts it
-// at many places. If a damaged log can still be opened, it must have all entries. Only after a
-// power failure (the parameter powerFailed) may the last append be missing.
+// TestDamagedSegmentsAreRefused flips a bit in each byte of a log, one at a time. It also replaces
+// the end of the log with zeros, from many offsets. If a damaged log still opens, it must have all
+// entries. Only after a power failure (powerFailed) may the last append be missing.
 func TestDamagedSegmentsAreRefused(t *testing.T) {
 	dir := t.TempDir()
 	s, closeStores := mustOpen(t, dir, false)
@@ -245,7 +245,7 @@ func TestMissingSegmentsAreNoticed(t *testing.T) {
 	}
 }
 
-// TestFailedMoveLosesNothing moves a log back, and the last step fails.
+// TestFailedMoveLosesNothing moves a log from segments back to raft.db, and makes SetMoved fail.
 func TestFailedMoveLosesNothing(t *testing.T) {
 	dir := sampleDir(t)
 	_, closeStores := mustOpen(t, dir, false)
@@ -333,10 +333,10 @@ func TestPowerFailsDuringTheMove(t *testing.T) {
 		return took
 	}
 	longest := max(move(false, 0), move(true, 0))
-	bolt := true // where the log is
+	bolt := true // true while the log is in raft.db
 	for i := range cuts {
 		move(!bolt, 1+rand.N(longest))
-		bolt = i%4 < 2 // two of four times, this continues the move
+		bolt = i%4 < 2 // the next open finishes the move in two of four rounds, and otherwise undoes it
 		s, closeStores := mustOpen(t, dir, bolt)
 		wantNumbered(t, s.Log, 1, last, size)
 		if v, err := s.Stable.GetUint64([]byte("CurrentTerm")); err != nil || v != 7 {

@@ -27,7 +27,7 @@ func TestOnlyALostClusterGivesWay(t *testing.T) {
 		// Here an agent sees the successor before it notices that its own leader is lost.
 		var late Watch
 		yields(&late, first, 0, "", second)
-		yields(&late, first, time.Second, "", second) // this may be only an election
+		yields(&late, first, time.Second, "", second) // a short time without a leader may be only an election
 		yields(&late, first, lostAfter, second, second)
 
 		// Here a user has restored a backup only to test it. The restored server has joined the

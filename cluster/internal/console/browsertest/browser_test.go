@@ -88,7 +88,7 @@ type tab struct {
 	ctx context.Context
 	url string
 
-	loads   atomic.Int64 // of the first page
+	loads   atomic.Int64 // number of requests for the page "/"
 	down    atomic.Bool  // the node closes every connection
 	resumed atomic.Value // the body of POST /v1/resume
 }
@@ -163,7 +163,7 @@ func (b *tab) awaitGone(text string) {
 	b.until("the page no longer shows "+text, func() bool { return !b.shows(text) })
 }
 
-// click needs no coordinates, which an update of the page could change.
+// click clicks by script, not at coordinates: an update of the page could move the element.
 func (b *tab) click(selector string) {
 	b.t.Helper()
 	eval[bool](b, fmt.Sprintf("document.querySelector(%q).click(), true", selector))
@@ -199,8 +199,8 @@ func (b *tab) timeGrant(try int) time.Duration {
 	return time.Since(began)
 }
 
-// Each try begins right after an update, so a page that polls slowly fails every try. A page
-// that polls fast fails the count of its requests.
+// A page that polls must fail this test. Each try begins right after an update, so slow polling
+// fails every try. Fast polling fails the last check, that an idle page makes no requests.
 func grantAppearsWithinASecond(b *tab) {
 	b.open("/")
 	b.timeGrant(-2) // the stream's first line may cause this update
