@@ -61,7 +61,7 @@ func TestLinksInDocsAreValid(t *testing.T) {
 	}
 }
 
-// The page of a program must mention all its options.
+// The pages of lockersh and lockerd must mention all options of their program.
 func TestOptionsAreDocumented(t *testing.T) {
 	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z-]+)"|\bact\.\w+\("([a-z][a-z-]+)"`)
 	for program, page := range map[string]string{"lockersh": "docs/lockersh.md", "lockerd": "docs/lockerd.md"} {

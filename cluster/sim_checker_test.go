@@ -51,8 +51,8 @@ func newChecker(t *testing.T, seed uint64) *checker {
 	}
 }
 
-// awaySpan is a time in which a waiter may be passed over. The field from has the last fence
-// granted before that time, and the field to has the last fence granted in it.
+// awaySpan is a time in which a waiter may be passed over, because its node is disconnected. The
+// grants of that time have the fences in (from, to].
 type awaySpan struct{ from, to fsm.Fence }
 
 // watch reads a node's events until they end, and notes which waiters may be passed over.
@@ -162,8 +162,8 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 				continue
 			}
 		}
-		// One of the two holds must have ended before its owner released it. If not, this is
-		// an error.
+		// The two holds conflict, so the older one must have ended without a release. The
+		// methods released and conclude report an error if it had not.
 		older, newer := h, g
 		if g.fence < h.fence {
 			older, newer = g, h
@@ -232,8 +232,8 @@ func (c *checker) lose(g *grant, how string) {
 	}
 }
 
-// live returns a hold that a client still has, or nil. The parameter skip says how many of the
-// latest such holds are passed over.
+// live returns a hold that a client still has, or nil. If skip is 0, it returns the latest such
+// hold; if skip is 1, the hold before that, and so on.
 func (c *checker) live(skip int) *grant {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -335,8 +335,8 @@ func (c *simClient) cancel(r *simRequest, release fsm.Release) {
 	r.claim.Cancel()
 }
 
-// release sends a Release until it is answered. The result sure is false if an earlier try may
-// have ended the hold.
+// release sends a Release until it is answered. If a try fails, it may still have ended the
+// hold, so release returns sure = false.
 func (c *simClient) release(ctx context.Context, rel fsm.Release) (res fsm.Result, sure bool) {
 	sure = true
 	for ctx.Err() == nil {

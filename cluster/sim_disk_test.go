@@ -11,9 +11,9 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 )
 
-// simSnapshots keeps the last complete snapshot in memory. It does not list unfinished
-// snapshots. The store on a real disk does not list them after a crash either, but Raft's own
-// in-memory store does.
+// simSnapshots keeps the last complete snapshot in memory. Like the store on a real disk, it
+// lists only complete snapshots. Raft's own in-memory store would list an unfinished snapshot
+// after a crash.
 type simSnapshots struct {
 	mu   sync.Mutex
 	meta *raft.SnapshotMeta

@@ -279,8 +279,8 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 	})
 }
 
-// TestEventStreamEndsAtASnapshot cuts off a server until it needs a snapshot. The snapshot
-// replaces events, so the event streams of the server must end. Until then they have no gap.
+// TestEventStreamEndsAtASnapshot cuts off a server until it needs a snapshot. With the snapshot,
+// the server skips events. So its event streams must end, and have no gap before their end.
 func TestEventStreamEndsAtASnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
@@ -355,8 +355,8 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 }
 
 // TestReturningNodeLeavesMovedClientsAlone cuts off a node until the cluster gives it up.
-// Meanwhile its clients move to another node. When the first node is connected again, it does
-// not know that yet. It must not take back the holds and waits of those clients.
+// Meanwhile its clients move to another node. The first node reconnects, unaware that they have
+// moved. It must not take back the holds and waiters of those clients.
 func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 	amy := fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
 	tests := []struct {
@@ -402,7 +402,7 @@ func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 						t.Fatal(err)
 					}
 					s.net.Isolate(first.cfg.Name + ":1")
-					time.Sleep(15 * time.Second) // its waits are withdrawn
+					time.Sleep(15 * time.Second) // until the cluster has given up the node
 					if moved, err := tt.move(ctx, s.leader(), res.Fence, func(e fsm.Event) { told = append(told, e) }); err != nil || moved.Code == fsm.NotHeld {
 						t.Fatalf("the request at the new node: got %+v, %v", moved, err)
 					}

@@ -173,7 +173,7 @@ func TestSimulatedVoterStandsAfterAnotherHasLost(t *testing.T) {
 		if _, err := ahead.Submit(t.Context(), fsm.Tick{}); err != nil {
 			t.Fatal(err)
 		}
-		s.net.Isolate(old.cfg.Name + ":1") // so the test decides when each voter notices
+		s.net.Isolate(old.cfg.Name + ":1") // unlike Kill, this lets the test decide when each voter notices
 		died := time.Now()
 		behind.campaign()
 		for ahead.leader().ID != "" {

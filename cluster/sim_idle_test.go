@@ -138,8 +138,8 @@ func TestDeadNodesAreKeptForTheirWaiters(t *testing.T) {
 }
 
 // TestIdleAgentsPingSeldom leaves an agent idle. The agent then rests (see pings.go): it pings
-// less often, but stays in the cluster. It serves a new client at once, and notices the loss
-// of the leader as fast as a busy agent.
+// less often, but stays in the cluster. It serves a new client at once. If the leader is cut
+// off during the rest, a client of the agent gets its lock within 10 s.
 func TestIdleAgentsPingSeldom(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)

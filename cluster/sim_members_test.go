@@ -298,9 +298,9 @@ func TestSimulatedWipedServer(t *testing.T) {
 }
 
 // TestNewServerAtTheOldAddressOfAMovedServer moves a server to another address, while a new
-// server already uses the old one. Raft refuses the new server until it knows the move. The new
-// server comes first in the list of live servers, and must not keep the leader from noting the
-// move.
+// server already uses the old one. Raft refuses the new server until the leader has recorded the
+// move. The new server comes first in the list of live servers, so the leader must go on to the
+// moved server after that refusal.
 func TestNewServerAtTheOldAddressOfAMovedServer(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newChaos(t, 1, 3, 0)

@@ -22,7 +22,7 @@ func clockError(host string) time.Duration {
 
 // TestSimulatedScheduleRunsOncePerFiring has five hosts with the same crontab, and with clocks up
 // to a second apart. At every tenth firing, the leader is killed. LOCKERD_SIM_FIRINGS=1000 runs
-// that many firings, and makes the pauses three hours long.
+// that many firings, and makes the idle times of the last case three hours long.
 func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 	firings, idle := 20, time.Minute
 	if n, err := strconv.Atoi(os.Getenv("LOCKERD_SIM_FIRINGS")); err == nil {
@@ -83,7 +83,7 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 	}
 }
 
-// A stalled disk keeps requests in the leader's queue.
+// A request may stay in the leader's queue for seconds, for example if the disk stalls.
 func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		term := newLeaderTerm(nil, 1, 0)

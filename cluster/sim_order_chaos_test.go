@@ -269,8 +269,8 @@ func (c *orderChaos) give(rng *rand.Rand, who string) {
 	}
 }
 
-// releaseLock releases the lock of an order that was refused. Perhaps the order was opened all
-// the same, and only the answer was lost. The release then ends the order too.
+// releaseLock releases the lock of an order after OpenOrder has failed. If only the answer was
+// lost, the order is open, and the release ends it too.
 func (c *orderChaos) releaseLock(rng *rand.Rand, who string) {
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

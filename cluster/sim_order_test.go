@@ -238,7 +238,7 @@ func TestOrderFreezesAll(t *testing.T) {
 }
 
 // TestOrderIsAllOrNothing has one node refuse to prepare, fail to freeze, or have no executor.
-// Then no node stays frozen. It also sends requests that cannot be carried out.
+// Then no node stays frozen. The test also sends requests that cannot be carried out.
 func TestOrderIsAllOrNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newOrderSim(t, 3, 1)

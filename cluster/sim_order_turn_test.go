@@ -100,8 +100,8 @@ func TestOrdersFreezeInTurn(t *testing.T) {
 	})
 }
 
-// lossyConns are the connections of a node. They can break at the node's end only. The other
-// end notices nothing, and what it sends is lost.
+// lossyConns are the connections that a node has dialed. The method lose breaks them at the
+// node's end only. The other end notices nothing, and the data that it sends is lost.
 type lossyConns struct {
 	mu    sync.Mutex
 	conns []*lossyConn
@@ -200,7 +200,7 @@ func (w *lossyConns) drain(wg *sync.WaitGroup) {
 
 // TestMissedOrderIsToldFirst breaks the connection of an agent before the first order is sent.
 // The leader does not notice, so the message is lost. The agent reconnects before a second
-// order for the same processes. It must be told the first order first, as the other nodes were.
+// order for the same processes. The agent must hear of the missed order before the second one.
 func TestMissedOrderIsToldFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := &lossyConns{}

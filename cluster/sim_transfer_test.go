@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 )
 
-// transfer asks a node to move the leadership, and checks the answer. The parameter named to
-// has the id of the new leader, or "" for any other server.
+// transfer asks a node to make a server the leader, and checks the answer. An empty server id
+// means any server but the present leader.
 func (c *chaos) transfer(n *Node, to string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -212,7 +212,7 @@ func TestCgroupThawByOthersEndsTheFreeze(t *testing.T) {
 		a.kill()
 		moveToCgroup(t, dir, b.pid())
 		await(t, "the freeze of the whole cgroup", func() bool { return cgroupFrozen(t, dir) })
-		// The guard reads the events of these changes before it answers.
+		// The question to the guard gives it a moment to notice these changes.
 		if _, err := p.guard.State(); err != nil || p.Err() != nil {
 			t.Fatalf("%s: the freeze ended without a thaw: %v, %v", c.name, err, p.Err())
 		}
@@ -225,7 +225,7 @@ func TestCgroupThawByOthersEndsTheFreeze(t *testing.T) {
 	}
 }
 
-// If another program has thawed the cgroup before the thaw, finish says so.
+// If another program has thawed the cgroup before the guard does, cgroup.finish reports it.
 func TestGuardReportsCgroupThawedByOthers(t *testing.T) {
 	needIsolation(t)
 	dir := newCgroup(t, startRole(t, "sleepers 0").pid())

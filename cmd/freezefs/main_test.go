@@ -66,8 +66,8 @@ func must(t *testing.T, argv ...string) {
 	}
 }
 
-// newFS mounts a new ext4 file system in a mount namespace of its own. A process outside of the
-// test thaws the file system every 240 s, even if the test has crashed.
+// newFS mounts a new ext4 file system in a mount namespace of its own. In case the test crashes,
+// a separate process thaws the file system every 240 s. It ends when it finds nothing to thaw.
 func newFS(t *testing.T) (point string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -119,8 +119,8 @@ func newFS(t *testing.T) (point string) {
 func TestFreezeAndThaw(t *testing.T) {
 	point := newFS(t)
 	freezefs, thawfs := programs()
-	// step runs a program. It checks that the exit status is the parameter want, and that the
-	// output contains the parameter said.
+	// step runs a program. It checks the exit status, and that the output has at most three
+	// lines and contains the given text.
 	step := func(want int, said string, argv ...string) {
 		t.Helper()
 		code, out, errs := call(t, argv...)
@@ -220,7 +220,7 @@ func TestThawfsThawsAfterItsGuardWasKilled(t *testing.T) {
 	}
 }
 
-// The signal comes before freezefs has started its guard.
+// The cancelled context stands for a signal that comes before freezefs has started its guard.
 func TestEarlyInterruptLeavesNothingFrozen(t *testing.T) {
 	point := newFS(t)
 	o, err := parse([]string{point})
@@ -385,7 +385,7 @@ func TestOtherUsersThanRootAreRefused(t *testing.T) {
 }
 
 // When the first process of a pid namespace ends, the kernel kills the others, also the guard.
-// So freezefs must stay if it is the first process.
+// So if freezefs is the first process, it must run until the thaw.
 func TestFirstProcessOfAContainerMustWait(t *testing.T) {
 	point := newFS(t)
 	freezefs, thawfs := programs()

@@ -26,7 +26,8 @@ import (
 //	busy      a process on the node does not stop, which --partial allows
 //	lonely    the node thaws by itself before the request to thaw
 //	dies      the connection breaks when everything is frozen
-//	crashes   the connection breaks while nodes prepare, and again at the next request to thaw
+//	crashes   the connection breaks while nodes prepare, and again at the next request to thaw;
+//	          only if the order is detached
 type fakeFreezer struct {
 	mu      sync.Mutex
 	orders  map[uint64]*fakeOrder
@@ -269,7 +270,7 @@ func TestThawOfAnEndedOrderIsAnError(t *testing.T) {
 	}
 }
 
-// A user other than root may have no right to use the admin socket of a node that runs.
+// Even if a node runs, a user other than root may be unable to reach its admin socket.
 func TestDoctorAdvisesUsersWithoutAccess(t *testing.T) {
 	p := &program{socket: "/run/lockerd/admin.sock"}
 	for _, c := range []struct {

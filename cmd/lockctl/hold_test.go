@@ -13,7 +13,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockServer grants every lock under a new fence. It refuses the first unlocks.
+// lockServer grants every lock under a new fence. It refuses the first unlocks, as many as the
+// field refusals says.
 type lockServer struct {
 	fence, refusals, unlocks atomic.Int64
 }
@@ -30,7 +31,7 @@ func (s *lockServer) serve(c net.Conn) {
 		switch q.Verb {
 		case transport.VerbProto:
 			out = transport.AppendProto(nil, "test")
-		case transport.VerbVersion: // the client asks whether connections can be shared
+		case transport.VerbVersion: // part of the client's handshake
 			out = transport.AppendVersion(nil, "2.0", time.Now())
 		case transport.VerbPing:
 			out = transport.AppendPong(nil)
@@ -49,8 +50,9 @@ func (s *lockServer) serve(c net.Conn) {
 	}
 }
 
-// If the lock was lost before lockctl hands it over, the server grants a new hold, which has no
-// autounlock. lockctl must release it, or tell the user how to end it.
+// lockctl hands its hold over to an order by asking for the hold again, without autounlock. If
+// the lock was lost before, the server grants a new hold. lockctl must release the new hold, or
+// tell the user how to end it.
 func TestNewHoldOfALostLockIsReleased(t *testing.T) {
 	for _, c := range []struct {
 		name     string

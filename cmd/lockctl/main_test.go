@@ -234,7 +234,7 @@ func TestInterruptedRequestEndsLikeAnyCommand(t *testing.T) {
 	for _, args := range [][]string{{"break", "a"}, {"doctor", "orders"}} {
 		ctx, interrupt := context.WithCancelCause(t.Context())
 		addr := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			_, _ = io.Copy(io.Discard, r.Body) // only then, the server notices that the client has gone
+			_, _ = io.Copy(io.Discard, r.Body) // the server notices a lost client only after the end of the body
 			interrupt(interrupted{syscall.SIGTERM})
 			<-r.Context().Done()
 		}))

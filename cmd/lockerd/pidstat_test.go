@@ -20,8 +20,8 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// freeUDP returns a UDP port of loopback that was free a moment ago. Other tests often let the
-// kernel choose a port. The kernel chooses higher ports, so those tests do not take this one.
+// freeUDP returns a UDP port of loopback that was free a moment ago. The port is below the range
+// that the kernel chooses from, so a test that listens on port 0 cannot take it.
 func freeUDP(t *testing.T) string {
 	t.Helper()
 	for {
@@ -39,8 +39,8 @@ func freeUDP(t *testing.T) string {
 
 func port(conn net.PacketConn) string { return fmt.Sprint(conn.LocalAddr().(*net.UDPAddr).Port) }
 
-// ask asks as pidstat does. With the address 127.0.0.1 it always sends a question, while for
-// localhost it would look for the process itself.
+// ask asks whether a process exists, as pidstat does. It names the host 127.0.0.1, because for
+// localhost the client would check the process directly and send no question.
 func ask(t *testing.T, port string, pid int) (pidprobe.Verdict, error) {
 	t.Helper()
 	n, err := pidprobe.Port(t.Context(), port)
@@ -205,8 +205,8 @@ func TestBadPidstatPortsAreExplained(t *testing.T) {
 	}
 }
 
-// A container may have the address of its host, but other pids. So the node answers there only
-// with --pidstat-port.
+// A container may have the address of its host, but other pids. So a node in a container answers
+// pidstat only with --pidstat-port.
 func TestContainerAnswersPidstatOnlyIfAsked(t *testing.T) {
 	free := freeUDP(t)
 	for _, c := range []struct {

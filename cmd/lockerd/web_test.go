@@ -12,9 +12,8 @@ import (
 	"golang.org/x/net/netutil"
 )
 
-// A client may keep its connection open after the answer. The HTTP port allows only a limited
-// number of connections at a time. New clients must get an answer even if more clients than
-// that keep their connections open.
+// The HTTP port allows maxWeb connections at a time, and a client may keep its connection open
+// after the answer. New clients must get an answer even if more than maxWeb clients do so.
 func TestIdleHTTPConnectionsDoNotBlockNewOnes(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

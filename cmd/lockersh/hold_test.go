@@ -11,7 +11,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// The only server may restart between the grant and the second request for the same hold.
+// After the grant, withoutAutounlock asks for the same hold again. It must retry, because the only
+// server may be restarting. The fake server closes the connection at the first two tries.
 func TestSecondRequestOutlastsARestart(t *testing.T) {
 	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
 	if err != nil {

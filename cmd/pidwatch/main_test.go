@@ -198,8 +198,8 @@ func TestCommandEndsWithTheWatchedProcess(t *testing.T) {
 	}
 }
 
-// reactionTimes returns how long commands still ran after the watched process had ended. Each
-// command gets a different signal.
+// reactionTimes returns how long commands still ran after the watched process had ended. It also
+// checks the signal that ends each command, for several ways to write --signal.
 func reactionTimes(t *testing.T) (took []time.Duration) {
 	for name, c := range map[string]struct {
 		args []string

@@ -199,8 +199,8 @@ func escape(s string) string {
 // quote quotes a text for a shell.
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-// An argument can contain every byte but 0. All of them must arrive unchanged, through up to
-// two shells and two uriexecs.
+// An argument can contain every byte but 0. All of them must arrive unchanged, also through
+// nested shells and uriexecs.
 func TestEveryByteSurvives(t *testing.T) {
 	var all []byte
 	for c := 1; c < 256; c++ {
