@@ -174,7 +174,7 @@ func TestFloodDoesNotStarveOtherClients(t *testing.T) {
 	for range 100 {
 		send(t, flood, "PIDR 1 h")
 	}
-	// The answer to the other client comes after those to the first.
+	// The only worker answers the other client after it has handled the flood.
 	d := net.Dialer{LocalAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	other, err := d.Dial("udp", s.Addr().String())
 	if err != nil {

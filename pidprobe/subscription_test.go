@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// birthOf returns the birth of a child, as the server sends it.
+// birthOf returns the birth of a child (see birth.go), as the server sends it.
 func birthOf(c *child) string {
 	c.t.Helper()
 	b := c.lookup().birth()
@@ -94,7 +94,8 @@ func TestServerSendsDeathNotices(t *testing.T) {
 	}
 }
 
-// A subscription (flag 8) does not change what the other flags mean.
+// An accepted subscription (flag 8) always gets an answer. For all other questions, the other
+// flags decide.
 func TestServerAnswersSubscriptions(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{Workers: 1})
 	c := start(t, "cat")
@@ -165,9 +166,8 @@ func TestSubscriptionExpires(t *testing.T) {
 	wantSubscriptions(t, s, 0, 0)
 }
 
-// subscribe asks for a notice. Its flags also ask for an answer if the process lives, so the
-// server answers even if it refuses the subscription. It reports whether the server has
-// accepted the subscription.
+// subscribe asks for a notice, and reports whether the server has accepted the subscription.
+// The flags also ask for an answer if the process lives, so a refusal is answered too.
 func subscribe(t *testing.T, conn net.Conn, pid int32, host string) bool {
 	t.Helper()
 	send(t, conn, fmt.Sprintf("PIDR %d %s 9", pid, host))
@@ -292,8 +292,7 @@ func someClient(tb testing.TB) netip.AddrPort {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// A datagram gets at most one answer. It belongs to the question, and what it says of the
-// process is true.
+// An answer to a datagram must belong to the question, and must be true for the process.
 func FuzzDatagram(f *testing.F) {
 	s := serve(f, "127.0.0.1", ServerConfig{Rate: -1, SourceRate: -1})
 	w, from := &worker{s: s, pids: newPidChecker()}, someClient(f)

@@ -146,8 +146,8 @@ func TestWatcherClose(t *testing.T) {
 	c.becomeZombie()
 }
 
-// If a thread other than the first calls execve, the kernel gives this thread the pid of the
-// process, and ends all other threads.
+// If a thread other than the first calls execve, the kernel gives the caller the pid of the
+// process, and ends all other threads. The process lives on although its first thread has ended.
 func TestExecIsNotReportedAsDeath(t *testing.T) {
 	w, dead := newWatcher(t)
 	c := startSelf(t, "reexec", "PIDPROBE_TEST_LEFT="+strings.Repeat("x", 30))

@@ -30,7 +30,7 @@ type contents struct {
 	Digest  string `json:"holds_digest"`
 }
 
-// vault is one server, and a directory for its backups.
+// vault is a cluster, and a directory for its backups. Commands talk to node, the first server.
 type vault struct {
 	*desk
 	farm *farm.Farm
@@ -67,7 +67,7 @@ func (v *vault) wipe() {
 	must(v.t, os.RemoveAll(v.node.DataDir()))
 }
 
-// startAndSave starts the server, and returns what it has.
+// startAndSave starts the server, saves a backup in file, and returns the backup's contents.
 func (v *vault) startAndSave(file string) contents {
 	v.t.Helper()
 	must(v.t, v.node.Start())
@@ -140,7 +140,7 @@ func TestRestoredCopyNeverReplacesAWorkingCluster(t *testing.T) {
 		t.Fatalf("the copy has ended with %d, want 78 and the reason", code)
 	}
 
-	// Without the time to settle, the copy goes on. Nodes that start must still find their cluster.
+	// With --settle 0, the copy keeps running. Nodes that restart must still find their own cluster.
 	v.expect(0, "", "rm -r copy; lockctl snapshot restore real.backup --data-dir copy --settle 0")
 	must(t, copied.Start())
 	v.awaitOutput("warning: servers of another cluster are in the gossip: "+copied.Name, "lockctl status")
@@ -172,7 +172,8 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 			usual[args[1]] = time.Since(began) * 5 / 4
 		}
 	}
-	// killedStart does the same with the server, and then lets it start.
+	// killedStart kills the starting server in the same way. It then starts the server again, and
+	// returns the contents of a new backup.
 	killedStart := func(v *vault, usual *time.Duration) contents {
 		if *usual > 0 {
 			must(v.t, v.node.Start())

@@ -92,8 +92,8 @@ func (j *jobs) running() (list []proc) {
 
 // settled waits until one of two things is true: the job runs and has its lock, or the job is
 // on disk and its lock is suspended. It fails if the job is gone, exists twice, or makes
-// progress while its lock is suspended. For a moment there may still be processes of a restart
-// that was killed.
+// progress while its lock is suspended. Processes of a killed restart may remain for a moment,
+// so settled waits for their end.
 func (j *jobs) settled(by *farm.Node, file string) (suspended bool) {
 	j.t.Helper()
 	kept := -1 // the job's progress when its lock was first seen suspended

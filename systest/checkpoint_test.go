@@ -219,8 +219,8 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 		lockctl, "checkpoint", "--node", a.Name, "--lock", "job1", "--timeout", "1ms", "--file", j.file("late.ckpt"))
 	j.awaitProgress()
 
-	// The job can be saved while it continues. As long as it runs, it cannot be restarted from
-	// such a file.
+	// A checkpoint without --suspend lets the job continue. While the job runs, a restart from
+	// that checkpoint is refused.
 	for _, job := range [][]string{{"--pid", pid}, {"--lock", "job1"}} {
 		j.mustRun(b, append([]string{lockctl, "checkpoint", "--node", a.Name, "--zstd", "--file", j.file("early.ckpt")}, job...)...)
 		j.awaitProgress()

@@ -109,9 +109,8 @@ func TestQueueKeepsItsOrderWhenTheLeaderDies(t *testing.T) {
 // when the leader stops on SIGTERM.
 func TestStoppingTheLeaderHardlyDelaysClients(t *testing.T) {
 	f := start(t, farm.Options{Servers: 3})
-	// If clients had to wait for an election, as after the death of a leader, they would wait
-	// for more than a second. But a busy machine may also delay them for that long, so try
-	// three times.
+	// If the followers had to wait for Raft's heartbeat timeout, clients would wait for more than
+	// a second. A busy machine may also delay clients for that long, so try three times.
 	var worst time.Duration
 	for range 3 {
 		if worst = stopLeader(t, f); worst <= time.Second {

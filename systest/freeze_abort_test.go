@@ -157,9 +157,9 @@ func (s *site) attempt(e ending, rng *rand.Rand, early bool) outcome {
 	return o
 }
 
-// watchEnds watches for the end of processes. It returns a function that waits for the last of
-// them, and returns the time at which that one ended. The kernel has closed their descriptors
-// by then, even if they are reaped later.
+// watchEnds watches for the end of processes. The returned function waits until all have ended,
+// and returns that time. The kernel has closed their descriptors by then, even if the processes
+// are reaped later.
 func (s *site) watchEnds(pids []int) func() time.Time {
 	var fds []int
 	for _, pid := range pids {
@@ -202,8 +202,8 @@ func (s *site) logsFrom(since time.Time) string {
 	return text.String()
 }
 
-// awaitLockctl waits until each lockctl has ended. Those that were not killed must say that the
-// freeze has ended early.
+// awaitLockctl waits until each lockctl has ended. Unless the fault has killed it, each must say
+// why the freeze has ended early or has failed.
 func (s *site) awaitLockctl(e ending, f *freezeCommands) {
 	for _, c := range f.cmds {
 		select {
@@ -267,11 +267,11 @@ type watcher struct {
 	mu    sync.Mutex
 	first map[int]time.Time // end of the first write to each volume, by volume number
 	waits []delayed
-	slow  time.Duration // longest write to a volume that is never frozen. The limits for a thaw do not include this time, because a freeze of other volumes may have slowed the write
+	slow  time.Duration // longest write to the volume that is never frozen; not added to the limits for a thaw, because the freeze itself may have slowed the write
 	stall time.Duration // longest stall of this process after the fault
 }
 
-// delayed is a write, or a look at a process that was frozen.
+// delayed records one write to a volume, or one check that found a process frozen.
 type delayed struct {
 	what    string
 	on      *farm.Node

@@ -30,7 +30,7 @@ type ending struct {
 // series is a number of freezes. Its endings abort them in turn.
 type series struct {
 	env       string
-	byDefault int // number of rounds if the variable is not set
+	byDefault int // number of rounds if the environment asks for no series; see byHand
 	endings   []ending
 }
 
@@ -93,8 +93,8 @@ const (
 	// spare is the extra time in the few default rounds, since the machine may be busy with
 	// other tests. It is less than the time after which a freeze ends by itself.
 	spare = 10 * time.Second
-	// watchOn is how long everything is watched after it has thawed, or after the limit. A
-	// freeze that was on its way at the fault may still take effect during this time.
+	// watchOn is how long the targets are watched after the limit. The default rounds watch for
+	// twice this time after the fault. A freeze that was on its way may still take effect then.
 	watchOn = 500 * time.Millisecond
 )
 
@@ -106,8 +106,8 @@ const (
 )
 
 // abortFreezes freezes file systems and processes of three nodes, aborts the freeze at a random
-// moment, and checks that everything thaws in time. It subtracts the time for which the machine
-// itself was seen to stall.
+// moment, and checks that everything thaws in time. The longest stall of the machine itself is
+// added to each limit.
 func (s *site) abortFreezes() {
 	for _, r := range allSeries {
 		byDefault := r.byDefault

@@ -34,9 +34,9 @@ func number(name string, usual int) int {
 	return usual
 }
 
-// site has three nodes with executors, and an agent without. As far as a node can tell, it has
-// its own host, with its own network and host name. Each node also has its own file system,
-// which is mounted at the same path on all nodes.
+// site has three servers with executors, and an agent without. As far as a node can tell, it has
+// its own host, with its own network and host name. Each server also has its own file system,
+// and all servers see theirs at the same path.
 type site struct {
 	t         *testing.T
 	farm      *farm.Farm
@@ -545,7 +545,7 @@ func (s *site) underLock() {
 	s.expect(0, "Nothing is held", "n1", "locks", "--lock", "batch")
 }
 
-// reports is the test that an order shows up in the logs, in the hooks, and in the events.
+// reports checks that an order shows up in the logs, in the hooks, and in the events.
 func (s *site) reports() {
 	must(s.t, os.RemoveAll(s.hooked()))
 	var out syncBuffer

@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// gapTime is long enough for two things. The Go client looks for another server, and the server
-// checks whether a silent client's host still answers.
+// gapTime is so long that the Go client looks for another server, and that the server probes the
+// host of a silent client.
 const gapTime = 21 * time.Second
 
 // TestWaitersSurviveANetworkGap cuts the network between clients and their only server for a

@@ -91,7 +91,7 @@ func hangUpOn(t *testing.T, n *farm.Node) {
 	})
 }
 
-// refusals reads a node's counter.
+// refusals returns how often a node has refused something for that reason, by its metrics.
 func refusals(t *testing.T, n *farm.Node, reason string) int {
 	t.Helper()
 	resp, err := http.Get("http://" + n.HTTP() + "/metrics")
@@ -104,7 +104,8 @@ func refusals(t *testing.T, n *farm.Node, reason string) int {
 	return must1(strconv.Atoi(string(m[1])))(t)
 }
 
-// traffic is a load on all nodes of a cluster, with one hold and one waiter that last.
+// traffic is a load on a cluster. Workers compete for one lock. A second lock has one hold and one
+// waiter, which must both last until finish.
 type traffic struct {
 	contenders
 	t      *testing.T
@@ -306,8 +307,8 @@ func (c *capture) has(text string) bool {
 }
 
 // TestTrafficShowsNoLockNameAndReplayChangesNothing records all packets of a busy cluster. Then
-// it sends the recorded gossip again, which includes the death of an earlier holder of a lock,
-// and the leaving of a server.
+// it sends the recorded gossip again. That gossip includes the news that an earlier holder of a
+// lock has died, and that a server has left.
 func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 	t.Parallel()
 	if !inside(t, unix.CLONE_NEWNET) {
@@ -350,7 +351,7 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 			replayed++
 		}
 	}
-	// The nodes handle datagrams in order, so the replay is over when they have refused this one.
+	// A node handles datagrams in order, so the replay is over when it has refused a last, invalid one.
 	for _, n := range f.Nodes {
 		counted, conn := refusals(t, n, "gossip"), must1(net.Dial("udp", n.Gossip()))(t)
 		await(t, time.Minute, "the end of the replay", func() error {

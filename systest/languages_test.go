@@ -123,8 +123,8 @@ func inEachLanguage(t *testing.T, test func(t *testing.T, r *scriptRunner, lock 
 }
 
 // script is a running driver from testdata/languages. It reads the commands "lock [SECONDS]",
-// "held", "unlock" and "await-loss", and answers each with one line. The last one waits for the
-// callback or the signal.
+// "held", "unlock" and "await-loss", and answers each with one line. "await-loss" waits until the
+// client reports a lost lock. The shell's driver also reads "unlock-in-subshell".
 type script struct {
 	t       *testing.T
 	name    string
@@ -135,8 +135,8 @@ type script struct {
 	stderr  string // the path of a file
 }
 
-// start runs a driver for one lock on the host of a node. It uses that node, unless env says
-// otherwise.
+// start runs a driver for one lock on the host of a node. The driver asks that node, unless env
+// says otherwise.
 func (r *scriptRunner) start(t *testing.T, at *farm.Node, lock string, env ...string) *script {
 	t.Helper()
 	driver := "testdata/languages/driver.sh"

@@ -32,8 +32,8 @@ const (
 	electionTime = 5 * time.Second
 )
 
-// family has the processes that run under a lock. The command is a shell that starts them. Only
-// SIGKILL ends them, and each is hard to find in its own way.
+// family has the processes that run under a lock. The command is a shell that starts them. They
+// ignore SIGTERM, SIGHUP and SIGINT, and each is hard to find in its own way.
 var family = members{
 	"session":    `setsid -f "$B" alive "$D/session" 60s`,         // also an orphan
 	"unmarked":   `setsid -f env -i "$B" alive "$D/unmarked" 60s`, // has an empty environment
@@ -74,8 +74,8 @@ func TestCommandDiesBeforeItsLeaseEnds(t *testing.T) {
 	followers := f.Followers(lead)
 	cut, other, stopped := followers[0], followers[1], f.Nodes[3] // an agent
 	// All these nodes see the same processes, unlike nodes on real hosts. So if a node is cut
-	// off or stopped, the processes of its holder must be hidden from the other nodes. The
-	// field named alone hides them.
+	// off or stopped, the processes of its holder must be hidden from the other nodes.
+	// leaseTest.alone hides them.
 	t.Run("group", func(t *testing.T) {
 		for _, c := range []leaseTest{
 			{name: "host_cut", on: cut, waits: other, alone: true, act: func(*holder) error { return cut.Cut() }, code: 76, says: "lost the lock"},
@@ -127,8 +127,8 @@ func TestNoCommandOutlivesAKilledLockersh(t *testing.T) {
 			for i := range kills {
 				at, lock, dir := f.Nodes[i%3], fmt.Sprintf("%s%d-%d", c.name, i, os.Getpid()), t.TempDir()
 				args := []string{lockersh, "--dhost", at.Host, "--port", fmt.Sprint(at.Port), "--lock", lock}
-				// The script's child has the anchor. It must end by itself, since without a
-				// lease nothing kills it.
+				// The script's child keeps the lock through the anchor. The child must end by
+				// itself, since without a lease nothing kills it.
 				script := `setsid -f "$1" alive "$2/session" 0.1s; exec "$1" alive "$2/command" 60s`
 				if c.lease {
 					args = append(args, "--lease", lease.String())
@@ -321,7 +321,7 @@ type next struct {
 	alive []string // processes of the family that were alive when it began
 }
 
-// stay is how long the next command watches for processes that start too late.
+// stay is how long the next command runs, so that processes that start too late can show up.
 const stay = 50 * time.Millisecond
 
 func startNext(t *testing.T, at *farm.Node, lock, dir string) *next {

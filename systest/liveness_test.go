@@ -127,8 +127,8 @@ func TestPartitionedHostsKeepTheirLocks(t *testing.T) {
 	}
 }
 
-// cutHost has the holders on a host that is cut off. Each of them holds a lock. Except for
-// lockersh, the owner has the same name as the lock.
+// cutHost has three holders on a host that is cut off, each with a lock of its own. For living
+// and dying, the owner has the same name as the lock.
 type cutHost struct {
 	node          *farm.Node
 	living, dying *process

@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// localFiles returns the files of a name in the state directories of all hosts.
+// localFiles returns the files with that name in the local servers' state directories, on all hosts.
 func (u *user) localFiles(name string) []string {
 	paths, err := filepath.Glob(filepath.Join(u.home, ".local/state/lockerd-local/*", name))
 	must(u.t, err)
@@ -60,7 +60,7 @@ func TestFiftyFirstCallsStartOneLocalServer(t *testing.T) {
 func TestLocalServerKeepsNothingOfItsFirstCaller(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)
-	// cat ends only when all have closed the pipe, and --wait-all waits for all descendants.
+	// This hangs if the server keeps the pipe to cat open, or if --wait-all waits for the server.
 	u.start(nil, `LOCKERD_PORT=wrong lockersh --local --lock a --wait-all echo it works 2>&1 7>&1 | cat`).want(0, "it works\n")
 	proc := fmt.Sprint("/proc/", u.localServers()[0].PID)
 	u.start(nil, `readlink `+proc+`/cwd; grep -ac LOCKER `+proc+`/environ

@@ -144,8 +144,7 @@ func TestServerRemoval(t *testing.T) {
 	follower, stays, dead, wiped := others[0], others[1], others[2], others[3]
 	third := others[4]
 
-	// The two servers that are removed first have a client each, and so has a server that
-	// stays.
+	// Connect a client to each of the two servers that are removed first, and to one that stays.
 	atFollower, atLead, waiter := connect(t, follower.Client()), connect(t, lead.Client()), connect(t, stays.Client())
 	must(t, atFollower.lock("f", "one", grantTime))
 	must(t, atLead.lock("l", "two", grantTime))

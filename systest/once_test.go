@@ -18,9 +18,9 @@ import (
 // firingsEnv sets the number of firings in each case of TestScheduleRunsOncePerFiring.
 const firingsEnv = "SYSTEST_FIRINGS"
 
-// TestScheduleRunsOncePerFiring starts lockersh --once on five hosts, up to a second apart, as cron
-// does with such clocks. During every tenth firing, it kills the leader. Several schedules with
-// locks of their own go on at the same time, because each must wait for its window.
+// TestScheduleRunsOncePerFiring imitates cron on five hosts whose clocks differ by up to a second.
+// A firing starts lockersh --once on all hosts. During every tenth firing, the leader is killed.
+// A schedule must wait for its window between firings, so several run at once, each with its lock.
 func TestScheduleRunsOncePerFiring(t *testing.T) {
 	t.Parallel()
 	const window = 10 * time.Second // a busy machine may take some seconds to start lockersh
@@ -92,7 +92,8 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 	}
 }
 
-// The table's own clock stands still from the last log entry to the next leader.
+// The table's own clock loses the time from the last log entry to the next leader's election. That
+// time must still count for the window of --once.
 func TestIdleTimeBeforeAnElectionCountsForASchedule(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{Servers: 3})

@@ -136,7 +136,8 @@ func (o *operator) wipe(nodes ...*farm.Node) {
 	}
 }
 
-// job starts a command under a lock on the host of a node. The result is closed when it has ended.
+// job starts a command under a lock on the host of a node. ended is closed when lockersh has
+// ended, and code then returns its exit status.
 func (o *operator) job(n *farm.Node, lock string) (ended <-chan struct{}, code func() int) {
 	o.t.Helper()
 	c := o.command(fmt.Sprintf("IPCLOCKER_HOST=%s exec lockersh --lock %s exec sleep 600", n.Client(), lock))
@@ -153,7 +154,7 @@ func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
 	d := newDesk(t)
 	agent := start(t, farm.Options{Servers: 3, Agents: 1}).Nodes[3]
 	d.use(agent)
-	d.awaitOutput("^Paused", "lockctl pause a") // a pause has no deadline, so no entry follows
+	d.awaitOutput("^Paused", "lockctl pause a") // a pause has no deadline, so no log entry follows
 	d.awaitOutput(`"ms_ago": [0-9]{4}`, "lockctl pauses --json")
 }
 
@@ -260,7 +261,7 @@ func (o *operator) replaceCluster() {
 	defer workers.Wait()
 	defer stop()
 	workers.Go(func() {
-		// The limit ends a hold that the new cluster has, but the client has released.
+		// The new cluster may have a hold that the client has already released. HoldLimit ends it.
 		options := client.Options{Hosts: []string{agent.Client()}, User: "worker", Locks: []string{"busy"}, HoldLimit: 2 * time.Second}
 		for ctx.Err() == nil { // requests fail while there is no cluster, but fences must always grow
 			if err := load.contend(ctx, options, 5*time.Millisecond); err != nil && strings.Contains(err.Error(), "follows fence") {

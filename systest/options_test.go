@@ -110,11 +110,11 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(c, `lockersh --lock self -- sh -c 'lockersh --lock self echo ran; echo status $?'`).want(0, "lockersh: deadlock: .*--reentrant\nstatus 77\n")
 		u.start(c, `lockersh --lock self 'lockersh --lock other:self --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
 		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*in one call only\n")
-		// A successor in the background is no deadlock.
+		// A command may queue its next run in the background. That wait ends with the command.
 		s := u.start(c, `lockersh --lock self 'lockersh --lock self echo successor 2>warning & until [ -s warning ]; do sleep 0.05; done'`)
 		s.shows("successor\n")
 		s.want(0, "successor\n")
-		// A hold that has ended cannot be entered.
+		// --reentrant must ignore a hold in LOCKER_HOLDS that has ended.
 		u.start(c, `lockersh --lock self 'echo $LOCKER_HOLDS >holds'`).want(0, "")
 		_, end := u.hold(a, "--lock self")
 		defer end()

@@ -21,8 +21,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// refused runs a script that a node must refuse, count and log. The pattern is for its output,
-// and for the log.
+// refused runs a script whose request a node must refuse, count and log. Both the script's output
+// and the node's log must match the pattern.
 func (d *desk) refused(n *farm.Node, code int, reason, pattern, script string) {
 	d.t.Helper()
 	before := refusals(d.t, n, reason)
@@ -69,7 +69,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 				t.Errorf("%s without credentials: got %s, want 403", path, resp.Status)
 			}
 		}
-		// The last one finds the node's admin socket.
+		// Without a token or a key, lockctl finds the node's admin socket.
 		for _, role := range []string{"--token-file admin.token", "--key-file server.key", ""} {
 			ready(t, f)
 			d.expect(0, "^Leader: n", "lockctl "+role+" transfer")
@@ -93,7 +93,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 	}
 }
 
-// Without keys, root administers as it always has, and other users cannot.
+// Without keys, root can administer the cluster, and other users cannot.
 func TestOtherUsersCannotAdministerWithoutKeys(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("running a command as another user needs root")
@@ -189,7 +189,7 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 	hangUpOn(t, n)
 	d.expect(0, "^$", bob+"lockersh --lock a/y true")
 
-	// The stream of a token ends soon after its revocation.
+	// A stream of events that was opened with a token ends soon after the token is revoked.
 	d.use(f.Nodes[0])
 	d.expect(0, "is revoked", `
 		lockctl --token-file reader.token watch >events 2>&1 &
@@ -198,8 +198,7 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 		wait; cat events`)
 }
 
-// TestClusterWithOwnCertificates also replaces the authority while the cluster runs.
-// hiddenCycle lets bob close a cycle that goes through a lock that only ann may see.
+// hiddenCycle lets bob cause a deadlock that includes a lock that only ann may see.
 func hiddenCycle(d *desk, n *farm.Node) {
 	ctx, cancel := context.WithCancel(d.t.Context())
 	var waits sync.WaitGroup
@@ -221,6 +220,7 @@ func hiddenCycle(d *desk, n *farm.Node) {
 	}
 }
 
+// TestClusterWithOwnCertificates also replaces the authority while the cluster runs.
 func TestClusterWithOwnCertificates(t *testing.T) {
 	t.Parallel()
 	d, site := newDesk(t), keystest.NewSite(t)

@@ -29,7 +29,7 @@ type scenario struct {
 	name string
 	// job is a script for sh. It creates the file "up" when it is ready for act.
 	job string
-	// program replaces the job if it is not nil.
+	// program, if not nil, runs in place of job.
 	program  []string
 	terminal bool // the job has a terminal, which gets its output
 	// caller is a script for sh. It runs "$@", which is the command line of the job, with flock
@@ -42,8 +42,8 @@ type scenario struct {
 	alive  string // names of the programs that are still running afterwards
 	held   bool   // these programs still have the lock
 
-	// If flock or lockersh behaves differently, its field has the reason. The scenario is then
-	// not tested with that program.
+	// If flock or lockersh behaves differently, the field with its name has the reason. The
+	// scenario is then not tested with that program.
 	flock, lockersh string
 }
 
@@ -296,8 +296,8 @@ func (p *subject) lock(t *testing.T, c *scenario, free []string) {
 	await(t, grantTime, "the lock to be free", try)
 }
 
-// descendant is a process that descends from the caller. It has inherited the caller's mark in
-// its environment.
+// descendant is the caller or one of its descendants. The test recognizes it by the variable
+// SCENARIO in its environment.
 type descendant struct {
 	pid  int
 	name string

@@ -40,7 +40,7 @@ func address(t *testing.T) farm.Address {
 // busyCode is lockersh's exit status if it does not get the lock.
 const busyCode = 75
 
-// exitCode returns the exit status of a command, or -1 if the command did not start.
+// exitCode returns the exit status of a command, or -1 if it did not start or a signal ended it.
 func exitCode(err error) int {
 	if err == nil {
 		return 0
@@ -52,8 +52,8 @@ func exitCode(err error) int {
 }
 
 // TestExamplesOfTheManuals runs lockerd without any argument, which gives a cluster of one
-// server. The examples in the manual of IPC::Locker and in lockersh's own manual must work with
-// it.
+// server. The example in the manual of IPC::Locker, and the one for one node in README.md, must
+// work with it.
 func TestExamplesOfTheManuals(t *testing.T) {
 	a := address(t)
 	env := environment(a, filepath.Join(t.TempDir(), "state", "lockerd"))
@@ -121,7 +121,7 @@ func TestExamplesOfTheManuals(t *testing.T) {
 		t.Errorf("lockersh with a free lock: got %q, %v; want the command's output", out, err)
 	}
 
-	// This is the first example in lockersh's manual, word for word.
+	// This is the example for one node in README.md.
 	began := time.Now()
 	sleeps := shell("--lock", "one_sleep_runs", "sleep", "10")
 	must(t, sleeps.Start())

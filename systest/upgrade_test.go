@@ -38,8 +38,8 @@ func releasedPrograms(t *testing.T) string {
 
 var errNoHistory = errors.New("the sources of commit " + released + " are not in this copy of the repository")
 
-// buildReleased builds beside today's programs. With -trimpath, the build cache works although
-// the directory is new each time.
+// buildReleased builds the released programs in a directory beside today's. With -trimpath, the
+// build cache works although the directory is new each time.
 var buildReleased = sync.OnceValues(func() (string, error) {
 	dir := filepath.Join(filepath.Dir(lockerd), "released")
 	unpack := exec.Command("sh", "-c", `git -C .. archive "$0" >"$1.tar" && mkdir "$1" && tar -x -f "$1.tar" -C "$1"`, released, dir)

@@ -36,7 +36,7 @@ func dial(addr string) (*wire, error) {
 
 func newReader(c net.Conn) *bufio.Reader { return bufio.NewReaderSize(c, 256) }
 
-// CloseWrite closes this side of the connection.
+// CloseWrite ends the sending direction of the connection.
 func (w *wire) CloseWrite() error { return w.Conn.(*net.TCPConn).CloseWrite() }
 
 // connect connects to addr. The connection is closed when the test ends.

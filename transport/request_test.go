@@ -260,7 +260,7 @@ func TestLaterRequestsUseTheGrantedLock(t *testing.T) {
 	}
 }
 
-// Append writes the same bytes as IPC::Locker 1.48 and later.
+// For proto 1, Append writes the same bytes as IPC::Locker 1.48 and later.
 func TestAppendWritesTheBytesOfIPCLocker(t *testing.T) {
 	for _, c := range []struct {
 		q    Request
