@@ -193,8 +193,8 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 	if _, err := Restore(newer); !errors.Is(err, ErrNewer) {
 		t.Errorf("later version: got %v, want %v", err, ErrNewer)
 	}
-	// A snapshot has the new version only if some hold in it has a suspension. An old release
-	// that reads such a snapshot then asks for an upgrade, and does not report a damaged disk.
+	// A snapshot has versionSuspended only if some hold in it has a suspension. An old release
+	// that reads such a snapshot asks for an upgrade, instead of reporting a damaged disk.
 	for _, v := range [...]struct {
 		b    []byte
 		want byte

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// mapRanges are the functions that may range over a map. Each of them sorts what it collects,
-// or only counts.
+// mapRanges are the functions that may range over a map. They sort what they collect, or only
+// check it. The exception is unsorted: its callers sort the result if the order matters.
 var mapRanges = map[string]bool{"OnHost": true, "claims": true, "checkIndexes": true, "unsorted": true}
 
 // TestPackageIsDeterministic searches the source for things that would make replicas differ,

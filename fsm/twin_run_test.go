@@ -14,7 +14,7 @@ func queueOrder(a, b Wait) int {
 // queue returns all waiters in the order of the queues.
 func (t *twin) queue() []Wait { return slices.SortedFunc(slices.Values(t.waits), queueOrder) }
 
-// elapsed is Moment.Until.
+// elapsed is the twin's version of Moment.Until.
 func elapsed(from, to Moment) Millis {
 	span := max(0, int(to.Table)-int(from.Table))
 	if from.Unix != 0 {
@@ -51,8 +51,8 @@ func (t *twin) recordLate(c Release) {
 	t.settle()
 }
 
-// ran returns the owner of the run for which a request is skipped. Like the real table, it looks
-// at the run that goes on, and then at the latest one that has ended.
+// ran reports whether a request is skipped because of a run, and returns that run's owner. Like
+// the real table, it looks at the current run first, and then at the latest ended one.
 func (t *twin) ran(w Wait) (owner string, skip bool) {
 	a := w.Request
 	if a.Once == 0 {
@@ -89,11 +89,11 @@ type twinClaim struct {
 }
 
 // inCycle reports whether the waiter with a ticket is part of a deadlock. If isNew, the waiter
-// has not been set aside yet.
+// does not count as passed over yet.
 func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 	away := func(w Wait) bool { return t.away(w) && !(isNew && w.Ticket == ticket) }
 	ends := map[twinClaim]bool{}
-	// blockers returns the claims that never end, and that keep c from ending.
+	// blockers returns the claims that keep c from ending, except those that are known to end.
 	blockers := func(c twinClaim) (all []twinClaim) {
 		for _, w := range t.waits {
 			for _, h := range t.holds {

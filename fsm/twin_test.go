@@ -414,7 +414,7 @@ func (t *twin) setPauses(list []Unpause) {
 	t.settle()
 }
 
-// noteAway makes an event if the waiter was passed over and is not now, or the other way round.
+// noteAway adds an event if the waiter has begun or ceased to be passed over.
 func (t *twin) noteAway(before bool, w Wait) {
 	if now := t.away(w); now != before {
 		t.event(map[bool]EventKind{true: EventAway, false: EventBack}[now], waitEvent(w))
@@ -667,8 +667,8 @@ func (t *twin) event(kind EventKind, e Event) {
 }
 
 // busy finds the first lock that has a holder or a waiter. It returns the owner of the hold,
-// or the owner of the first waiter if there is no holder. Waiters of disconnected nodes do not
-// count.
+// or the owner of the first waiter if there is no holder. It ignores waiters of disconnected
+// nodes and of drained hosts.
 func (t *twin) busy(names []string) string {
 	for _, name := range names {
 		for _, h := range t.holds {
@@ -757,7 +757,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					paused[m.pauseOwner(a.Locks, a.Process)]++
 				}
 				if want.Results[j].Code == got.Results[j].Code && (got.Results[j].Code == Refused || got.Results[j].Code == NotHeld) {
-					want.Results[j].Reason = got.Results[j].Reason // the twin gives no reasons
+					want.Results[j].Reason = got.Results[j].Reason // these reasons are not compared
 				}
 				if want.Results[j].Reason == twinCycle && got.Results[j].Reason != "" {
 					want.Results[j].Reason, want.Results[j].Locks = got.Results[j].Reason, got.Results[j].Locks

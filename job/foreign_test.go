@@ -13,9 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Like startGuarded, startWatched runs a script, but without a job and a guard. This process
-// watches it with a Foreign. The script's processes are not children of this process, so it
-// cannot reap them.
+// startWatched runs a script like startGuarded, but without a job and a guard, and watches it
+// with a Foreign. The script's processes are not our children, so we cannot reap them.
 func startWatched(t *testing.T, script string, members int) (*Foreign, *guarded) {
 	t.Helper()
 	r, w, err := os.Pipe()
@@ -53,8 +52,8 @@ func startWatched(t *testing.T, script string, members int) (*Foreign, *guarded)
 	return f, g
 }
 
-// family starts a process that can be found by its mark only, one that can be found by descent
-// only, and the command itself.
+// family is a script that starts two processes, and then becomes the command. "marked" can be
+// found only by its mark, and "child" only by descent.
 const family = `setsid -f "$1" member marked closefiles
 env -i "$1" member child closefiles &
 exec "$1" member command`

@@ -84,8 +84,8 @@ func TestCommandKilledBeforeStartNeverRuns(t *testing.T) {
 	}
 }
 
-// While we wait for a lock, only we act on signals of the terminal: the process at the gate
-// ignores them. The command gets all later signals.
+// While we wait for a lock, the process at the gate ignores SIGINT and SIGTERM. SIGTSTP may stop
+// it, but Open continues it. The command gets all later signals.
 func TestSignalsBeforeStartSpareTheCommand(t *testing.T) {
 	j, out := prepareScript(t, "echo ran; exec sleep 1000")
 	await(t, "the process to wait at the gate", func() bool { return waitsAtGate(t, j.PID()) })

@@ -380,7 +380,7 @@ func TestLostLockEndsTheWholeJob(t *testing.T) {
 	}
 }
 
-// The time for killing begins when the wrapper can kill, and not while it is stopped.
+// killPatience counts from the first SIGKILL, even if the wrapper was stopped when that was due.
 func TestLostLockEndsTheJobOfAStoppedWrapper(t *testing.T) {
 	// One round of SIGKILL often misses a process that has just been forked. The loops end by
 	// themselves, in case the test is killed.

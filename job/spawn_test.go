@@ -57,7 +57,7 @@ func TestSpawnStartsASessionOfItsOwn(t *testing.T) {
 	}
 }
 
-// The first process of a container cannot end itself with a signal, but it ends.
+// The first process of a container cannot end itself with a signal, so EndBy exits instead.
 func TestEndByAlsoEndsAnInitProcess(t *testing.T) {
 	for _, tt := range []struct {
 		flags uintptr

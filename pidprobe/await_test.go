@@ -140,7 +140,7 @@ func withoutNotices(fromServer bool, text string) string {
 	return text
 }
 
-// asVeryOldServer answers each question. For a live process the answer is "unknown".
+// asVeryOldServer makes the server answer each question, with "unknown" for a live process.
 func asVeryOldServer(fromServer bool, text string) string {
 	f := strings.Fields(text)
 	switch {
@@ -292,8 +292,8 @@ func TestAwaitDeathPollsWithoutNotices(t *testing.T) {
 	}
 }
 
-// A process that reuses the pid is not taken for the first one, even by a server that was
-// restarted in between, and has seen neither process end.
+// If another process has reused the pid, the server reports the first process as dead. This also
+// works if the server missed the death, for example because it was restarted.
 func TestAwaitDeathSeesAReusedPID(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{})
 	c := start(t, "cat")

@@ -222,8 +222,8 @@ func TestIdentify(t *testing.T) {
 	same("reaped", bare, bare, ErrDead)
 }
 
-// When the first thread of a process has ended, ps shows the process as defunct, even if its
-// other threads still run.
+// A process lives as long as any of its threads runs, although ps shows it as defunct once its
+// first thread has ended.
 func TestProcessWithoutFirstThreadLives(t *testing.T) {
 	c := startSelf(t, "leaderless")
 	c.line()

@@ -117,7 +117,7 @@ func TestOtherProgramsCanCheckANode(t *testing.T) {
 	must(t, <-accepted)
 }
 
-// The clock of a bubble begins in the year 2000.
+// The clock of a synctest bubble begins in the year 2000.
 func TestClocksMatterOnlyForOwnCertificatesAndTokens(t *testing.T) {
 	k, site := keys.New(), keystest.NewSite(t)
 	today := keystest.Load(t, keys.Server, k)

@@ -30,7 +30,7 @@ func listFiles(t *testing.T, dir string) string {
 	return strings.Join(all, " ")
 }
 
-// takeOver renames files. Each file of this test therefore has its original name as contents.
+// Each file contains its original name, so the test sees how takeOver has renamed it.
 func TestTakeOverRenamesTheNewestContexts(t *testing.T) {
 	for _, tc := range []struct {
 		name, before string

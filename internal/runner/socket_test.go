@@ -11,8 +11,8 @@ import (
 )
 
 // Several lockersh on a host can share a lock, so listen tries several socket names. With
-// --checkpoint, the lock is exclusive, and there is only one name. If it stays in use, the
-// other lockersh belongs to another cluster, and listenAlone fails.
+// --checkpoint, the lock is exclusive, and there is only one name. If that name stays in use,
+// its lockersh belongs to another cluster, and listenAlone fails.
 func TestListenFindsAFreeSocketName(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "made")
 	if err := os.Mkdir(dir, 0o755); err != nil {

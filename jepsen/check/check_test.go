@@ -182,7 +182,7 @@ func TestEmptyHistoryDoesNotPass(t *testing.T) {
 	}
 }
 
-// A hold that may end by a limit, a break or a death is only certain until then.
+// A hold excludes others only until a limit, a break or a death may have ended it.
 func TestHoldIsCertainUntilItMayEnd(t *testing.T) {
 	for name, c := range map[string]struct {
 		ends func(s *script)
@@ -246,9 +246,9 @@ func TestOnlyDisconnectedWaitersArePassed(t *testing.T) {
 // Grants that pass a waiter while its node is disconnected do not count as starvation.
 func TestWaiterMayBePassedWhileDisconnected(t *testing.T) {
 	for name, c := range map[string]struct {
-		// The events "away" and "back" come before the grants with these numbers. -1 means
-		// that there is no such event. -2 means the same, and one thing more: only after all
-		// the grants does the client learn that its request is queued.
+		// The events "away" and "back" come before the grants with these numbers. A negative
+		// number means no such event. With -2, the client also learns only after all the
+		// grants that its request is queued.
 		away, back int
 		want       Verdict
 	}{

@@ -13,7 +13,7 @@ import (
 )
 
 // acquire adds an acquire and its answer. The parameter got has the granted locks, and both
-// streams get an event for the grant. Without such locks the answer is "busy".
+// streams get an event for the grant. If got is empty, the answer is "busy".
 func (s *script) acquire(call history.Op, fence uint64, got ...string) {
 	call.Type, call.F = history.Invoke, history.Acquire
 	s.add(call)

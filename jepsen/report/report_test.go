@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// Every stored history gets a report, and the page shows that the run failed.
+// Each stored history of up to 64 KiB gets a report, and the page shows that the run failed.
 func TestStoredHistoriesHaveReports(t *testing.T) {
 	dirs, err := filepath.Glob("../regressions/*")
 	if err != nil || len(dirs) == 0 {

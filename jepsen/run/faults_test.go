@@ -127,8 +127,8 @@ func TestFrozenDiskBlocksWrites(t *testing.T) {
 	}
 }
 
-// patience is the longest wait of a test. Nothing that works takes that long, even on a busy
-// machine.
+// patience is how long a test waits for a single step. Nothing that works takes that long, even
+// on a busy machine. Waits for a fault or a whole cluster allow four times as long.
 const patience = 30 * time.Second
 
 // TestSlowDiskDelaysWrites syncs writes to a slow disk, until several have waited for the end

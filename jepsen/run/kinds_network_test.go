@@ -240,8 +240,7 @@ func losesPackets(t *testing.T, g *testbed) {
 			}
 			defer (*c).Close()
 		}
-		// Send one datagram at a time, so that no buffer is full. Then only the fault can lose
-		// one.
+		// Send one datagram at a time, so that no full buffer can drop one.
 		const packets = 400
 		arrived := 0
 		for range packets {
@@ -255,7 +254,7 @@ func losesPackets(t *testing.T, g *testbed) {
 				arrived++
 			}
 		}
-		// A datagram that arrives after its deadline is counted in place of a later one.
+		// A read that times out counts as a loss. If its datagram is only late, the next read gets it.
 		if arrived == 0 || arrived == packets {
 			t.Errorf("%q: %d of %d datagrams arrived, want some, but not all", did, arrived, packets)
 		}

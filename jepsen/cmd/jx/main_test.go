@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// brokenOff makes this program end like one that panics.
+// If the environment variable brokenOff is set, this program exits with 2, as after a panic.
 const brokenOff = "JX_TEST_BROKEN_OFF"
 
 func TestMain(m *testing.M) {

@@ -16,7 +16,7 @@ import (
 )
 
 // TestSweepThawsAbandonedFileSystem: a run and its parent were killed while a disk was frozen.
-// The file system has no mount any more, and would stay for ever. The sweep removes it.
+// Its file system has lost its mount, but keeps its loop device until the sweep thaws it.
 func TestSweepThawsAbandonedFileSystem(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("creating file systems needs root")
