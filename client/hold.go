@@ -58,7 +58,8 @@ type hold struct {
 	// Grant.Since is one of three times:
 	//   - granted at once: when the request was sent;
 	//   - queued, without a lease: when the grant arrived;
-	//   - queued, with a lease: when the first renewal was sent, right after the grant arrived.
+	//   - with a lease, if queued or granted late: when the first renewal was sent, right after
+	//     the grant arrived.
 	Grant
 	l       *Locker
 	proto   int
@@ -78,7 +79,7 @@ type hold struct {
 
 // start starts the keeper.
 func (h *hold) start() *hold {
-	h.renewed = h.Since
+	h.renewed = max(h.renewed, h.Since)
 	h.lost, h.done = make(chan Loss, 1), make(chan struct{})
 	ctx, stop := context.WithCancel(context.Background())
 	h.stop = stop
@@ -159,19 +160,22 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	timer := time.NewTimer(interval)
 	defer timer.Stop()
 	wakeIn := func(d time.Duration) {
-		if limit := h.l.opts.HoldLimit; limit > 0 {
-			// Wake up at the hold limit: the client might not reach a server that reports the
-			// end.
-			d = min(d, limit-(bootTime()-h.Since)+time.Millisecond)
+		// Wake up in time to report the end of the lease or the hold limit: the client might not
+		// reach a server that reports it.
+		if _, left := h.left(bootTime()); left < d {
+			d = left + time.Millisecond
 		}
 		timer.Reset(d)
 	}
-	if limit := h.l.opts.HoldLimit; limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
-		wakeIn(interval) // skipped for a new hold with a long limit, to save a system call
+	first, confirm := interval, h.l.opts.Once > 0
+	if lease > 0 {
+		first -= bootTime() - h.renewed // the last answer may have been slow, for example during an election
 	}
-	confirm := h.l.opts.Once > 0
 	if confirm {
-		wakeIn(min(interval, confirmTime))
+		first = min(first, confirmTime)
+	}
+	if limit := h.l.opts.HoldLimit; first < interval || limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
+		wakeIn(first) // skipped for a new hold with a long limit, to save a system call
 	}
 	var (
 		sent    time.Duration // when the unanswered ping or renewal was sent

@@ -261,8 +261,8 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 	if a.queued {
 		h.Since = bootTime()
 	}
-	if a.queued && a.opts.Lease > 0 {
-		// The lease began at an unknown time during the wait, so renew it now.
+	if lease := a.opts.Lease; lease > 0 && (a.queued || bootTime()-asked > lease/2) {
+		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
 			a.noteUnanswered(c) // the hold may still exist
 			return err

@@ -27,6 +27,10 @@ func (l *Locker) Grant() Grant {
 // Adopt makes a Locker for a hold that another Locker has taken, possibly in another process.
 // Pass the other Locker's options as o. Only Hosts may differ, and at least one of them must
 // reach the cluster. From now on, a loss is reported to the new Locker and not to the old one.
+//
+// A Grant does not say when its lease was last renewed. So if a quarter of the lease has passed
+// since Grant.Since, Adopt first tries to renew it. It waits for each server for a quarter of the
+// lease, and for 5 s at most.
 func Adopt(o Options, g Grant) (*Locker, error) {
 	if len(g.Locks) == 0 || g.Fence == 0 {
 		return nil, errors.New("cannot adopt the hold: its grant has no lock or no fence")
@@ -35,7 +39,15 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.held = (&hold{Grant: g, l: l, proto: 2, at: l.servers.order()[0]}).start()
+	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.order()[0]}
+	if o.Lease > 0 && bootTime()-g.Since > o.Lease/4 {
+		for _, at := range l.servers.order() {
+			if h.attach(context.Background(), at, min(o.Lease/4, pingAnswer)) != nil || h.conn != nil {
+				break
+			}
+		}
+	}
+	l.held = h.start()
 	l.current.Store(l.held)
 	return l, nil
 }

@@ -1,0 +1,58 @@
+package client
+
+import (
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// An answer can be slow, for example during an election. The lease counts from the request, so
+// the client must renew it soon after such an answer.
+func TestLeaseOutlastsASlowAnswer(t *testing.T) {
+	const lease = 8 * time.Second
+	for name, slow := range map[string]transport.Verb{"the grant": transport.VerbLock, "after a reconnect": transport.VerbRenew} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFake(t, 2, nil)
+			var delayed atomic.Bool
+			f.setIntercept(func(q transport.Request, _ io.Writer) bool {
+				if q.Verb == slow && !delayed.Swap(true) {
+					time.Sleep(lease/2 + lease/80) // with the usual pause of lease/4, the next renewal would be too late
+				}
+				return false
+			})
+			l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease}, f)
+			if err := l.Lock(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if slow == transport.VerbRenew {
+				f.cut()
+			}
+			until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
+			if !l.Locked() {
+				t.Errorf("got the loss %v, want none", <-l.Lost())
+			}
+		})
+	}
+}
+
+func TestAdoptRenewsAnOldLease(t *testing.T) {
+	f := newFake(t, 2, nil)
+	f.table.hold("x", "u")
+	for fence, want := range map[uint64]bool{1: true, 2: false} {
+		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, Lease: time.Minute, KeepOnClose: true},
+			Grant{Locks: []string{"x"}, Fence: fence, Since: bootTime() - time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !want {
+			<-l.Lost()
+		} else if l.held.stopKeeper(); !l.Locked() {
+			t.Errorf("got the loss %v, want none", <-l.Lost())
+		}
+		_ = l.Close()
+	}
+}
