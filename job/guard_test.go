@@ -93,7 +93,7 @@ func memberMain(name string, closeFiles bool) int {
 	shut(3, 1024)
 	fmt.Println(name, os.Getpid())
 	shut(0, 3)
-	time.Sleep(time.Minute)
+	time.Sleep(10 * testTimeout) // a test must not mistake this exit for a kill
 	return 0
 }
 

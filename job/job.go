@@ -239,6 +239,19 @@ func (j *Job) Wait() Exit {
 // nothing when Done is closed.
 func (j *Job) Lost() { j.once.Do(func() { close(j.lost) }) }
 
+// EndRemaining ends the processes that the command has left running, in the same way as Lost. It
+// is for the time after Done, when Lost does nothing. It returns how many have survived SIGKILL.
+func (j *Job) EndRemaining() (left int) {
+	if j.opts.Grace > 0 {
+		signalDescendants(j.opts.LostSignal)
+		signalDescendants(syscall.SIGCONT)
+	}
+	for until := time.Now().Add(j.opts.Grace); time.Now().Before(until) && len(descendants()) > 0; {
+		time.Sleep(killInterval)
+	}
+	return KillBelow()
+}
+
 // run owns the job's state from start to end.
 func (j *Job) run() {
 	defer close(j.done)

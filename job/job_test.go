@@ -413,7 +413,7 @@ func TestLostLockEndsTheJobOfAStoppedWrapper(t *testing.T) {
 func TestLostLockKillsNoOtherProcessOfTheGroup(t *testing.T) {
 	// The first sleep is in the wrapper's process group, but is not part of the job. Other
 	// commands of a pipeline are in the same situation.
-	script := `exec 3<&0 </dev/null; sleep 1000 & echo $!; WRAP_LOST=1 "$0" wrap 0s sh -c 'echo up; exec sleep 1000' & wait $!; echo $?; kill %1 2>/dev/null; kill $!`
+	script := `exec 3<&0 </dev/null; sleep 1000 & echo $!; WRAP_LOST=1 "$0" wrap 0s sh -c 'echo up; exec sleep 1000' & wait $!; echo $?`
 	cmd := exec.Command("/bin/sh", "-c", script, os.Args[0])
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	lose, err := cmd.StdinPipe()

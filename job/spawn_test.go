@@ -76,3 +76,10 @@ func TestEndByAlsoEndsAnInitProcess(t *testing.T) {
 		}
 	}
 }
+
+func TestRunShellSetsAndUnsetsVariables(t *testing.T) {
+	t.Setenv("OUTER", "1")
+	if err := RunShell(`test "${OUTER-unset} $INNER" = "unset 2"`, []string{"OUTER", "INNER=2"}, os.Stderr); err != nil {
+		t.Errorf("the shell has other variables than it was given: %v", err)
+	}
+}

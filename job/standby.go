@@ -68,9 +68,9 @@ func standbyMain(sock int) int {
 }
 
 // RunShell runs a command with /bin/sh, and waits for its end. Each entry of env sets a variable
-// (NAME=VALUE). The command has no input, and both its outputs go to out.
+// (NAME=VALUE) or unsets one (NAME). The command has no input, and both its outputs go to out.
 func RunShell(command string, env []string, out *os.File) error {
 	sh := exec.Command("/bin/sh", "-c", command)
-	sh.Env, sh.Stdout, sh.Stderr = append(os.Environ(), env...), out, out
+	sh.Env, sh.Stdout, sh.Stderr = changeEnviron(os.Environ(), env), out, out
 	return sh.Run()
 }

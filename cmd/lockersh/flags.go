@@ -114,6 +114,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
    79  the command was saved to disk, and the cluster keeps its lock for it
   126  the command cannot be executed
   127  the command does not exist
+  169  the command was saved and ended, by signal 41 or at its own request
 If signal n ends lockersh while it waits for the lock, the status is 128+n too.
 `
 

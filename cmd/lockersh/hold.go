@@ -48,7 +48,8 @@ type lockedCommand struct {
 	job     *job.Job
 	lock    *client.Locker
 	anchor  *os.File
-	undo    []func() // functions to call if the command cannot start, the last one first
+	loss    *client.Loss // how the lock was lost, if watch has seen that
+	undo    []func()     // functions to call if the command cannot start, the last one first
 }
 
 // hold takes the lock for the command's process, runs the command and releases the lock. Like
@@ -193,21 +194,13 @@ func (h *lockedCommand) watch() {
 		case <-h.job.Done():
 			return
 		case loss := <-lost:
-			lost = nil
+			lost, h.loss = nil, &loss
 			if loss.Cause == client.CauseProcess && !h.settings.job.WaitAll {
 				// The cluster has learned of the command's end before lockersh did.
 				break
 			}
-			if loss.Cause == client.CauseSuspended {
-				// The job continues from its checkpoint on disk, so this copy must end. The
-				// program that made the checkpoint also ends this copy, unless that program
-				// was killed first.
-				h.job.Lost()
-				break
-			}
-			fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
-			h.onLost.start(lostVariables(h.lock, loss.Cause, h.job.PID()))
-			h.job.Lost()
+			h.reportLoss(loss)
+			h.endCommand()
 		case <-gone:
 			gone = nil
 			if h.guard.expired() {
@@ -216,8 +209,32 @@ func (h *lockedCommand) watch() {
 				fmt.Fprintln(os.Stderr, "lockersh: its guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
 			}
 			h.onLost.start(lostVariables(h.lock, client.CauseLease, h.job.PID()))
-			h.job.Lost()
+			h.endCommand()
 		}
+	}
+}
+
+// endCommand ends the command after a loss. The runner of --checkpoint first gets SIGTERM, whatever
+// --on-lost says. Otherwise it would take the command's exit for the end of the job, and remove
+// the checkpoints.
+func (h *lockedCommand) endCommand() {
+	if h.batch.mark() != "" && h.settings.job.LostSignal != syscall.SIGTERM {
+		select {
+		case <-h.job.Ended():
+		default:
+			_ = syscall.Kill(h.job.PID(), syscall.SIGTERM)
+		}
+	}
+	h.job.Lost()
+}
+
+// reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
+// It does neither for a job that was saved to disk: that job continues from its checkpoint, and
+// only this copy ends.
+func (h *lockedCommand) reportLoss(loss client.Loss) {
+	if loss.Cause != client.CauseSuspended {
+		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
+		h.onLost.start(lostVariables(h.lock, loss.Cause, h.job.PID()))
 	}
 }
 
@@ -236,7 +253,10 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 		h.guard.killCommand()
 		suspended = endRun(h.lock, status)
 	case exit.Remains > 0:
-		h.awaitRemaining(exit.Remains, status)
+		if h.awaitRemaining(exit.Remains, status) {
+			exit.Lost, exit.Left = true, h.job.EndRemaining()
+			suspended = endRun(h.lock, exitLost)
+		}
 	default:
 		suspended = endRun(h.lock, status)
 	}
@@ -258,13 +278,17 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 
 // awaitRemaining keeps the lock for the processes that a killed command has left running. If
 // all of them have the anchor, the lock ends with them, and awaitRemaining returns. Otherwise
-// it waits until they have ended or a signal comes.
-func (h *lockedCommand) awaitRemaining(remain, status int) {
+// it waits until they have ended, a signal comes, or the lock is lost. After a loss, the result
+// says whether the caller must end these processes.
+func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 	for until := time.Now().Add(dyingTime); time.Now().Before(until); time.Sleep(time.Millisecond) {
 		if remain, _ = job.Remaining(h.anchor); remain == 0 {
 			endRun(h.lock, status)
-			return
+			return false
 		}
+	}
+	if h.loss != nil {
+		return h.endsRemaining(*h.loss)
 	}
 	fmt.Fprintf(os.Stderr, "lockersh: the command was killed, but %d of the processes that it started still run; the lock %s lasts until they have ended\n",
 		remain, h.shownNames())
@@ -275,18 +299,33 @@ func (h *lockedCommand) awaitRemaining(remain, status int) {
 		switch {
 		case all == 0:
 			endRun(h.lock, status)
-			return
+			return false
 		case withoutAnchor == 0:
 			_ = h.lock.Close() // this does not end the hold
-			return
+			return false
 		}
 		select {
 		case <-ticker.C:
+		case loss := <-h.lock.Lost():
+			if loss.Cause != client.CauseProcess {
+				h.reportLoss(loss)
+			}
+			return h.endsRemaining(loss)
 		case <-h.settings.job.Signals:
 			_ = h.lock.Close()
-			return
+			return false
 		}
 	}
+}
+
+// endsRemaining reports whether a loss ends the processes that a killed command has left running.
+// Without an anchor, the lock lasts only as long as the command's own process. That end is no
+// reason to kill the others, so endsRemaining only tells the user.
+func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
+	if loss.Cause == client.CauseProcess {
+		fmt.Fprintf(os.Stderr, "lockersh: the lock %s has ended with the command's own process, and the processes that it started run without it; --wait-all keeps the lock for them\n", h.shownNames())
+	}
+	return loss.Cause != client.CauseProcess
 }
 
 // guard is the guard process of a lease, with its deadline. It is nil without a lease.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -16,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
@@ -145,8 +147,18 @@ func TestScripts(t *testing.T) {
 			"lockerd":    cmdLockerd,
 			"eventually": cmdEventually,
 			"ended":      cmdEnded,
+			"breaklock":  cmdBreakLock,
 		},
 	})
+}
+
+// cmdBreakLock breaks a lock of the script's lockerd.
+func cmdBreakLock(ts *testscript.TestScript, _ bool, args []string) {
+	l, err := client.New(client.Options{Hosts: []string{ts.Getenv("IPCLOCKER_PORT")}, User: "breaker", Locks: args})
+	ts.Check(err)
+	defer l.Close()
+	_, err = l.BreakLock(context.Background())
+	ts.Check(err)
 }
 
 // node is the lockerd of one script.

@@ -83,7 +83,7 @@ func Run(args []string) int {
 		return batch.ExitUsage
 	}
 	r := &runner{
-		argv: args[1:], signals: make(chan os.Signal, 64), exited: make(chan struct{}), attempts: make(chan attempt, 1), requests: make(chan *commandRequest),
+		argv: args[1:], exited: make(chan struct{}), attempts: make(chan attempt, 1), requests: make(chan *commandRequest),
 	}
 	if err := json.Unmarshal([]byte(args[0]), &r.Job); err != nil {
 		fmt.Fprintln(os.Stderr, "lockersh: "+batch.Program+" and lockersh have different versions:", err)
@@ -105,10 +105,10 @@ func (r *runner) run() (code int, err error) {
 			return batch.ExitOS, err
 		}
 	}
-	for _, s := range []os.Signal{
-		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM,
-		batch.Save, batch.SaveAndEnd, batch.Drain,
-	} {
+	// The runner catches every signal that lockersh passes on. The handlers for its own three
+	// signals must be in place at once, so job.NotifyBut leaves them out.
+	r.signals = job.NotifyBut(batch.Save, batch.SaveAndEnd, batch.Drain)
+	for _, s := range []os.Signal{batch.Save, batch.SaveAndEnd, batch.Drain} {
 		if !signal.Ignored(s) {
 			signal.Notify(r.signals, s)
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -96,6 +98,26 @@ func (r *runner) watch() {
 		}
 	}
 	<-r.exited
+	r.noteLateSignals()
+}
+
+// tellsToEnd reports whether a command that exits after the signal s counts as unfinished.
+func tellsToEnd(s os.Signal) bool {
+	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTERM
+}
+
+// noteLateSignals reads the signals that came together with the command's end. If the lock is
+// lost, the command may exit before the runner has read its own SIGTERM. Such a command has not
+// finished its work, and its checkpoints must stay.
+func (r *runner) noteLateSignals() {
+	// signal.Stop waits until all signals that have arrived are in their channels
+	// (signalWaitUntilIdle in os/signal).
+	unused := make(chan os.Signal, 1)
+	signal.Notify(unused, syscall.SIGURG)
+	signal.Stop(unused)
+	for len(r.signals) > 0 {
+		r.toldToEnd = tellsToEnd(<-r.signals) || r.toldToEnd
+	}
 }
 
 // schedule sets the time of the next checkpoint. A duration of 0 leaves the time as it is.
@@ -115,14 +137,14 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.why = s // the checkpoint may be for another reason
 			r.cancel()
 		}
-	case s >= batch.Save:
+	case s >= batch.Save && s <= batch.Drain:
 		r.checkpointFor(s)
 	case s == syscall.SIGTERM && r.series != nil:
-		// This SIGTERM means that the lock is lost. All processes of the command have got the
-		// signal too. When a user sends SIGTERM to lockersh, the runner gets batch.Drain
-		// instead.
+		// This SIGTERM means that the lock is lost. lockersh itself sends the signal of --on-lost
+		// to all processes of the command. When a user sends SIGTERM to lockersh, the runner gets
+		// batch.Drain instead.
 		r.toldToEnd = true
-		r.Every, r.nextTime, r.nextSignal = 0, nil, 0
+		r.Every, r.nextTime, r.nextSignal, r.overdue = 0, nil, 0, false
 		switch r.state {
 		case asking:
 			r.why = 0 // backToRunning need not send another SIGTERM
@@ -131,7 +153,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.cancel()
 		}
 	default:
-		r.toldToEnd = r.toldToEnd || s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTERM
+		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
 		_ = syscall.Kill(-r.root, s)
 	}
 }
@@ -277,7 +299,7 @@ func (r *runner) finished(a attempt) {
 func (r *runner) backToRunning() {
 	if r.why == batch.Drain {
 		r.say("the command gets SIGTERM, without a checkpoint")
-		r.toldToEnd, r.nextSignal = true, 0
+		r.toldToEnd, r.nextSignal, r.overdue = true, 0, false
 		_ = syscall.Kill(-r.root, syscall.SIGTERM)
 	}
 	r.state, r.why = running, 0
