@@ -16,8 +16,7 @@ import (
 // answerer answers the questions of one method.
 type answerer func(ctx context.Context, payload []byte) ([]byte, error)
 
-// The type nothing stands for an empty payload. A question without parameters has an empty
-// payload, and so has an answer that only reports success.
+// nothing is the empty payload of a question without parameters, or of an answer without a result.
 type nothing struct{}
 
 // inJSON makes an answerer from f. The payloads of the question and of the answer are JSON.
@@ -69,7 +68,9 @@ func (n *Node) answerers() map[byte]answerer {
 			return fsm.AppendResult(nil, res), err
 		},
 		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []claimState) ([]claimState, error) {
-			return list, n.readClaimStates(ctx, list)
+			list = recoded(list, transport.ListFromUTF8)
+			err := n.readClaimStates(ctx, list)
+			return recoded(list, transport.ListToUTF8), err
 		}),
 		peerwire.AskEnded:   server(inJSON(n.Ended)),
 		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return n.voterIDs(ctx), nil }),

@@ -265,7 +265,7 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 // acquires reports whether the command is a request for locks whose client still waits.
 func (c *call) acquires() bool {
 	_, ok := c.command.(fsm.Acquire)
-	return ok && !c.claim.ended
+	return ok && c.claim != nil && !c.claim.ended
 }
 
 // unsure returns true if the hold has ended, but perhaps not by this command. That happens if

@@ -91,14 +91,14 @@ const claimBatch = 40
 func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 	if n.replica == nil {
 		for part := range slices.Chunk(list, claimBatch) {
-			got, err := decoded[[]claimState](n.askServer(ctx, peerwire.AskClaimStates, mustJSON(part)))
+			got, err := decoded[[]claimState](n.askServer(ctx, peerwire.AskClaimStates, mustJSON(recoded(part, transport.ListToUTF8))))
 			if err != nil {
 				return err
 			}
 			if len(got) != len(part) {
 				return peerwire.ErrGarbage
 			}
-			copy(part, got)
+			copy(part, recoded(got, transport.ListFromUTF8))
 		}
 		return nil
 	}
@@ -107,6 +107,15 @@ func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 			list[i].readFrom(m)
 		}
 	})
+}
+
+// recoded returns a copy of list in which f has converted all names. JSON carries only UTF-8.
+func recoded(list []claimState, f func([]string) []string) []claimState {
+	list = slices.Clone(list)
+	for i, s := range list {
+		list[i].Owner, list[i].Locks = f([]string{s.Owner})[0], f(s.Locks)
+	}
+	return list
 }
 
 // catchUp waits until this replica has everything that was committed before the call. It asks

@@ -61,3 +61,27 @@ func TestSimulatedReadBehindAFollower(t *testing.T) {
 		}
 	})
 }
+
+// An agent that has missed events reads the states of its claims from a server. Names of any bytes
+// must come back unchanged, because the agent passes them on to its clients.
+func TestSimulatedAgentReadsClaimsWithNamesInAnyEncoding(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 1)
+		defer s.close()
+		s.leader()
+		s.configure = simAgent
+		agent := s.start("agent")
+		for _, name := range []string{"caf\xe9", "café", "caf\uefe9"} {
+			request := fsm.Acquire{Owner: name, Locks: []string{name}}
+			claim, held, err := agent.Acquire(t.Context(), request, func(fsm.Event) {})
+			if err != nil || held.Code != fsm.Granted {
+				t.Fatalf("got %+v, %v; want granted", held, err)
+			}
+			list := []claimState{{Ask: claim.ask, Owner: name, Locks: request.Locks}}
+			err = agent.readClaimStates(t.Context(), list)
+			if got := list[0]; err != nil || got.Fence != held.Fence || got.Owner != name || len(got.Locks) != 1 || got.Locks[0] != name {
+				t.Errorf("%q: got %#v, %v; want the same names, and fence %d", name, got, err, held.Fence)
+			}
+		}
+	})
+}
