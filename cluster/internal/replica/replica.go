@@ -21,6 +21,8 @@ import (
 // million locks.
 const maxSnapshot = 4 << 30
 
+var errHalted = errors.New("an earlier entry could not be applied")
+
 // Hooks tell the node what happens to its replica. They run on Raft's goroutine, and must not
 // block. Each of them may be nil.
 type Hooks struct {
@@ -64,7 +66,7 @@ func New(h Hooks) *Replica {
 func (r *Replica) Apply(l *raft.Log) any {
 	e, err := fsm.DecodeEntry(l.Data)
 	if err == nil && r.isHalted() {
-		err = errors.New("an earlier entry could not be applied")
+		err = errHalted
 	}
 	if err != nil {
 		err = fmt.Errorf("log entry %d: %w", l.Index, err)
@@ -100,9 +102,16 @@ func (r *Replica) isHalted() bool {
 }
 
 // Snapshot implements raft.FSM. Only pointers are copied while Apply waits.
+//
+// Snapshot fails after an entry could not be applied. Raft gives a snapshot the index of the last
+// entry that it passed to Apply, whatever the result was (runFSM in its fsm.go). After a restart
+// from such a snapshot, the table would lack entries without any error.
 func (r *Replica) Snapshot() (raft.FSMSnapshot, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.halted {
+		return nil, errHalted
+	}
 	return &tableSnapshot{index: r.index, table: r.machine.Snapshot()}, nil
 }
 

@@ -121,3 +121,14 @@ func TestAnUnreadableEntryHalts(t *testing.T) {
 		t.Errorf("got index %d and %+v, want 0 and an empty table", r.AppliedIndex(), r.machine.Counts())
 	}
 }
+
+// Raft would label such a snapshot with the index of the entry that the table lacks.
+func TestNoSnapshotAfterAnEntryThatCannotBeApplied(t *testing.T) {
+	r := New(Hooks{})
+	r.Apply(&raft.Log{Index: 1, Data: entryOf(5, fsm.Tick{})})
+	persist(t, r)
+	r.Apply(&raft.Log{Index: 2, Data: []byte{0xff}})
+	if _, err := r.Snapshot(); err == nil {
+		t.Error("got a snapshot, want an error")
+	}
+}
