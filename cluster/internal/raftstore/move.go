@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
@@ -73,25 +72,16 @@ func (o *Options) openLog(old *checkedLog, spans logSpans, closing *closers) (*c
 func (o *Options) openMoved(list *segmentMeta) (*checkedLog, *segments, error) {
 	dir := filepath.Dir(list.path)
 	if err := list.cleanTail(); err != nil {
-		return nil, nil, segmentError(list.path, err)
+		return nil, nil, unreadable("log", list.path, err)
 	}
 	s, err := openSegments(dir, list, o.Log)
 	if err == nil {
 		err = atomicfile.SyncDir(dir) // raft-wal does this only for a segment that it has just made
 	}
 	if err != nil {
-		return nil, nil, segmentError(dir, err)
+		return nil, nil, unreadable("log", dir, err)
 	}
 	return &checkedLog{s, dir}, s, nil
-}
-
-// segmentError returns the error for the user if a log in segments cannot be opened. A full disk
-// or a wrong owner does not mean that the log is damaged.
-func segmentError(path string, err error) error {
-	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("open log: %w", err)
-	}
-	return Damaged(path, err)
 }
 
 // checkSegments reads all entries, and returns the span that they have.

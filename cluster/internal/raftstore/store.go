@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"runtime/debug"
+	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -138,11 +139,11 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (raft.SnapshotSt
 	snaps.discard("*") // left by a process that ended while it wrote a snapshot
 	start, damaged, err := startIndex(snaps)
 	if err != nil {
-		return nil, Damaged(snaps.dir, err)
+		return nil, unreadable("snapshots", snaps.dir, err)
 	}
 	if err := spans.checkComplete(start); err != nil {
 		if damaged != nil {
-			return nil, Damaged(snaps.dir, damaged)
+			return nil, unreadable("snapshots", snaps.dir, damaged)
 		}
 		return nil, Damaged(logPath, err)
 	}
@@ -170,6 +171,15 @@ func openError(path string, err error) error {
 		return fmt.Errorf("%s is in use by another lockerd: stop that one, or give another --data-dir", filepath.Dir(path))
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("open log: %w (give a --data-dir that this user can write to)", err)
+	}
+	return unreadable("log", path, err)
+}
+
+// unreadable returns the error for the user if the store at path cannot be opened. A full disk, a
+// wrong owner or a lack of descriptors does not mean that the store is damaged.
+func unreadable(store, path string, err error) error {
+	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("open %s: %w", store, err)
 	}
 	return Damaged(path, err)
 }
