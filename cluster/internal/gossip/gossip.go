@@ -117,7 +117,7 @@ type Gossip struct {
 	unproved   map[string]Member // servers that Config.Prove has not confirmed yet, by id
 	foreign    map[string]bool   // ids of other clusters that the log has already reported
 
-	lost map[string]bool // ids of members that have left or do not answer
+	lost map[string]bool // by logKey: members whose loss was logged
 
 	lastGossip map[string]string // gossip addresses of servers by id, including lost servers
 	lastAddr   map[string]string // peer addresses of servers by id, including servers that are long gone
@@ -395,7 +395,9 @@ func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	was := g.members[m.Name]
 	delete(g.members, m.Name)
 	delete(g.unproved, m.Name)
-	g.lost[m.Name] = true
+	if g.logsAbout(was) {
+		g.lost[logKey(was)] = true
+	}
 	g.mu.Unlock()
 	g.logGone(was)
 	signal(g.changed)
@@ -443,8 +445,8 @@ func (g *Gossip) admit(m Member) {
 	if m.Addr != "" {
 		g.lastAddr[m.ID], g.lastName[m.ID], g.lastGossip[m.ID] = m.Addr, m.Name, m.gossipAddr
 	}
-	if g.lost[m.ID] {
-		delete(g.lost, m.ID)
+	if g.lost[logKey(m)] {
+		delete(g.lost, logKey(m))
 		g.logBack(m)
 	}
 	signal(g.changed)

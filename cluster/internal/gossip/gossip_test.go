@@ -1,9 +1,13 @@
 package gossip
 
 import (
+	"bytes"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -26,5 +30,23 @@ func TestLoneNodeQueuesNoDeathReports(t *testing.T) {
 	}
 	if queued := g.deaths.NumQueued(); queued != 0 {
 		t.Errorf("got %d queued reports, want none", queued)
+	}
+}
+
+// An agent has a new id after each start. It still counts as the node that was lost.
+func TestRestartedAgentIsLoggedAsBackAndLeavesNothing(t *testing.T) {
+	var log bytes.Buffer
+	g := &Gossip{
+		Config: Config{ID: "a"}, log: hclog.New(&hclog.LoggerOptions{Output: &log}),
+		members: map[string]Member{}, lost: map[string]bool{},
+	}
+	const starts = 3
+	for i := range starts {
+		id := fmt.Sprint("id", i)
+		g.admit(Member{ID: id, Name: "farm1", Agent: true})
+		g.NotifyLeave(&memberlist.Node{Name: id})
+	}
+	if back := strings.Count(log.String(), "answers again"); back != starts-1 || len(g.lost) != 1 {
+		t.Errorf("logged %d returns and remembers %d lost nodes, want %d and 1", back, len(g.lost), starts-1)
 	}
 }

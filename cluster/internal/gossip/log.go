@@ -55,3 +55,12 @@ func (g *Gossip) logBack(m Member) {
 func (g *Gossip) logsAbout(m Member) bool {
 	return m.Name != "" && m.ID != g.ID && !(m.Agent && g.Agent)
 }
+
+// logKey identifies a node across its restarts. An agent gets a new id at each start, so its key
+// is its name.
+func logKey(m Member) string {
+	if m.Agent {
+		return "agent " + m.Name
+	}
+	return m.ID
+}
