@@ -81,7 +81,7 @@ func graphOf(t fsm.Table) graph {
 		return owners[name]
 	}
 	for _, q := range shown.Rows {
-		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), between(q.waits[0].Since, t.Now)), lockURL(q.name))
+		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), between(q.since, t.Now)), lockURL(q.name))
 		lock.Lock = true
 		for _, h := range first(prefer(q.holds, holderWaits), graphFan).Rows {
 			connect(lock, owner(h.Owner, h.Process))

@@ -65,22 +65,24 @@ func (p *page) waiter(w *fsm.Wait) *party {
 type queue struct {
 	name  string
 	waits []*fsm.Wait // in queue order: the oldest first, unless some have a priority
+	since fsm.Millis  // when the longest wait began
 	holds []*fsm.Hold
 }
 
-// queuesOf returns the locks that have waiters, in the order of their first waiters in t.Waits.
+// queuesOf returns the locks that have waiters, the longest wait first.
 func queuesOf(t fsm.Table) (list []*queue) {
 	byName := make(map[string]*queue)
 	for _, w := range t.Waits {
 		for _, name := range w.Request.Locks {
 			q := byName[name]
 			if q == nil {
-				q = &queue{name: name}
+				q = &queue{name: name, since: w.Since}
 				byName[name], list = q, append(list, q)
 			}
-			q.waits = append(q.waits, w)
+			q.waits, q.since = append(q.waits, w), min(q.since, w.Since)
 		}
 	}
+	slices.SortStableFunc(list, func(a, b *queue) int { return cmp.Compare(a.since, b.since) })
 	for _, h := range t.Holds {
 		for _, name := range h.Locks {
 			if q := byName[name]; q != nil {

@@ -110,6 +110,19 @@ func TestLongestWaitComesFirst(t *testing.T) {
 	s.check("/", "", ">z<", "1 min 5 s", ">2 <", ">alice<", "on farm1", "pid 11", ">a<", ">5 s<", ">farm3_13_<", "Nodes")
 }
 
+func TestLongestWaitIgnoresPriorities(t *testing.T) {
+	s := serve(t)
+	s.Take("alice", "h", 1, "z")
+	s.Take("bob", "h", 2, "z")
+	s.Advance(time.Minute)
+	s.Take("carol", "h", 3, "a")
+	for _, lock := range []string{"a", "z"} {
+		s.Apply(fsm.Acquire{Owner: "urgent", Locks: []string{lock}, Block: true, Extras: fsm.Extras{Priority: 9}})
+	}
+	s.Advance(5 * time.Second)
+	s.check("/", "", ">z<", "1 min 5 s", ">a<", ">5 s<", "Nodes")
+}
+
 func TestOnlyAdministratorsSeeArgumentsAndButtons(t *testing.T) {
 	s := serve(t)
 	s.With(func(f *consoletest.Facts) { f.Commands = map[int32]string{1: "/usr/bin/mysqldump --password=hunter2"} })

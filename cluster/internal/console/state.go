@@ -91,7 +91,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 		st.note("Open orders: %d. Listing them needs a leader.", c.Orders)
 	case status.LeaderID != "":
 		if st.orders, err = ask(ctx, s.node.Orders, false); err != nil {
-			st.note("Cannot list the frozen items: %v.", err)
+			st.note("Cannot list the orders: %v.", err)
 		}
 	}
 	return st, nil
