@@ -57,6 +57,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 			}
 			d.expect(0, "bob", "lockctl "+role+" locks")
 		}
+		d.expect(0, "(?s)command is sh\n.*command is sh -c .*secret", `IPCLOCKER_KEY_FILE=client.key lockersh --lock args -- sh -c 'for role in reader admin; do lockctl --token-file $role.token why args; done; true' secret`)
 		d.refused(n, 1, "permission", "a reader cannot break", "lockctl --token-file reader.token break x")
 		d.refused(n, 1, "token", "has expired", "LOCKERD_TOKEN="+expired.Text()+" lockctl transfer")
 		d.refused(n, 69, "plaintext", "needs a key", "lockersh --lock y true")
