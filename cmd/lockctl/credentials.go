@@ -105,8 +105,17 @@ func (p *program) route() (route, error) {
 	return r, err
 }
 
-// lookTime bounds each request of findAdminSocket.
+// lookTime bounds each request of statusAt.
 const lookTime = 3 * time.Second
+
+// statusAt asks the node at an admin socket for its status. If socket is empty, it asks the node
+// at --addr.
+func (p *program) statusAt(ctx context.Context, socket string) (s api.Status, err error) {
+	q := *p
+	q.socket, q.timeout = socket, min(p.timeout, lookTime)
+	err = q.get(ctx, "/v1/status", &s)
+	return s, err
+}
 
 // A scope says which nodes can carry out a command in place of the node at --addr.
 type scope bool
@@ -124,13 +133,7 @@ func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	if p.socket != "" || p.chosen() {
 		return
 	}
-	status := func(socket string) (s api.Status, err error) {
-		q := *p
-		q.socket, q.timeout = socket, min(p.timeout, lookTime)
-		err = q.get(cmd.Context(), "/v1/status", &s)
-		return s, err
-	}
-	want, err := status("")
+	want, err := p.statusAt(cmd.Context(), "")
 	if err != nil && (cmd.Flags().Changed("addr") || p.addr != defaultAddr) {
 		return
 	}
@@ -138,7 +141,7 @@ func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 		if socket == "" {
 			continue
 		}
-		got, failed := status(socket)
+		got, failed := p.statusAt(cmd.Context(), socket)
 		if failed == nil && (err != nil || got.ID == want.ID || in == sameCluster && got.Cluster != "" && got.Cluster == want.Cluster) {
 			p.socket = socket
 			return
@@ -148,6 +151,7 @@ func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 
 // useAdminSocket chooses the node for an order. That is the node at the admin socket, unless the
 // user has given --addr or has chosen a role. Without a socket, a key in the environment is used.
+// It fails if $LOCKERD_HTTP leads to another cluster than the socket.
 func (p *program) useAdminSocket(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	switch {
@@ -160,6 +164,13 @@ func (p *program) useAdminSocket(cmd *cobra.Command) error {
 	}
 	if _, err := os.Stat(p.admin); err != nil && !given("admin") && p.files() != (keys.Files{}) {
 		return nil
+	}
+	if !given("admin") && p.addr != defaultAddr {
+		there, _ := p.statusAt(cmd.Context(), "") // an order must also work while the HTTP port is down
+		here, _ := p.statusAt(cmd.Context(), p.admin)
+		if there.Cluster != "" && here.Cluster != "" && there.Cluster != here.Cluster {
+			return fmt.Errorf("LOCKERD_HTTP=%s and the admin socket %s lead to different clusters: choose one with --addr or --admin", plain(p.addr), plain(p.admin))
+		}
 	}
 	p.socket = p.admin
 	return nil

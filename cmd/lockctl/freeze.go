@@ -54,8 +54,8 @@ the number of the order when everything is frozen, and ends. The freeze then las
 thaw with this number, or until --timeout.
 
 Either all the nodes freeze, or none. If a node fails or is disconnected, or at --timeout, all
-nodes thaw. If the command still runs then, it is ended, and the exit status is 76. Only root
-and the user that lockerd runs as may freeze. The nodes must run with --executors.`
+nodes thaw. If the command still runs then, it is ended, and the exit status is 76. Only
+administrators may freeze. The nodes must run with --executors.`
 
 func (p *program) freezeCommand() *cobra.Command {
 	var f freezeOptions

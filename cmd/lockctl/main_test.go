@@ -323,3 +323,25 @@ func TestDrainRefusesHostsWithoutALiveNode(t *testing.T) {
 		}
 	}
 }
+
+// Other commands read the cluster at $LOCKERD_HTTP. An order must not go to another one.
+func TestOrderIsRefusedIfTheAdminSocketLeadsToAnotherCluster(t *testing.T) {
+	for cluster, refused := range map[string]bool{"a": false, "b": true} {
+		socket := filepath.Join(t.TempDir(), "s")
+		ln, err := net.Listen("unix", socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		local := &fake{code: http.StatusOK, body: `{"cluster":"a"}`}
+		s := &httptest.Server{Listener: ln, Config: &http.Server{Handler: local}}
+		s.Start()
+		t.Setenv("LOCKERD_ADMIN", socket)
+		t.Setenv("LOCKERD_HTTP", serve(t, &fake{code: http.StatusOK, body: `{"cluster":"` + cluster + `"}`}))
+		var errs bytes.Buffer
+		run(t.Context(), []string{"thaw", "17"}, io.Discard, &errs)
+		s.Close()
+		if strings.Contains(errs.String(), "different clusters") != refused || (local.posted == "") != refused {
+			t.Errorf("cluster %s: printed %q and posted %q; want a refusal: %v", cluster, &errs, local.posted, refused)
+		}
+	}
+}
