@@ -69,6 +69,9 @@ func FreezeThaw(ctx context.Context, o Order, f func() error) (err error) {
 		}
 	}()
 
+	if err := o.Validate(); err != nil { // Freeze would refuse the order too, but leave the guard running
+		return err
+	}
 	g, err := Start(ctx, "")
 	if err != nil {
 		return err

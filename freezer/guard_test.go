@@ -466,6 +466,14 @@ func TestCancelledFreezeLeavesNothingStopped(t *testing.T) {
 	}
 }
 
+func TestFreezeThawOfAnInvalidOrderLeavesNoGuard(t *testing.T) {
+	needIsolation(t)
+	if err := FreezeThaw(t.Context(), Order{}, func() error { return nil }); !errors.Is(err, ErrOrder) {
+		t.Errorf("got %v, want %v", err, ErrOrder)
+	}
+	awaitThaw(t)
+}
+
 func TestFreezeThaw(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)

@@ -153,19 +153,21 @@ func (p *Prepared) String() string {
 }
 
 // thawFromJournal thaws what the guard's journal lists. It tries again until the journal is
-// removed and Recover succeeds for all other journals too, or until the Executor is closed. It
-// reports whether everything of this order is thawed.
+// removed, or until the Executor is closed. It reports whether everything of this order is thawed.
+// It does not wait for other journals: their failure must not keep this order's applications paused.
 func (p *Prepared) thawFromJournal() (thawed bool) {
 	x := p.executor
 	for {
 		_, err := Recover(x.config.Dir)
-		if thawed = !hasJournal(x.config.Dir, p.guard.id); thawed && err == nil {
+		if thawed = !hasJournal(x.config.Dir, p.guard.id); !thawed || err != nil {
+			x.config.Log("something is still frozen", "order", p.number, "error", errors.Join(p.err, err))
+		}
+		if thawed {
 			return true
 		}
-		x.config.Log("something is still frozen", "order", p.number, "error", errors.Join(p.err, err))
 		select {
 		case <-x.closing.Done():
-			return thawed
+			return false
 		case <-time.After(watchPause):
 		}
 	}

@@ -68,22 +68,46 @@ func TestExecutorThawsForDeadGuards(t *testing.T) {
 	}
 }
 
-// An executor starts although it cannot thaw what a killed guard has left frozen. It tries
-// again until it can.
-func TestExecutorStartsAlthoughSomethingStaysFrozen(t *testing.T) {
-	needIsolation(t)
-	// The thaw fails as long as the path of the device is a regular file. When there is no such
-	// path and no such device, the file system is gone.
-	device := filepath.Join(t.TempDir(), "device")
+// writeStuckJournal writes the journal "lost" of a killed guard. Its thaw fails as long as the
+// path of the device is a regular file. When there is no such path and no such device, the file
+// system counts as gone.
+func writeStuckJournal(t *testing.T) (dir, device string) {
+	device = filepath.Join(t.TempDir(), "device")
 	text, err := marshalRecord(&record{
 		Version: journalVersion, ID: "lost", Boot: bootID(), PIDNS: pidNamespace(),
 		Guard: process{1 << 30, 1}, Requester: process{1 << 30, 1},
 	})
 	text = entry{kind: entryFS, inode: unix.Mkdev(4000, 1), source: "ext4 " + device, path: "/gone"}.append(text)
-	dir := must(openDir(Dir()))
-	if err := errors.Join(err, os.WriteFile(device, nil, 0o600), os.WriteFile(filepath.Join(dir, "lost"+journalSuffix), text, 0o600)); err != nil {
+	dir = must(openDir(Dir()))
+	whole := filepath.Join(dir, "lost.new") // a running executor must not see a part of the journal
+	if err := errors.Join(err, os.WriteFile(device, nil, 0o600), os.WriteFile(whole, text, 0o600), os.Rename(whole, filepath.Join(dir, "lost"+journalSuffix))); err != nil {
 		t.Fatal(err)
 	}
+	return dir, device
+}
+
+func TestOrderOfAKilledGuardDoesNotWaitForAnotherJournal(t *testing.T) {
+	needIsolation(t)
+	x, _ := newExecutor(t, nil)
+	p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(startTreeOfFour(t).pid()), -1)
+	dir, device := writeStuckJournal(t)
+	_ = syscall.Kill(must(p.guard.State()).Guard, syscall.SIGKILL)
+	await(t, "the end of the order", func() bool { return p.Cause() == CauseGuard })
+	if n := countStopped(t); n > 0 || !hasJournal(dir, "lost") {
+		t.Errorf("got %d stopped processes, other journal exists: %v; want 0, true", n, hasJournal(dir, "lost"))
+	}
+	_ = os.Remove(device)
+	if _, err := Recover(""); err != nil {
+		t.Error(err)
+	}
+	awaitNoLeftovers(t)
+}
+
+// An executor starts although it cannot thaw what a killed guard has left frozen. It tries
+// again until it can.
+func TestExecutorStartsAlthoughSomethingStaysFrozen(t *testing.T) {
+	needIsolation(t)
+	dir, device := writeStuckJournal(t)
 	x, l := newExecutor(t, nil)
 	if !l.has("cannot thaw what a killed guard has left frozen") || !hasJournal(dir, "lost") {
 		t.Errorf("the log has %q, want the failed thaw", l.lines)
