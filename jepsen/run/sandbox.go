@@ -83,11 +83,10 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	}
 	_ = tell.Close()
 
-	ended := make(chan struct{})
 	guarded := make(chan struct{})
 	go func() {
 		defer close(guarded)
-		guard(told, cmd.Process.Pid, ended)
+		guard(told, cmd.Process.Pid)
 	}()
 	waited := make(chan error, 1)
 	go func() { waited <- cmd.Wait() }()
@@ -101,7 +100,6 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 		}
 		break
 	}
-	close(ended)
 	<-guarded
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
@@ -114,9 +112,10 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 }
 
 // guard holds a descriptor of each file system that the sandbox reports as frozen. When the
-// sandbox has ended, guard thaws them. Otherwise they would stay frozen for ever, and keep their
-// loop devices.
-func guard(told io.Reader, pid int, ended <-chan struct{}) {
+// sandbox's first process closes the pipe by its exit, guard thaws them. Otherwise they would stay
+// frozen for ever, and keep their loop devices. guard must not wait for the sandbox to end, because
+// a node that is blocked on a frozen disk cannot die before the thaw.
+func guard(told io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(told)
 	for lines.Scan() {
@@ -131,7 +130,6 @@ func guard(told io.Reader, pid int, ended <-chan struct{}) {
 			}
 		}
 	}
-	<-ended
 	for _, f := range open {
 		_ = unix.IoctlSetInt(int(f.Fd()), IoctlThaw, 0) // fails if it has been thawed already
 		_ = f.Close()
