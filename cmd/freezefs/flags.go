@@ -29,7 +29,7 @@ thawfs for one of them thaws them all.
 Examples:
   freezefs /oracle && ssh array snapshot vol7; thawfs /oracle
   freezefs -t 10 /data /data/log      for ten seconds at most
-  freezefs -q /oracle                 is it frozen, by which program, and until when?
+  freezefs -q /oracle                 is it frozen, by which guard, and until when?
   freezefs --dry-run /data /data/log  what would be frozen, or why is it refused?
 
 MOUNT is a directory where a file system is mounted. All other mounts and subvolumes

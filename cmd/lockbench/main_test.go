@@ -89,7 +89,7 @@ func TestFailedMeasurementsAreExplained(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ args, want string }{
-		{"pairs --lockerd /nonexistent", "/nonexistent is no program: say with --lockerd where lockerd is"},
+		{"pairs --lockerd /nonexistent", "/nonexistent is not an executable file: give the path of lockerd with --lockerd"},
 		{"pairs --connect 127.0.0.1:1", "connection refused"},
 		{"handoff --connect 127.0.0.1:1", "connection refused"},
 		{"pairs --lockerd " + broken, "n1 has ended: no disk"},

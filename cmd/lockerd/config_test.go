@@ -298,6 +298,7 @@ func TestHomeIsExpanded(t *testing.T) {
 func TestUnknownVariablesAreFound(t *testing.T) {
 	got := unknownVariables(flags(&options{}), []string{
 		"LOCKERD_JION=a:1", "LOCKERD_DATADIR=/d", "LOCKERD_DATA_DIR=/d", "LOCKERD_CRIU=/c", "PATH=/bin", "MY_LOCKERD_X=1",
+		"LOCKERD_HOOK_RUN=1", "LOCKERD_CHECKPOINT_SOCKET=@s",
 		"LOCKERD_SERVICE_HOST=10.96.0.12", "LOCKERD_SERVICE_PORT_CLIENTS=1751", "LOCKERD_PORT=tcp://10.96.0.12:1751", "LOCKERD_PORT_1751_TCP_ADDR=10.96.0.12",
 	})
 	if strings.Join(got, " ") != "LOCKERD_DATADIR LOCKERD_JION" {

@@ -202,10 +202,11 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 
 // otherVariables has the LOCKERD_* variables that are not options of lockerd, without the
 // prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU.
-// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. lockerd sets the others for hooks.
+// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. Hooks and the commands of
+// lockersh --checkpoint inherit the others.
 var otherVariables = map[string]bool{
 	"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
-	"ORDER": true, "ACTION": true, "TARGETS": true,
+	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
 }
 
 // complete fills in the defaults that depend on the host, the user and the environment.
@@ -332,7 +333,8 @@ Exit status:
   69  cannot serve, for example because the data directory cannot be used
   70  internal error, or lockerd did not stop cleanly
   74  the disk failed
-  78  the server was removed from the cluster: delete its data to join again
+  78  the server was removed, or a restored cluster has replaced its cluster:
+      delete its data to join again
   98  a port or socket is in use
 
 Examples:

@@ -62,7 +62,8 @@ Usage: pidwatch [--host HOST] --pid PID [OPTION]... COMMAND...
 pidwatch joins the words of COMMAND with spaces, and replaces itself with
 /bin/sh -c, which runs the result. A second process watches PID in the
 background. When PID ends, the command and its descendants get SIGHUP, once a
-second until they end. When the command ends, the second process ends too.
+second. Descendants that outlast the command get it ten more times at most.
+When the command ends by itself, the second process ends too.
 
 With --foreground, pidwatch runs no command, and returns at once. When the
 process of --pid ends, the process of --foreground gets the signal.

@@ -45,7 +45,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	}
 	if p := why.Paused; p != nil {
 		if p.SettleMS > 0 {
-			say("the cluster was restored, and grants nothing for another %s", Duration(p.SettleMS))
+			say("the cluster was restored or recovered, and grants nothing for another %s", Duration(p.SettleMS))
 		}
 		for _, v := range p.Pauses {
 			say("%s has paused the %s %q: see lockctl pauses", Name(v.By), Name(v.Scope), transport.FromUTF8(v.Name))

@@ -90,7 +90,7 @@ func findBinary(path string) (string, error) {
 		return "", fmt.Errorf("find lockerd: %w", err)
 	}
 	if info, err := os.Stat(path); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-		return "", fmt.Errorf("%s is no program: say with --lockerd where lockerd is", path)
+		return "", fmt.Errorf("%s is not an executable file: give the path of lockerd with --lockerd", path)
 	}
 	return path, nil
 }

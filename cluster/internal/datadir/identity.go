@@ -79,7 +79,7 @@ func Open(dir string) (*Identity, error) {
 	}
 	id := &Identity{path: path}
 	if err := json.Unmarshal(b, id); err != nil || id.ID == "" {
-		return nil, fmt.Errorf("%s is damaged: restore it from a backup, or move %s away and let the node join as a new one", path, dir)
+		return nil, fmt.Errorf("%s is damaged: put back a copy of this file, or move %s away and let the node join as a new one", path, dir)
 	}
 	if id.Version > seedVersion {
 		return nil, fmt.Errorf("%s was written by a newer lockerd (format %d, this one knows %d): upgrade this node again; to keep the older version, move %s away and let the node join as a new one", path, id.Version, seedVersion, dir)

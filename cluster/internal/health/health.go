@@ -183,7 +183,7 @@ func (f *Facts) checkServers(p *findings) {
 				"server %s needs %v on average to write to its disk", name, r.DiskWrite.Round(time.Millisecond))
 		}
 		if r.Ahead.Abs() >= clockApart {
-			p.add(api.Warning, "clock", "run NTP on both hosts; locks do not depend on clocks, but tokens, logs and restores do",
+			p.add(api.Warning, "clock", "run NTP on both hosts; locks do not depend on clocks, but --once, tokens, logs and restores do",
 				"the clock of server %s is %v %s that of %s", name, r.Ahead.Abs().Round(time.Second), map[bool]string{true: "ahead of", false: "behind"}[r.Ahead > 0], f.Name)
 		}
 	}
@@ -200,8 +200,10 @@ func (f *Facts) checkMembers(p *findings) {
 		if m.Version != "" {
 			versions[m.Version] = append(versions[m.Version], m.Name)
 		}
-		if names[m.Name]++; names[m.Name] == 2 && !m.Unreachable {
-			twice = append(twice, m.Name)
+		if !m.Unreachable {
+			if names[m.Name]++; names[m.Name] == 2 {
+				twice = append(twice, m.Name)
+			}
 		}
 		if m.Insecure {
 			insecure = append(insecure, m.Name)

@@ -24,6 +24,16 @@ func healthy() *Facts {
 	}
 }
 
+func TestUnreachableMemberIsNoDuplicate(t *testing.T) {
+	for i := range 2 {
+		f := healthy()
+		f.Members[1].Name, f.Members[i].Unreachable = "n1", true
+		if slices.ContainsFunc(f.Problems(), func(p api.Problem) bool { return p.Check == "members" }) {
+			t.Errorf("member %d is unreachable: got %+v, want nothing about names", i, f.Problems())
+		}
+	}
+}
+
 func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 	if f := healthy(); len(f.Problems()) > 0 || f.Ready() != nil {
 		t.Fatalf("just below all limits: got %+v, want no problem", f.Problems())
