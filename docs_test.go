@@ -78,7 +78,7 @@ func TestOptionsAreDocumented(t *testing.T) {
 			t.Errorf("found %d options in the source of %s, want at least 15", len(found), program)
 		}
 		for _, m := range found {
-			if name := m[1] + m[2]; !strings.Contains(string(text), "--"+name) {
+			if name := m[1] + m[2]; !regexp.MustCompile("--" + name + `[^\w-]`).Match(text) {
 				t.Errorf("%s does not mention --%s", page, name)
 			}
 		}
@@ -102,7 +102,7 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range append(pages, "README.md", "jepsen/README.md", "Makefile") {
+	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "Makefile") {
 		for _, m := range regexp.MustCompile(`go test[^\n|]* -run '?([^' \n\x60]+)`).FindAllStringSubmatch(readText(t, page), -1) {
 			pattern := strings.ReplaceAll(m[1], "$$", "$")
 			if strings.Trim(pattern, "^$-") == "" {

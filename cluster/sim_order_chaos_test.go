@@ -82,7 +82,7 @@ func (c *orderChaos) boot(id string, rng *rand.Rand) {
 		defer c.mu.Unlock()
 		c.execs[id], c.all, c.dead[id] = x, append(c.all, x), dead
 	}
-	n := c.start(id)
+	n := c.launch(id) // users read c.nodes meanwhile
 	c.mu.Lock()
 	c.nodes[id] = n
 	c.mu.Unlock()

@@ -55,7 +55,15 @@ func (s *sim) addr(id string) string {
 	return id + ":1"
 }
 
+// start starts a node, and lists it in s.nodes.
 func (s *sim) start(id string) *Node {
+	s.t.Helper()
+	s.nodes[id] = s.launch(id)
+	return s.nodes[id]
+}
+
+// launch only starts a node.
+func (s *sim) launch(id string) *Node {
 	s.t.Helper()
 	ln, err := s.net.Listen(s.addr(id))
 	if err != nil {
@@ -71,7 +79,6 @@ func (s *sim) start(id string) *Node {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.nodes[id] = n
 	return n
 }
 

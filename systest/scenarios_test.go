@@ -87,7 +87,7 @@ var scenarios = []scenario{
 
 	{name: "timeout", caller: `timeout 1 "$@"`, job: sleeps, status: 124},
 	{name: "timeout -s KILL", caller: `timeout -s KILL 1 "$@"`, job: sleeps, status: 137, out: "Killed\n"},
-	{name: "timeout --foreground", caller: `timeout --foreground 1 "$@"`, job: sleeps, status: 124, alive: "sleep", held: true, flock: "its command continues"},
+	{name: "timeout --foreground", caller: `timeout --foreground 3 "$@"`, job: sleeps, status: 124, alive: "sleep", held: true, flock: "its command continues"},
 	{name: "the job's parent is killed", caller: `"$@"; echo not reached`, job: isUp + untilFinish + `echo went on`, act: thenFinish(signalProcess(syscall.SIGKILL)), status: 137, out: "went on\n"},
 	{name: "the job leaves a process behind", job: `sleep 77 >/dev/null 2>&1 & exit 0`, alive: "sleep", flock: "the lock lasts until the process that is left behind has ended"},
 

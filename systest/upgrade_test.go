@@ -42,9 +42,12 @@ var errNoHistory = errors.New("the sources of commit " + released + " are not in
 // build cache works although the directory is new each time.
 var buildReleased = sync.OnceValues(func() (string, error) {
 	dir := filepath.Join(filepath.Dir(lockerd), "released")
+	if exec.Command("git", "cat-file", "-e", released+"^{commit}").Run() != nil {
+		return "", errNoHistory
+	}
 	unpack := exec.Command("sh", "-c", `git -C .. archive "$0" >"$1.tar" && mkdir "$1" && tar -x -f "$1.tar" -C "$1"`, released, dir)
 	if out, err := unpack.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w: %s", errNoHistory, out)
+		return "", fmt.Errorf("unpack commit %s: %w\n%s", released, err, out)
 	}
 	build := exec.Command("go", "build", "-trimpath", "-o", "bin/", "./cmd/lockerd", "./cmd/lockersh")
 	build.Dir = dir

@@ -255,7 +255,7 @@ func TestLostOutputLeavesNothingFrozen(t *testing.T) {
 		{74, "no space left on device; nothing is frozen\n", `"$@" >/dev/full`},
 		{74, "no space left on device; nothing is frozen\n", `"$@" --json >/dev/full`},
 		{74, "it is closed; nothing is frozen\n", `"$@" >&-`},
-		{74, "broken pipe; nothing is frozen\n", `mkfifo pipe; exec 5<>pipe 6>pipe 5<&-; rm pipe; exec "$@" >&6`},
+		{74, "broken pipe; nothing is frozen\n", `f=$(mktemp -u -p .); mkfifo $f; exec 5<>$f 6>$f 5<&-; rm $f; exec "$@" >&6`},
 		{77, "must not be frozen", `"$@" >` + point + `/log`},
 		{77, "must not be frozen", `"$@" 2>` + point + `/log || { code=$?; cat ` + point + `/log >&2; exit $code; }`},
 		{0, "", `"$@" --dry-run >` + point + `/log`},
@@ -280,7 +280,7 @@ func TestLostOutputLeavesNothingFrozen(t *testing.T) {
 		{75, "0", "", "the timeout has passed"},
 	} {
 		t.Setenv("FREEZEFS_DEFAULT_TIMEOUT", "1")
-		code, _, errs := sh(`cd /dev/shm; mkfifo pipe; exec 5<>pipe; rm pipe
+		code, _, errs := sh(`cd /dev/shm; f=$(mktemp -u -p .); mkfifo $f; exec 5<>$f; rm $f
 dd if=/dev/zero bs=65536 count=1 >&5 2>/dev/null; "$@" >&5 & p=$!
 `+c.after+` wait $p`, freezefs, "-t", c.timeout, point)
 		if code != c.code || !strings.Contains(errs, c.said) {

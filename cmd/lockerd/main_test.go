@@ -256,7 +256,7 @@ func TestHelpAndVersion(t *testing.T) {
 }
 
 func TestNotifyWritesToAbstractSocket(t *testing.T) {
-	name := "@lockerd-test-" + filepath.Base(t.TempDir()) + "-" + t.Name()
+	name := "@" + t.TempDir() // unique on this host
 	ln, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)

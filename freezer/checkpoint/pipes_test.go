@@ -45,7 +45,7 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 			if refused != (outside || want != "") || !refused && err != nil {
 				t.Errorf("%s (output to a pipe outside the job: %v): got error %v; want a refusal: %v", script, outside, err, outside || want != "")
 			}
-			if refused && exists(cmd.Process.Pid) == false {
+			if refused && onlyEnded(cmd.Process.Pid) {
 				t.Errorf("%s: the job has ended, though its checkpoint was refused", script)
 			}
 			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
@@ -80,7 +80,7 @@ func TestRestartingJobIsNotCheckpointed(t *testing.T) {
 	if !errors.Is(err, syscall.EAGAIN) || !strings.Contains(err.Error(), "still restoring a job: try again") {
 		t.Errorf("got error %v, want %v and the advice to try again", err, syscall.EAGAIN)
 	}
-	if text, err := os.ReadFile(dir + "/ckpt"); err != nil || string(text) != "good" || !exists(cmd.Process.Pid) {
+	if text, err := os.ReadFile(dir + "/ckpt"); err != nil || string(text) != "good" || onlyEnded(cmd.Process.Pid) {
 		t.Errorf("got the file %q, error %v; want the old file and a process that runs on", text, err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func TestRestartedJobContinuesWhereItWas(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
-	j := startRole(t, "count", "200")
+	j := startRole(t, "count", "600")
 	file, r := j.save(t)
 	before := j.lines()
 	job := restart(t, Plan{File: file})
@@ -24,8 +24,8 @@ func TestRestartedJobContinuesWhereItWas(t *testing.T) {
 		t.Fatalf("got exit status %d, error %v; want 7", status.ExitStatus(), err)
 	}
 	after := j.lines()
-	if len(after) != 200 || strings.Join(after[:len(before)], "\n") != strings.Join(before, "\n") {
-		t.Errorf("got %d lines before the checkpoint and %d at the end, want 200 that begin with the same lines:\n%s", len(before), len(after), strings.Join(after, "\n"))
+	if len(after) != 600 || strings.Join(after[:len(before)], "\n") != strings.Join(before, "\n") {
+		t.Errorf("got %d lines before the checkpoint and %d at the end, want 600 that begin with the same lines:\n%s", len(before), len(after), strings.Join(after, "\n"))
 	}
 	if r.Manifest.Root != j.pid() || len(r.Manifest.Processes) != 1 || r.Manifest.Processes[0].Start == 0 {
 		t.Errorf("got the processes %+v in the manifest, want only %d", r.Manifest.Processes, j.pid())
@@ -39,7 +39,7 @@ func TestContextFileCanHaveAnyPath(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	j := startRole(t, "count", "50")
+	j := startRole(t, "count", "600")
 	file, _ := j.save(t, func(o *Order) { o.File = filepath.Join(dir, "\xe9.ckpt") })
 	job := restart(t, Plan{File: file})
 	if status, err := job.Wait(); err != nil || status.ExitStatus() != 7 {
@@ -106,7 +106,7 @@ func TestSecondRestartIsATemporaryError(t *testing.T) {
 func TestNewPIDsAllowTwoRestartsAtOnce(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
-	j := startRole(t, "count", "300")
+	j := startRole(t, "count", "600")
 	file, _ := j.save(t)
 	a, b := restart(t, Plan{File: file, NewPIDs: true}), restart(t, Plan{File: file, NewPIDs: true})
 	for _, job := range []*Job{a, b} {
@@ -114,8 +114,8 @@ func TestNewPIDsAllowTwoRestartsAtOnce(t *testing.T) {
 			t.Errorf("got exit status %d, error %v; want 7", status.ExitStatus(), err)
 		}
 	}
-	if n := len(j.lines()); n < 301 {
-		t.Errorf("the two jobs wrote %d lines together, want more than 300", n)
+	if n := len(j.lines()); n < 601 {
+		t.Errorf("the two jobs wrote %d lines together, want more than 600", n)
 	}
 	_ = os.Remove(file)
 }

@@ -127,8 +127,11 @@ func TestReadDeadline(t *testing.T) {
 	_ = s.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 	expired("an earlier deadline")
 	_ = s.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-	_ = s.SetReadDeadline(time.Now().Add(30 * time.Millisecond))
-	expired("a later deadline")
+	later := time.Now().Add(100 * time.Millisecond)
+	_ = s.SetReadDeadline(later)
+	if expired("a later deadline"); time.Now().Before(later) {
+		t.Error("Read has ended at the old deadline")
+	}
 	_ = s.SetReadDeadline(time.Time{})
 	time.AfterFunc(20*time.Millisecond, func() { _ = s.SetReadDeadline(time.Unix(1, 0)) })
 	expired("a deadline in the past, set while Read waits")

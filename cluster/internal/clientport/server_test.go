@@ -75,8 +75,9 @@ func TestBadInput(t *testing.T) {
 		{"binary", string(binary) + "\nEOF\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			n := nodetest.New(t)
-			_, addr := startTestServer(t, n, "tcp", func(cfg *Config) { cfg.Idle = 100 * time.Millisecond })
+			_, addr := startTestServer(t, n, "tcp", func(cfg *Config) { cfg.Idle = time.Second })
 			if got := talk(t, addr, c.in); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
@@ -103,10 +104,11 @@ func manyNames(n int) string {
 func TestSilentHoldersStayConnected(t *testing.T) {
 	n := nodetest.New(t)
 	n.LockAs(t, "X", "a")
-	_, addr := startTestServer(t, n, "tcp", func(cfg *Config) { cfg.Idle = 50 * time.Millisecond })
-	waiter, holder := nodetest.DialTest(t, addr), nodetest.DialTest(t, addr)
+	_, addr := startTestServer(t, n, "tcp", func(cfg *Config) { cfg.Idle = 500 * time.Millisecond })
+	waiter := nodetest.DialTest(t, addr)
 	io.WriteString(waiter, "user W\nlocks a\nblock 1\nLOCK\n")
 	expect(t, waiter, "print_waiting X\n")
+	holder := nodetest.DialTest(t, addr)
 	io.WriteString(holder, "proto 2\nuser H\nlocks b\ntimeout 5\nLOCK\n")
 	expect(t, holder, "proto 2 n1\nowner H\nlocked 1\nlockname b\nfence 2\n\n\n")
 	if got := talk(t, addr, ""); !strings.Contains(got, "error timeout\n") {
@@ -119,7 +121,7 @@ func TestSilentHoldersStayConnected(t *testing.T) {
 
 	// After the end of its hold, the client may be silent for the time Config.Idle. Then the
 	// node disconnects the client.
-	if b, _ := io.ReadAll(holder); !strings.HasPrefix(string(b), "owner \nlocked 0\nerror timeout this connection has had no request for 50ms") {
+	if b, _ := io.ReadAll(holder); !strings.HasPrefix(string(b), "owner \nlocked 0\nerror timeout this connection has had no request for 500ms") {
 		t.Errorf("after the end of the hold: got %q, want error timeout", b)
 	}
 }

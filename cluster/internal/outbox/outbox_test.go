@@ -93,6 +93,9 @@ func TestFullOutboxEndsTheConnection(t *testing.T) {
 			t.Errorf("the sender waited for %v, want no wait", took)
 		}
 		writer.Wait()
+		if took := time.Since(began); took >= writeTimeout {
+			t.Errorf("the connection ended after %v, want before the write's timeout", took)
+		}
 		if len(o.buf) > maxWaiting+2*len(frame) {
 			t.Errorf("the outbox keeps %d bytes, want at most %d", len(o.buf), maxWaiting+2*len(frame))
 		}

@@ -338,8 +338,8 @@ func TestSuspendActsOnTheTablesAnswer(t *testing.T) {
 	if err := suspend(ctx); err == nil || !strings.Contains(err.Error(), "has not answered") || !there() {
 		t.Errorf("order ended before the answer: got error %v, file exists %v; want that the table has not answered, true", err, there())
 	}
-	if err := job.Signal(syscall.Signal(0)); err != nil {
-		t.Fatal("the job was killed before its lock was suspended: ", err)
+	if state := stateOf(job.Pid); state == 0 || state == 'Z' {
+		t.Fatal("the job was killed before its lock was suspended")
 	}
 	locks.answers <- nil
 	if h := <-locks.ended; h.Fence != 3 || h.Context != file || h.ContextID != "x" {
