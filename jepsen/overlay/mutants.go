@@ -78,7 +78,28 @@ var Mutants = []Mutant{
 		Name: "no-fsync", About: "the log is written, but never synced to disk",
 		Check: "fences are unique",
 		Patches: []Patch{{
-			"cluster/internal/raftstore/store.go", "		Path: path,\n", "		Path: path, NoSync: true,\n",
+			"cluster/internal/raftstore/segments.go", "	return f, err\n}\n",
+			`	return &unsynced{f, 10}, err
+}
+
+func (w watchedFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
+	f, err := w.VFS.OpenWriter(dir, name)
+	return &unsynced{f, 10}, err
+}
+
+// The first appends are synced. Otherwise the servers would forget that they form a cluster.
+type unsynced struct {
+	types.WritableFile
+	left int
+}
+
+func (u *unsynced) Sync() error {
+	if u.left--; u.left < 0 {
+		return nil
+	}
+	return u.WritableFile.Sync()
+}
+`,
 		}},
 		Workload: "mutex", Nemesis: []string{"powerall"}, Nodes: 3,
 	},
