@@ -58,8 +58,7 @@ type hold struct {
 	// Grant.Since is one of three times:
 	//   - granted at once: when the request was sent;
 	//   - queued, without a lease: when the grant arrived;
-	//   - with a lease, if queued or granted late: when the first renewal was sent, right after
-	//     the grant arrived.
+	//   - queued, with a lease: when the first renewal was sent, right after the grant arrived.
 	Grant
 	l       *Locker
 	proto   int
@@ -127,6 +126,9 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 // keep is the keeper of all other holds. It returns the loss if the hold is lost, and nil after
 // stopKeeper.
 func (h *hold) keep(ctx context.Context) *Loss {
+	if loss := h.loss.Load(); loss != nil {
+		return loss // a server has told Adopt
+	}
 	for {
 		if h.conn == nil {
 			if loss := h.reattach(ctx); loss != nil || ctx.Err() != nil {

@@ -20,13 +20,19 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 			var delayed atomic.Bool
 			f.setIntercept(func(q transport.Request, _ io.Writer) bool {
 				if q.Verb == slow && !delayed.Swap(true) {
-					time.Sleep(lease/2 + lease/80) // with the usual pause of lease/4, the next renewal would be too late
+					// The client gives up at 3/4 of the lease. After this delay, a renewal that
+					// follows the usual pause would be too late.
+					time.Sleep(lease/2 + lease/80)
 				}
 				return false
 			})
 			l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease}, f)
+			asked := bootTime()
 			if err := l.Lock(t.Context()); err != nil {
 				t.Fatal(err)
+			}
+			if late := l.Grant().Since - asked; late > lease/2 {
+				t.Errorf("the hold limit counts from %v after the request, want from the request", late)
 			}
 			if slow == transport.VerbRenew {
 				f.cut()
@@ -49,7 +55,9 @@ func TestAdoptRenewsAnOldLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !want {
-			<-l.Lost()
+			if loss := <-l.Lost(); loss.Cause != CauseUnknown {
+				t.Errorf("got the loss %v, want the server's answer: %s", loss, CauseUnknown)
+			}
 		} else if l.held.stopKeeper(); !l.Locked() {
 			t.Errorf("got the loss %v, want none", <-l.Lost())
 		}

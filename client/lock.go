@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -258,15 +259,15 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
-	if a.queued {
-		h.Since = bootTime()
-	}
 	if lease := a.opts.Lease; lease > 0 && (a.queued || bootTime()-asked > lease/2) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
 			a.noteUnanswered(c) // the hold may still exist
 			return err
 		}
+	}
+	if a.queued {
+		h.Since = cmp.Or(h.renewed, bootTime())
 	}
 	if a.waited {
 		a.opts.Hooks.Obtained()
@@ -275,13 +276,13 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 	return nil
 }
 
-// renew renews the lease of a new grant. It sets Since to the time at which it sends the
-// renewal, because the lease counts from then.
+// renew renews the lease of a new grant. The lease counts from the time at which the renewal is
+// sent.
 func (h *hold) renew(ctx context.Context) error {
 	timeout := again("lock server %v: %w", h.at, errSilent)
 	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.Lease, timeout)
 	defer cancel()
-	h.Since = bootTime()
+	h.renewed = bootTime()
 	st, err := h.conn.exchange(ctx, h.renewal(), nil)
 	if err != nil {
 		return err

@@ -42,7 +42,8 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.order()[0]}
 	if o.Lease > 0 && bootTime()-g.Since > o.Lease/4 {
 		for _, at := range l.servers.order() {
-			if h.attach(context.Background(), at, min(o.Lease/4, pingAnswer)) != nil || h.conn != nil {
+			h.loss.Store(h.attach(context.Background(), at, min(o.Lease/4, pingAnswer)))
+			if h.hasLost() || h.conn != nil {
 				break
 			}
 		}
