@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -207,4 +208,21 @@ func (b *batchCommand) mark() string {
 	}
 	sum := sha256.Sum256([]byte(b.Dir + "\x00" + b.Name))
 	return hex.EncodeToString(sum[:16])
+}
+
+// tellRunnersOfLoss sends SIGTERM to a runner. If the job runs in a new pid namespace, a second
+// runner is a child of the first one. It gets the signal directly, because the job might exit
+// before the first runner has passed it on.
+func tellRunnersOfLoss(pid int) {
+	_ = syscall.Kill(pid, syscall.SIGTERM)
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)
+	for _, list := range lists {
+		children, _ := os.ReadFile(list)
+		for child := range strings.FieldsSeq(string(children)) {
+			args, _ := os.ReadFile("/proc/" + child + "/cmdline")
+			if n, err := strconv.Atoi(child); err == nil && strings.HasPrefix(string(args), batch.Name+"\x00") {
+				_ = syscall.Kill(n, syscall.SIGTERM)
+			}
+		}
+	}
 }

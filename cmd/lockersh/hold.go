@@ -222,7 +222,7 @@ func (h *lockedCommand) endCommand() {
 		select {
 		case <-h.job.Ended():
 		default:
-			_ = syscall.Kill(h.job.PID(), syscall.SIGTERM)
+			tellRunnersOfLoss(h.job.PID())
 		}
 	}
 	h.job.Lost()

@@ -143,8 +143,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 		// This SIGTERM means that the lock is lost. lockersh itself sends the signal of --on-lost
 		// to all processes of the command. When a user sends SIGTERM to lockersh, the runner gets
 		// batch.Drain instead.
-		r.toldToEnd = true
-		r.Every, r.nextTime, r.nextSignal, r.overdue = 0, nil, 0, false
+		r.stopSaving()
 		switch r.state {
 		case asking:
 			r.why = 0 // backToRunning need not send another SIGTERM
@@ -156,6 +155,13 @@ func (r *runner) handleSignal(s syscall.Signal) {
 		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
 		_ = syscall.Kill(-r.root, s)
 	}
+}
+
+// stopSaving cancels all planned checkpoints when the command is told to end. The command may now
+// delete its files, and that state must not become its newest checkpoint.
+func (r *runner) stopSaving() {
+	r.toldToEnd = true
+	r.Every, r.nextTime, r.nextSignal, r.overdue = 0, nil, 0, false
 }
 
 // checkpointFor starts the checkpoint that a signal asks for, now or when the runner is back in
@@ -299,7 +305,7 @@ func (r *runner) finished(a attempt) {
 func (r *runner) backToRunning() {
 	if r.why == batch.Drain {
 		r.say("the command gets SIGTERM, without a checkpoint")
-		r.toldToEnd, r.nextSignal, r.overdue = true, 0, false
+		r.stopSaving()
 		_ = syscall.Kill(-r.root, syscall.SIGTERM)
 	}
 	r.state, r.why = running, 0

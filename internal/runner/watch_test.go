@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
@@ -48,19 +49,20 @@ func TestSecondDrainEndsTheCommand(t *testing.T) {
 
 // A command that was told to end may be deleting its files. A checkpoint of that state must not
 // become the newest one.
-func TestNoOverdueCheckpointAfterTheCommandWasToldToEnd(t *testing.T) {
+func TestNoCheckpointAfterTheCommandWasToldToEnd(t *testing.T) {
 	for name, signals := range map[string][]syscall.Signal{
 		"the lock is lost": {syscall.SIGTERM},
 		"a drain fails":    {batch.Drain, batch.Drain},
 	} {
 		const noProcess = 1 << 30
 		r := &runner{root: noProcess, state: saving, why: batch.Save, cancel: func() {}, series: &series{}, overdue: true}
+		r.Every = time.Second
 		for _, s := range signals {
 			r.handleSignal(s)
 		}
 		r.finished(attempt{err: context.Canceled})
-		if r.state != running || r.overdue {
-			t.Errorf("%s: got state %d, overdue %v; want %d, false", name, r.state, r.overdue, running)
+		if r.state != running || r.overdue || r.nextTime != nil {
+			t.Errorf("%s: got state %d, overdue %v, timer %v; want %d and no planned checkpoint", name, r.state, r.overdue, r.nextTime, running)
 		}
 	}
 }
