@@ -395,11 +395,14 @@ func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	was := g.members[m.Name]
 	delete(g.members, m.Name)
 	delete(g.unproved, m.Name)
-	if g.logsAbout(was) {
+	gone := g.logsAbout(was) && !g.hasRestarted(was)
+	if gone {
 		g.lost[logKey(was)] = true
 	}
 	g.mu.Unlock()
-	g.logGone(was)
+	if gone {
+		g.logGone(was)
+	}
 	signal(g.changed)
 	signal(g.regrouped)
 }

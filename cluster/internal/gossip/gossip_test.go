@@ -49,4 +49,12 @@ func TestRestartedAgentIsLoggedAsBackAndLeavesNothing(t *testing.T) {
 	if back := strings.Count(log.String(), "answers again"); back != starts-1 || len(g.lost) != 1 {
 		t.Errorf("logged %d returns and remembers %d lost nodes, want %d and 1", back, len(g.lost), starts-1)
 	}
+
+	// After a crash, the new id may join before the old one counts as dead.
+	g.admit(Member{ID: "old", Name: "farm1", Agent: true})
+	g.admit(Member{ID: "new", Name: "farm1", Agent: true})
+	log.Reset()
+	if g.NotifyLeave(&memberlist.Node{Name: "old"}); log.Len() > 0 || len(g.lost) > 0 {
+		t.Errorf("logged %q and remembers %d lost nodes, want nothing for an agent that runs", &log, len(g.lost))
+	}
 }

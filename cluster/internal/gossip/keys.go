@@ -93,7 +93,7 @@ func (g *Gossip) others() []Member {
 // Rekey makes gossip use the keys that Config.Keys returns now.
 func (g *Gossip) Rekey() { signal(g.rekeyed) }
 
-// keepKeyed chooses the key for sending again whenever the members or this node's keys change.
+// keepKeyed chooses the sending key anew whenever the members or this node's keys change.
 func (g *Gossip) keepKeyed() {
 	var settled, swept <-chan time.Time
 	for {
@@ -157,7 +157,8 @@ func (g *Gossip) send(id string, members []Member) (replaced bool) {
 	if (was == plaintext) == (id == plaintext) || !g.replaceList() {
 		return false
 	}
-	// A member without keys comes first, because the others may not have heard of it.
+	// Join a few members again. Prefer members without keys, because the others may not have
+	// heard of them, and then servers.
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	rank := func(m Member) int { return slices.Index([]bool{m.Keys == "", !m.Agent, true}, true) }
 	slices.SortStableFunc(members, func(a, b Member) int { return rank(a) - rank(b) })

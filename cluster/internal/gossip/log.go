@@ -38,9 +38,7 @@ func (l memberlistLog) Write(line []byte) (int, error) {
 // logGone logs that a node has left or no longer answers. memberlist does not tell which: it
 // never sets Node.State (nodeState in its state.go hides that field).
 func (g *Gossip) logGone(m Member) {
-	if g.logsAbout(m) {
-		g.log.Warn("node has stopped, or does not answer any more", "name", m.Name, "host", m.Host, "addr", m.Addr)
-	}
+	g.log.Warn("node has stopped, or does not answer any more", "name", m.Name, "host", m.Host, "addr", m.Addr)
 }
 
 // logBack logs that a lost node answers again.
@@ -63,4 +61,15 @@ func logKey(m Member) string {
 		return "agent " + m.Name
 	}
 	return m.ID
+}
+
+// hasRestarted reports whether an agent has already joined again with a new id. The caller holds
+// g.mu, and has removed the old member.
+func (g *Gossip) hasRestarted(old Member) bool {
+	for _, m := range g.members {
+		if old.Agent && m.Agent && m.Name == old.Name && m.Host == old.Host {
+			return true
+		}
+	}
+	return false
 }
