@@ -65,7 +65,7 @@
 //     cannot. After an election, it may reach the new leader first. The leader's node then
 //     proposes the report (see Heard in gossip.go).
 //  3. ../fsm/release.go: Machine.processGone ends the holds in the table. The next waiters get the
-//     locks. But if a job dies while it restarts from a checkpoint, its hold is suspended again.
+//     locks. Only a job that dies during its restart from a checkpoint keeps its hold.
 //
 // # Where things are
 //
@@ -73,8 +73,8 @@
 //	claim.go, pending.go, route.go     requests of clients, on their way to the leader
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	internal/peerwire                  their protocol
-//	leadership.go, leaderterm.go       the leader's terms, log entries and regular jobs
-//	connections.go, poll.go            more jobs: track connected nodes, check processes
+//	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks
+//	connections.go, poll.go            its other tasks: track connected nodes, check processes
 //	failover.go                        an election as soon as the leader's process has ended
 //	raftnode.go, read.go               Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
@@ -101,7 +101,8 @@
 // # What must hold
 //
 //   - A client gets an answer only for what a majority has written to disk.
-//   - A command is applied at most once. Its number (incarnation, sequence) is in the log.
+//   - A command is applied at most once. The log has its number, and the incarnation of its
+//     node: a number that the table gives a node each time it joins.
 //   - A waiting request is registered before it is sent. So its session is known when the grant
 //     arrives.
 //   - Nothing is granted to a waiter whose node is disconnected from the leader. The client

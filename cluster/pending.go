@@ -10,9 +10,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// maxOpen is the largest number of commands that a node sends, counted from its oldest unanswered
-// command. Further commands wait until the oldest is answered. The table can remember more than
-// maxOpen answers for each node, so it never refuses a command for lack of room.
+// maxOpen is the send window: a command waits while its number is maxOpen or more above that of the
+// oldest unanswered one. The table remembers more answers per node, so it never runs out of room.
 const maxOpen = 32 << 10
 
 // resendPause is the pause before a refused command is sent again. A node refuses commands
@@ -56,7 +55,7 @@ type pendingRequests struct {
 	past         fsm.Incarnation    // the last incarnation of this node that has ended
 	next         uint64             // the number of the next command
 	floor        uint64             // all commands with lower numbers are answered
-	open         map[uint64]*call   // the commands that were sent and not answered, by number
+	open         map[uint64]*call   // the commands that have a number and no answer yet, by number
 	unnumbered   []*call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
 	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
 	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
@@ -241,7 +240,7 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 		return nil
 	case res.Code == fsm.Done && c.acquires():
 		// The request was sent twice. The first copy was granted or queued, but its hold or
-		// waiter has ended since then. The client has heard nothing of either yet.
+		// waiter has ended since then. The client knows neither the first answer nor the end.
 		var again bool
 		if res, again = c.claim.answerFromEvents(); again {
 			p.renumber(c)

@@ -59,9 +59,8 @@ func (l *link) decideRest() bool {
 	may := l.mayRest
 	l.mu.Unlock()
 	if may = may && l.node.idle(); may {
-		// Set the flag Node.rests first, and then call Node.idle, which looks for work. New
-		// work may come too late for Node.idle to notice it. But endRest is called after new
-		// work, and finds the flag set.
+		// Set Node.rests, and then look for work again. Work that arrives after this second
+		// check calls Node.endRest, which finds the flag set and ends the rest.
 		l.node.rests.Store(true)
 		may = l.node.idle()
 	}

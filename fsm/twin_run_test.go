@@ -89,7 +89,7 @@ type twinClaim struct {
 }
 
 // inCycle reports whether the waiter with a ticket is part of a deadlock. If isNew, the waiter
-// does not count as passed over yet.
+// counts as queued even if its node is disconnected or its host is drained.
 func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 	away := func(w Wait) bool { return t.away(w) && !(isNew && w.Ticket == ticket) }
 	ends := map[twinClaim]bool{}

@@ -14,7 +14,7 @@ func Find(argv []string) error {
 }
 
 // Reap waits for the children of this process, and calls the function ended for each child
-// that has ended. When this function returns false, Reap returns nil.
+// that has ended. Reap returns nil as soon as ended returns false.
 func Reap(ended func(pid int, status syscall.WaitStatus) bool) error {
 	for {
 		var status syscall.WaitStatus

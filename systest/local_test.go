@@ -15,14 +15,14 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// localFiles returns the files with that name in the local servers' state directories, on all hosts.
+// localFiles returns the files with that name in the user's state directories, one for each host name.
 func (u *user) localFiles(name string) []string {
 	paths, err := filepath.Glob(filepath.Join(u.home, ".local/state/lockerd-local/*", name))
 	must(u.t, err)
 	return paths
 }
 
-// localServers returns the processes of the user's local servers, on all hosts.
+// localServers returns the processes of the user's local servers, one for each host name.
 func (u *user) localServers() (list []pidprobe.Process) {
 	for _, link := range u.localFiles("run") {
 		dir, _ := os.Readlink(link)
@@ -100,7 +100,7 @@ func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)
 	var server *shellRun
-	// The server may be idle before the first call reaches it. That call then starts another one.
+	// The server may exit for idleness before the first call reaches it. That call then starts a new server.
 	await(t, 2*time.Minute, "a hold at the server with the short idle time", func() error {
 		u.killLocalServers()
 		server = u.start(nil, "exec lockerd --local --idle-exit 2s")

@@ -217,8 +217,8 @@ func TestUnknownOrderFieldsAreShown(t *testing.T) {
 	}
 }
 
-// When the command of a freeze has ended, frozenUntilThaw says whether the freeze lasted until
-// then.
+// lockctl can run a command while everything is frozen. frozenUntilThaw says whether the freeze
+// lasted until that command ended.
 func TestEarlyThawIsAnError(t *testing.T) {
 	for _, c := range []struct {
 		o    order

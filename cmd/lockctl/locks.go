@@ -43,7 +43,7 @@ func (p *program) locksCommand() *cobra.Command {
 			if stale {
 				q.Set("stale", "1")
 			}
-			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
 			t, err := show(cmd, p, "/v1/locks", q, nil, func(t api.Locks) {
 				if p.printTable(t); t.Paused != nil {
 					fmt.Fprintln(p.out)

@@ -176,7 +176,7 @@ func (p *program) pausesCommand() *cobra.Command {
 		Short: "List the paused locks and the drained hosts",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
 			_, err := show(cmd, p, "/v1/pauses", nil, nil, p.printPauses)
 			return err
 		},

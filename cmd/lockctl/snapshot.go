@@ -154,7 +154,7 @@ func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 	fmt.Fprintf(w, "Cluster\t%s\n", plain(h.Cluster))
 	fmt.Fprintf(w, "Saved\t%s, by %s (%s)\n", when(h.Time), dash(h.Node), dash(h.Version))
 	if h.Stale {
-		fmt.Fprintln(w, "Stale\tyes: the table may be older than that")
+		fmt.Fprintln(w, "Stale\tyes: the table may be older than the time of saving")
 	}
 	fmt.Fprintf(w, "Table\t%d holds, %d waiting, %d pauses; last fence %d\n", c.Holds, c.Waits, len(table.Pauses()), c.Fence)
 	fmt.Fprintf(w, "Digest\t%s of the holds\n", digest)

@@ -30,11 +30,11 @@ func (p *program) watchCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "watch",
 		Short: "Print events as they happen",
-		Long: `watch prints one line for each new event, until it is interrupted. Events are grants, waits and
+		Long: `watch prints one line for each new event, until it is interrupted. Events include grants, waits and
 releases of locks, and freezes and thaws of orders. With --json, each line is a JSON object.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p.findAdminSocket(cmd, sameNode) // lock rules may hide locks from others
+			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
 			return p.watch(cmd.Context(), lock)
 		},
 	}
@@ -73,8 +73,8 @@ func (p *program) watch(ctx context.Context, lock string) error {
 func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc, stream io.Reader, f func(line []byte) error) error {
 	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxEvent)
-	// The time in which f blocks does not count. The time in which this process is stopped
-	// counts as one check at most, because a ticker drops the ticks that nobody receives.
+	// Silence is counted in ticks, and only during the wait for a line, not while f runs. A stop
+	// of this process adds one tick at most, because a ticker drops the ticks that nobody receives.
 	const busy = math.MinInt32
 	var checks atomic.Int32 // since the wait for the next line began
 	done := make(chan struct{})

@@ -16,7 +16,7 @@ const (
 	maxWatches = 64   // event streams at a time
 	watchAhead = 4096 // events that may wait for a slow reader
 
-	// watchPulse is how often an idle stream carries an empty line, so that either
+	// watchPulse is how often a stream carries an empty line, so that either
 	// end can tell an idle stream from a dead connection.
 	watchPulse = 10 * time.Second
 

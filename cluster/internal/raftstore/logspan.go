@@ -90,7 +90,7 @@ func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 		}
 	}
 	if len(all) > 0 {
-		return 0, nil, fmt.Errorf("all snapshots are damaged: %w", damaged)
+		return 0, nil, fmt.Errorf("no snapshot can be read: %w", damaged)
 	}
 	return 0, nil, nil
 }

@@ -48,7 +48,8 @@ type Options struct {
 	Moved    bool
 	SetMoved func(bool) error
 
-	// Open calls AllowSegments with true before it moves the log to segments, and with false
+	// AllowSegments(true) marks the directory, so that releases without segments refuse it.
+	// Open calls it with true before it moves the log to segments, and with false
 	// when the log is in raft.db. During these calls, no other process uses the directory.
 	AllowSegments func(bool) error
 }

@@ -77,8 +77,8 @@ type Locks interface {
 	// be repeated.
 	Suspend(ctx context.Context, fence uint64, file, id string) error
 	// Ended tells the table that the job of a suspended hold has ended. Resume refuses the
-	// hold until then. If the caller has not suspended the hold itself, h must be a result of
-	// Holds.
+	// hold until then. h must come from Holds, unless the caller is the one that suspended
+	// the hold.
 	Ended(ctx context.Context, h Hold) error
 	// Resume gives a suspended hold to a process of this host that was restored from the file
 	// with this id. It returns the new fence.
@@ -93,7 +93,7 @@ type Locks interface {
 
 // Executor carries out orders.
 type Executor struct {
-	records    string   // directory of the records, see the method note
+	records    string   // directory for records of unfinished work, see Executor.note
 	oldRecords []string // records that earlier executors left
 	log        func(text string, args ...any)
 	work       sync.WaitGroup
@@ -192,7 +192,7 @@ type Prepared struct {
 // before, unless the error says otherwise.
 func (p *Prepared) Freeze(ctx context.Context) (text string, err error) { return p.run(ctx) }
 
-// Renew does nothing: the work of an order ends with Freeze's context.
+// Renew does nothing: a checkpoint or restart has no lease. It ends with Freeze's context.
 func (p *Prepared) Renew() {}
 
 // Thaw ends the order.
