@@ -422,6 +422,6 @@ func (j *Job) stopToo() {
 	// the command is still stopped: it may have been continued before we learned of the stop.
 	if j.tty && !orphanedGroup() && isStopped(j.pid) {
 		j.stoppedToo = true
-		_ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) // this thread may run a little after that
+		stopSelf()
 	}
 }

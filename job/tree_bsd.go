@@ -54,6 +54,9 @@ func isStopped(pid int) bool {
 	return err == nil && p.Stopped
 }
 
+// stopSelf stops this process. The calling thread may run a little after that.
+func stopSelf() { _ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) }
+
 // descendantFinder finds a command and its descendants. It knows them by a parent that it has
 // found, and on FreeBSD by the command's mark in the environment. After it has found a process,
 // it finds that process until the process ends.

@@ -2,6 +2,7 @@ package job
 
 import (
 	"os"
+	"runtime"
 	"strconv"
 	"syscall"
 
@@ -128,4 +129,13 @@ var pidfdOpen = unix.PidfdOpen
 func isStopped(pid int) bool {
 	p, ok := readProcess(pid)
 	return ok && p.stopped
+}
+
+// stopSelf stops this process, and returns when it has been continued. The signal goes to the
+// calling thread (tgkill(2)). With kill(2), another thread may take the signal while the caller
+// runs on. The caller could then decide to stop again, and do so only after the SIGCONT.
+func stopSelf() {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	_ = unix.Tgkill(unix.Getpid(), unix.Gettid(), unix.SIGSTOP)
 }
