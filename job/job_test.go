@@ -37,6 +37,9 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "end" {
 		EndBy(syscall.SIGTERM)
 	}
+	if len(os.Args) > 1 && os.Args[1] == "stop" {
+		stopAndCount()
+	}
 	testsig.Default()
 	os.Exit(m.Run())
 }
