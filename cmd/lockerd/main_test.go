@@ -138,14 +138,20 @@ func TestDaemonStartsServesAndStops(t *testing.T) {
 		t.Errorf("systemd was told %q, want READY=1", s)
 	}
 	d.logged("leading")
-	resp, err := http.Get("http://" + field(line, "http") + "/readyz")
-	if err != nil {
-		t.Fatal(err)
-	}
-	body, _ := io.ReadAll(resp.Body)
-	resp.Body.Close()
-	if resp.StatusCode != 200 {
-		t.Errorf("/readyz: status %d, want 200: %s", resp.StatusCode, body)
+	// If the election was slow, the client port has closed, and opens again a moment after it.
+	for until := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+		resp, err := http.Get("http://" + field(line, "http") + "/readyz")
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if resp.StatusCode == http.StatusOK {
+			break
+		}
+		if time.Now().After(until) {
+			t.Fatalf("/readyz: status %d, want 200: %s", resp.StatusCode, body)
+		}
 	}
 	c, err := net.Dial("tcp", field(line, "clients"))
 	if err != nil {
