@@ -329,7 +329,7 @@ func (j *Job) run() {
 		case l := <-j.late:
 			switch {
 			case !j.witness.has(l.signal):
-			case l.seen:
+			case l.seen && len(signals)+len(halts) == 0: // otherwise the signal may be in our own queue
 				j.witness.forget(l.signal)
 			default: // the witness may have a new signal to the group, which reaches us in a moment
 				j.checkWitnessLater(noticeTime, lateSignal{l.signal, true})

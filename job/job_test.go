@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -39,6 +40,9 @@ func TestMain(m *testing.M) {
 	}
 	if len(os.Args) > 1 && os.Args[1] == "stop" {
 		stopAndCount()
+	}
+	if len(os.Args) > 1 && os.Args[1] == "signals" {
+		os.Exit(printSignals())
 	}
 	testsig.Default()
 	os.Exit(m.Run())
@@ -246,14 +250,26 @@ func (l *lines) next() string {
 	return ""
 }
 
+// printSignals prints the number of each signal that it gets, and returns 3 after SIGTERM. A script
+// cannot do this job: on a busy machine, bash 5.2 misses about one trap in 10,000.
+func printSignals() int {
+	signals := Notify()
+	signal.Notify(signals, syscall.SIGCONT, syscall.SIGWINCH)
+	notifying.Wait()
+	fmt.Println("ready")
+	for {
+		s := (<-signals).(syscall.Signal)
+		if fmt.Println(int(s)); s == syscall.SIGTERM {
+			return 3
+		}
+	}
+}
+
 // The wrapper passes some signals on to the command. The test sends each of them to the
 // wrapper alone, and also to the wrapper's process group, which includes the command. In both
 // cases the command gets the signal once.
 func TestCommandGetsEachSignalOnce(t *testing.T) {
-	cmd := wrapper("0s", "bash", "-c", `
-for s in $(seq 64); do trap "echo $s" $s 2>/dev/null; done; trap - CHLD
-trap 'echo 15; exit 3' TERM
-echo ready; while :; do read -t 0.01 <>/dev/zero; done`)
+	cmd := wrapper("0s", os.Args[0], "signals")
 	cmd.SysProcAttr.Setpgid = true
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -268,7 +284,7 @@ echo ready; while :; do read -t 0.01 <>/dev/zero; done`)
 		t.Fatalf("got %q, want %q", s, "ready")
 	}
 	all := append(slices.Collect(forwarded()), syscall.SIGCONT, syscall.SIGWINCH)
-	all = slices.DeleteFunc(all, func(s syscall.Signal) bool { return s == syscall.SIGTERM })
+	all = slices.DeleteFunc(all, func(s syscall.Signal) bool { return s == syscall.SIGTERM || s == lastSignal })
 	// Send all signals once before any signal is repeated: the kernel merges two pending
 	// signals with the same number into one.
 	for _, to := range []int{cmd.Process.Pid, -cmd.Process.Pid, cmd.Process.Pid} {
@@ -279,6 +295,14 @@ echo ready; while :; do read -t 0.01 <>/dev/zero; done`)
 			if got := l.next(); got != strconv.Itoa(int(s)) {
 				t.Fatalf("after signal %d to %d: the command got %q, want the same signal", s, to, got)
 			}
+		}
+		// The command gets a signal to the group before the wrapper has read its own copy. One
+		// more signal, to the wrapper alone, shows when the wrapper has caught up.
+		if err := cmd.Process.Signal(syscall.Signal(lastSignal)); err != nil {
+			t.Fatal(err)
+		}
+		if got := l.next(); got != strconv.Itoa(lastSignal) {
+			t.Fatalf("after all signals to %d: the command got signal %s once more", to, got)
 		}
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
