@@ -127,7 +127,7 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 // stopKeeper.
 func (h *hold) keep(ctx context.Context) *Loss {
 	if loss := h.loss.Load(); loss != nil {
-		return loss // a server has told Adopt
+		return loss // Adopt has already learned that the hold is lost
 	}
 	for {
 		if h.conn == nil {

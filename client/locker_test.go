@@ -169,16 +169,18 @@ func TestWaitLimitHoldsDespiteEndlessReplies(t *testing.T) {
 }
 
 func TestTimeoutSendsUnlockToAnOldServer(t *testing.T) {
-	f := newFake(t, 1, nil)
-	f.table.hold("x", "other")
-	l := newLocker(t, Options{Locks: []string{"x"}, WaitLimit: 30 * time.Millisecond}, f)
-	for len(f.requests(transport.VerbLock)) == 0 { // on a busy machine, the limit may pass before the LOCK is sent
+	var f *fake
+	until(t, "a LOCK that is sent within the limit", func() bool { // on a busy machine, the limit may pass first
+		f = newFake(t, 1, nil)
+		f.table.hold("x", "other")
+		l := newLocker(t, Options{Locks: []string{"x"}, WaitLimit: 30 * time.Millisecond}, f)
 		if err := l.Lock(t.Context()); !errors.Is(err, ErrTimeout) {
 			t.Fatal(err)
 		}
-	}
-	if len(f.requests(transport.VerbUnlock)) == 0 {
-		t.Error("want an UNLOCK: without it, a grant that arrives after the timeout stays for ever")
+		return len(f.requests(transport.VerbLock)) > 0
+	})
+	if len(f.requests(transport.VerbUnlock)) != 1 {
+		t.Error("want one UNLOCK: without it, a grant that arrives after the timeout stays for ever")
 	}
 }
 

@@ -12,7 +12,7 @@ type Grant struct {
 	Locks []string
 	Fence uint64
 	ID    [16]byte
-	Since time.Duration // the hold limit and the lease count from this time, on CLOCK_BOOTTIME
+	Since time.Duration // on CLOCK_BOOTTIME; the hold limit counts from this time, and the lease until its first renewal
 }
 
 // Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after

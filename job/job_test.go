@@ -304,6 +304,14 @@ func TestCommandGetsEachSignalOnce(t *testing.T) {
 		if got := l.next(); got != strconv.Itoa(lastSignal) {
 			t.Fatalf("after all signals to %d: the command got signal %s once more", to, got)
 		}
+		if to < 0 { // the list lacks this signal, so send it to the group now
+			if err := syscall.Kill(to, lastSignal); err != nil {
+				t.Fatal(err)
+			}
+			if got := l.next(); got != strconv.Itoa(lastSignal) {
+				t.Fatalf("after signal %d to the group: the command got %q, want the same signal", lastSignal, got)
+			}
+		}
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)

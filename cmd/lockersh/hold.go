@@ -230,7 +230,8 @@ func (h *lockedCommand) endCommand() {
 
 // reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
 // It does neither for a job that was saved to disk: that job continues from its checkpoint, and
-// only this copy ends.
+// only this copy ends. The program that made the checkpoint also ends this copy, unless that
+// program was killed first.
 func (h *lockedCommand) reportLoss(loss client.Loss) {
 	if loss.Cause != client.CauseSuspended {
 		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
