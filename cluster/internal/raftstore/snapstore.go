@@ -132,6 +132,32 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
+// checkAccess returns an error if the kernel refuses to open a snapshot that is newer than the
+// index start, for example because root owns it. Raft skips such a snapshot (getSnapshots in
+// its file_snapshot.go). The log would then look damaged, or the server would start without
+// entries that it has confirmed.
+func (c *checkedSnapshots) checkAccess(start uint64) error {
+	found, err := os.ReadDir(c.dir)
+	if err != nil {
+		return err
+	}
+	for _, d := range found {
+		var term, index uint64
+		_, err := fmt.Sscanf(d.Name(), "%d-%d-", &term, &index)
+		if err != nil || index <= start || !d.IsDir() || strings.HasSuffix(d.Name(), ".tmp") {
+			continue
+		}
+		for _, name := range []string{metaFile, stateFile} {
+			if f, err := os.Open(filepath.Join(c.dir, d.Name(), name)); err == nil {
+				_ = f.Close()
+			} else if isHostError(err) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Open implements raft.SnapshotStore.
 func (c *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, r, err := c.FileSnapshotStore.Open(id)

@@ -139,6 +139,9 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (raft.SnapshotSt
 	snaps := &checkedSnapshots{files, filepath.Join(o.Dir, snapshotDir)}
 	snaps.discard("*") // left by a process that ended while it wrote a snapshot
 	start, damaged, err := startIndex(snaps)
+	if err := snaps.checkAccess(start); err != nil {
+		return nil, fmt.Errorf("open snapshots: %w (lockerd must be able to read all files in %s)", err, snaps.dir)
+	}
 	if err != nil {
 		return nil, unreadable("snapshots", snaps.dir, err)
 	}
@@ -179,8 +182,13 @@ func openError(path string, err error) error {
 // unreadable returns the error for the user if the store at path cannot be opened. A full disk, a
 // wrong owner or a lack of descriptors does not mean that the store is damaged.
 func unreadable(store, path string, err error) error {
-	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+	if isHostError(err) {
 		return fmt.Errorf("open %s: %w", store, err)
 	}
 	return Damaged(path, err)
+}
+
+// isHostError reports whether the kernel has refused an operation on a file that may be intact.
+func isHostError(err error) bool {
+	return errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist)
 }
