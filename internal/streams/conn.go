@@ -249,10 +249,14 @@ func (c *Conn) send(s *Stream, b []byte, deadline time.Time) error {
 			return err
 		}
 	}
-	if c.err == nil {
-		c.queue(s, frameData, b)
+	switch {
+	case c.err != nil:
+		return c.err
+	case s.sentEnd:
+		return net.ErrClosed
 	}
-	return c.err
+	c.queue(s, frameData, b)
+	return nil
 }
 
 func awaitRoom(room <-chan struct{}, deadline time.Time) error {

@@ -271,3 +271,17 @@ func FuzzFrames(f *testing.F) {
 		sessions.Wait()
 	})
 }
+
+// The other side drops bytes that follow the end of a stream, so Write must not report success.
+func TestWriteAfterCloseFails(t *testing.T) {
+	client, _ := pair(t, echo)
+	for name, end := range map[string]func(*Stream) error{"Close": (*Stream).Close, "CloseWrite": (*Stream).CloseWrite} {
+		s := open(t, client)
+		if err := end(s); err != nil {
+			t.Fatal(err)
+		}
+		if n, err := s.Write([]byte("late")); n != 0 || !errors.Is(err, net.ErrClosed) {
+			t.Errorf("Write after %s: got %d, %v; want 0, %v", name, n, err, net.ErrClosed)
+		}
+	}
+}
