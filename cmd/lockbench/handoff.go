@@ -26,7 +26,8 @@ func (p *program) handoffCommand() *cobra.Command {
 		Long: `One client holds a lock and many wait for it. Each releases the lock as soon as it
 gets it. A handoff takes from the sending of the UNLOCK until the next client has
 read its grant. If the queue gets empty before the time is over, it is filled
-again. The time for that does not count.`,
+again. The time for that does not count. When the time is over, the lock passes
+through the rest of the queue, so that it is free at the end.`,
 	}
 	m.flags(c, p)
 	c.Flags().IntVar(&m.waiters, "waiters", 100, "this `many` clients wait, spread over the servers")
@@ -96,7 +97,7 @@ func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
 		passing += round.passing
 		r.Swaps += swaps(round.order)
 		if len(round.order) < m.waiters {
-			break // the time ran out during the round; the rest of the queue is dropped
+			break // the time ran out during the round; the rest of the queue was not measured
 		}
 	}
 	if err := context.Cause(ctx); err != nil {
@@ -156,27 +157,25 @@ func (w *waiter) queue() error {
 	}
 }
 
-// pass releases the first hold. It measures the handoffs until the queue is empty or the time
-// limit has passed.
+// slowHandoff is how much each waiter adds to the timeout of a round.
+const slowHandoff = 100 * time.Millisecond
+
+// pass releases the first hold, and measures the handoffs until the time limit has passed. It
+// returns only when the queue is empty. A client that left earlier could still get the lock,
+// and a server of --connect would then keep it held.
 func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	var (
 		mu       sync.Mutex
 		released atomic.Int64 // when the holder sent its UNLOCK
-		over     atomic.Bool  // whether the time limit has passed
 	)
 	began := time.Now()
+	deadline := began.Add(limit + replyTime + time.Duration(len(r.waiters))*slowHandoff)
 	for _, w := range r.waiters {
-		if err := w.SetReadDeadline(began.Add(limit + replyTime)); err != nil {
+		if err := w.SetReadDeadline(deadline); err != nil {
 			return err
 		}
 	}
-	defer time.AfterFunc(limit, func() {
-		over.Store(true)
-		for _, w := range r.waiters {
-			_ = w.SetReadDeadline(time.Unix(1, 0))
-		}
-	}).Stop()
-	err := each(ctx, len(r.waiters)+1, len(r.waiters)+1, func(ctx context.Context, i int) error {
+	return each(ctx, len(r.waiters)+1, len(r.waiters)+1, func(ctx context.Context, i int) error {
 		if i == len(r.waiters) {
 			// This call starts last, when the waiters already read or are about to.
 			released.Store(int64(time.Since(began)))
@@ -184,29 +183,23 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 		}
 		w := r.waiters[i]
 		defer context.AfterFunc(ctx, func() { _ = w.Close() })()
-		err := w.answer(&w.lock)
-		now := time.Since(began)
-		if over.Load() {
-			return nil
-		}
-		if err != nil {
+		if err := w.answer(&w.lock); err != nil {
 			return fmt.Errorf("wait for the lock: %w", err)
 		}
+		now := time.Since(began)
 		mu.Lock()
-		r.handoffs = append(r.handoffs, now-time.Duration(released.Load()))
-		r.order = append(r.order, w)
-		r.passing = now
+		if now <= limit {
+			r.handoffs = append(r.handoffs, now-time.Duration(released.Load()))
+			r.order = append(r.order, w)
+		}
+		r.passing = min(now, limit)
 		mu.Unlock()
 		released.Store(int64(time.Since(began)))
-		if err := w.ask(&w.unlock); err != nil && !over.Load() {
+		if err := w.ask(&w.unlock); err != nil {
 			return fmt.Errorf("unlock: %w", err)
 		}
 		return nil
 	})
-	if over.Load() {
-		r.passing = limit
-	}
-	return err
 }
 
 // swaps counts the clients that were overtaken. The argument has the clients in the order of

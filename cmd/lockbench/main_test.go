@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/systest/farm"
 )
 
 // bin is a directory with the programs lockbench, lockerd and lockersh.
@@ -166,6 +168,27 @@ func TestEachMeasurementRuns(t *testing.T) {
 			}
 			wantAboveZero(t, out, c.want...)
 		})
+	}
+}
+
+// The time is over long before the lock has passed through the queue.
+func TestHandoffLeavesTheLockFree(t *testing.T) {
+	f, err := farm.New(t.Context(), farm.Options{Servers: 1, Binary: filepath.Join(bin, "lockerd")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	server := port{addr: f.Nodes[0].Client()}
+	for proto := 1; proto <= 2; proto++ {
+		if code, _, errs := lockbench(t, "handoff", "--connect", server.addr, "--waiters", "100", "--for", "1ms", "--proto", fmt.Sprint(proto)); code != 0 {
+			t.Fatalf("proto %d: exit %d, want 0: %s", proto, code, errs)
+		}
+		next := newOwner("next", "bench")
+		next.lock.Block = false
+		d := dialerFor(0, 1, server)
+		if err := errors.Join(d.once(t.Context(), &next.lock), d.once(t.Context(), &next.unlock)); err != nil {
+			t.Fatalf("proto %d: got %v, want a free lock", proto, err)
+		}
 	}
 }
 
