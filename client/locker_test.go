@@ -243,7 +243,7 @@ func TestRequestToALostServerIsWithdrawn(t *testing.T) {
 	})
 	for name, o := range map[string]Options{
 		"all tries failed":  {ConnectTries: 1},
-		"timeout":           {ConnectTries: 1000, WaitLimit: 200 * time.Millisecond},
+		"timeout":           {ConnectTries: 1000, WaitLimit: time.Second},
 		"shared request id": {ConnectTries: 1, Request: [16]byte{1}},
 	} {
 		a.setDown(false)
@@ -641,7 +641,9 @@ func TestInvalidGrantIsAnError(t *testing.T) {
 					return false
 				}
 				_, _ = io.WriteString(w, tc.answer)
-				go func() { time.Sleep(20 * time.Millisecond); f.cut() }()
+				if tc.want == ErrNoServer { // in the other cases, an early cut would change the error
+					go func() { time.Sleep(20 * time.Millisecond); f.cut() }()
+				}
 				return true
 			})
 			l := newLocker(t, Options{Locks: []string{"x"}, User: "me"}, f)
@@ -742,7 +744,7 @@ func TestClientReportsADeadOwnerOnItsHost(t *testing.T) {
 			}
 			return false
 		})
-		l := newLocker(t, Options{Locks: []string{"x"}, Autounlock: true, WaitLimit: 300 * time.Millisecond}, f)
+		l := newLocker(t, Options{Locks: []string{"x"}, Autounlock: true, WaitLimit: time.Second}, f)
 		_ = l.Lock(t.Context())
 		q := f.requests(transport.VerbDeadPID)
 		if len(q) != 1 || q[0].DeadHost != FQDN() || q[0].DeadPID != pid {

@@ -7,7 +7,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -63,6 +65,7 @@ func playReuse() error {
 		return err
 	}
 	ownProc = func() bool { return true } // the cached answer was for the old /proc
+	startSpareThreads()
 	first, err := startPID100()
 	if err != nil {
 		return err
@@ -181,13 +184,30 @@ func serveInNamespace() (func(question string) (string, error), error) {
 	}, nil
 }
 
+// startSpareThreads leaves idle threads for Go's runtime. Threads and processes share their
+// numbers, so a thread that started during startPID100 could take the number 100 and keep it.
+func startSpareThreads() {
+	const spare = 16
+	var started, done sync.WaitGroup
+	started.Add(spare)
+	for range spare {
+		done.Go(func() {
+			runtime.LockOSThread()
+			defer runtime.UnlockOSThread()
+			started.Done()
+			started.Wait()
+		})
+	}
+	done.Wait()
+}
+
 // startPID100 starts a process with the pid 100.
 func startPID100() (*exec.Cmd, error) {
 	for range 20 {
+		cmd := exec.Command("sleep", "1000")
 		if err := os.WriteFile("/proc/sys/kernel/ns_last_pid", []byte("99"), 0o644); err != nil {
 			return nil, err
 		}
-		cmd := exec.Command("sleep", "1000")
 		if err := cmd.Start(); err != nil {
 			return nil, err
 		}

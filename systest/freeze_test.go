@@ -355,9 +355,10 @@ func state(pid string) string {
 	return rest[:1]
 }
 
-// show returns a shell command that prints the states of processes.
+// show returns a shell command that prints the states of processes. It prints S for R, because a
+// process that was just thawed may still wait for a processor.
 func show(pids ...string) string {
-	return "for p in " + strings.Join(pids, " ") + "; do sed 's/.*) \\(.\\).*/\\1/' /proc/$p/stat; done"
+	return "for p in " + strings.Join(pids, " ") + "; do sed 's/.*) \\(.\\).*/\\1/; s/R/S/' /proc/$p/stat; done"
 }
 
 func (s *site) processes() {

@@ -161,7 +161,7 @@ func (s *cutHost) await(t *testing.T, at *farm.Node) {
 // and sometimes the agent. A lock must stay held while its holder lives, and must be granted to
 // the next client after the death.
 func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
-	const crowd, rounds = 10, 10
+	const crowd, rounds, leastKills = 10, 10, 3
 	f := start(t, farm.Options{Servers: 3, Agents: 1, Named: farm.CanName()})
 	agent := f.Nodes[3]
 	var survivors []*process
@@ -175,9 +175,15 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	// The last round waits for some leaders to die, because holders may die faster than leaders.
+	lastRound, beginLastRound := context.WithCancel(ctx)
+	defer beginLastRound()
 	for i := range crowd {
 		wg.Go(func() {
 			for j := range rounds {
+				if j == rounds-1 {
+					<-lastRound.Done()
+				}
 				if err := m.killHolder(ctx, i*rounds+j); err != nil {
 					cancel(fmt.Errorf("holder %d: %w", i*rounds+j, err))
 					return
@@ -187,6 +193,9 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	}
 	kills := 0
 	for ; m.count() < crowd*rounds && ctx.Err() == nil; kills++ {
+		if kills == leastKills-1 {
+			beginLastRound()
+		}
 		victims := []*farm.Node{leader(t, f)}
 		if kills%3 == 1 {
 			victims = append(victims, agent)
@@ -204,8 +213,8 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	must(t, context.Cause(ctx))
 	t.Logf("%d holders and %d leaders killed; the time from death to grant was %v in the median, and %v at most",
 		m.count(), kills, m.took[len(m.took)/2], m.took[len(m.took)-1])
-	if kills < 3 {
-		t.Errorf("%d leaders were killed, want at least 3", kills)
+	if kills < leastKills {
+		t.Errorf("%d leaders were killed, want at least %d", kills, leastKills)
 	}
 	for i, p := range survivors {
 		heldBy(t, f.Nodes[(i+1)%len(f.Nodes)].Client(), fmt.Sprint("survivor", i), fmt.Sprint("survivor", i))

@@ -51,7 +51,7 @@ const (
 	isUp         = `: >up; `                                                              // the job is ready
 	untilFinish  = `while [ ! -e finish ]; do sleep 0.01; done; `                         // wait until the test creates the file "finish"
 	countsSignal = `exec 2>/dev/null; n=0; trap 'n=$((n+1))' %s; : >up; ` + untilFinish + // print how often a signal arrived
-		`sleep 0.1; echo $n`
+		`while [ $n = 0 ]; do sleep 0.01; done; sleep 0.1; echo $n`
 	sleeps = `sleep 77 & : >up; wait; echo "not ended"`
 )
 

@@ -157,7 +157,11 @@ func TestServerDropsInvalidClients(t *testing.T) {
 		{"line that is too long", []string{"ckpt PIPE /" + strings.Repeat("x", maxLine)}, nil, "said \"failed"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			j := startRole(t, Options{Patience: 300 * time.Millisecond}, 0, "connects", c.lines...)
+			o := Options{Patience: time.Hour}
+			if os.IsTimeout(c.want) {
+				o.Patience = time.Second
+			}
+			j := startRole(t, o, 0, "connects", c.lines...)
 			e := j.event(t)
 			if e.Err == nil || c.want != nil && !errors.Is(e.Err, c.want) {
 				t.Errorf("got the event's error %v, want %v", e.Err, c.want)
