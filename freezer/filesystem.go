@@ -148,12 +148,14 @@ func ThawFS(ctx context.Context, mount string) error {
 	}
 	defer f.close()
 	ours, err := f.endGuards(ctx)
-	if err != nil {
+	if err != nil || ours {
+		// The guard's freeze is over. A second FITHAW could end the freeze of a device-mapper
+		// snapshot, which shares a counter with FIFREEZE (fs_bdev_freeze in fs/super.c).
 		return err
 	}
 	err = f.ioctl(fithaw)
 	if errors.Is(err, unix.EINVAL) {
-		if err = nil; !ours && !f.frozenByKernel() {
+		if err = nil; !f.frozenByKernel() {
 			err = fmt.Errorf("%s: %w", OneLine(mount), ErrNotFrozen)
 		}
 	}
