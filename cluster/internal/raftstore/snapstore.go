@@ -132,27 +132,19 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// checkAccess returns an error if the kernel refuses to open a snapshot that is newer than the
-// index start, for example because root owns it. Raft skips such a snapshot (getSnapshots in
-// its file_snapshot.go). The log would then look damaged, or the server would start without
-// entries that it has confirmed.
-func (c *checkedSnapshots) checkAccess(start uint64) error {
-	found, err := os.ReadDir(c.dir)
-	if err != nil {
-		return err
-	}
+// unlistedAfter returns the kernel's error if the metadata of a snapshot with a higher index
+// cannot be read, for example because root owns them. List leaves out such a snapshot without an
+// error (getSnapshots in Raft's file_snapshot.go), so an intact log seems to have a gap.
+func (c *checkedSnapshots) unlistedAfter(index uint64) error {
+	found, _ := os.ReadDir(c.dir) // List has reported this error
 	for _, d := range found {
-		var term, index uint64
-		_, err := fmt.Sscanf(d.Name(), "%d-%d-", &term, &index)
-		if err != nil || index <= start || !d.IsDir() || strings.HasSuffix(d.Name(), ".tmp") {
+		var term, last uint64
+		_, err := fmt.Sscanf(d.Name(), "%d-%d-", &term, &last)
+		if err != nil || last <= index || !d.IsDir() || strings.HasSuffix(d.Name(), ".tmp") {
 			continue
 		}
-		for _, name := range []string{metaFile, stateFile} {
-			if f, err := os.Open(filepath.Join(c.dir, d.Name(), name)); err == nil {
-				_ = f.Close()
-			} else if isHostError(err) {
-				return err
-			}
+		if _, err := os.ReadFile(filepath.Join(c.dir, d.Name(), metaFile)); isHostError(err) {
+			return err
 		}
 	}
 	return nil

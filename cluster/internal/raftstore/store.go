@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -139,15 +140,12 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (raft.SnapshotSt
 	snaps := &checkedSnapshots{files, filepath.Join(o.Dir, snapshotDir)}
 	snaps.discard("*") // left by a process that ended while it wrote a snapshot
 	start, damaged, err := startIndex(snaps)
-	if err := snaps.checkAccess(start); err != nil {
-		return nil, fmt.Errorf("open snapshots: %w (lockerd must be able to read all files in %s)", err, snaps.dir)
-	}
 	if err != nil {
 		return nil, unreadable("snapshots", snaps.dir, err)
 	}
 	if err := spans.checkComplete(start); err != nil {
-		if damaged != nil {
-			return nil, unreadable("snapshots", snaps.dir, damaged)
+		if cause := cmp.Or(snaps.unlistedAfter(start), damaged); cause != nil {
+			return nil, unreadable("snapshots", snaps.dir, cause)
 		}
 		return nil, Damaged(logPath, err)
 	}
