@@ -175,14 +175,18 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	defer cancel(nil)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	// The last round waits for some leaders to die, because holders may die faster than leaders.
-	lastRound, beginLastRound := context.WithCancel(ctx)
-	defer beginLastRound()
+	// Holders may die faster than leaders, so each of the first kills has its share of the rounds.
+	var begun [leastKills]chan struct{}
+	for i := range begun {
+		begun[i] = make(chan struct{})
+	}
 	for i := range crowd {
 		wg.Go(func() {
 			for j := range rounds {
-				if j == rounds-1 {
-					<-lastRound.Done()
+				select {
+				case <-begun[j*leastKills/rounds]:
+				case <-ctx.Done():
+					return
 				}
 				if err := m.killHolder(ctx, i*rounds+j); err != nil {
 					cancel(fmt.Errorf("holder %d: %w", i*rounds+j, err))
@@ -193,8 +197,8 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	}
 	kills := 0
 	for ; m.count() < crowd*rounds && ctx.Err() == nil; kills++ {
-		if kills == leastKills-1 {
-			beginLastRound()
+		if kills < leastKills {
+			close(begun[kills])
 		}
 		victims := []*farm.Node{leader(t, f)}
 		if kills%3 == 1 {
@@ -213,9 +217,6 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	must(t, context.Cause(ctx))
 	t.Logf("%d holders and %d leaders killed; the time from death to grant was %v in the median, and %v at most",
 		m.count(), kills, m.took[len(m.took)/2], m.took[len(m.took)-1])
-	if kills < leastKills {
-		t.Errorf("%d leaders were killed, want at least %d", kills, leastKills)
-	}
 	for i, p := range survivors {
 		heldBy(t, f.Nodes[(i+1)%len(f.Nodes)].Client(), fmt.Sprint("survivor", i), fmt.Sprint("survivor", i))
 		p.kill()
