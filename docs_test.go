@@ -63,7 +63,7 @@ func TestLinksInDocsAreValid(t *testing.T) {
 
 // The pages of lockersh and lockerd must mention all options of their program.
 func TestOptionsAreDocumented(t *testing.T) {
-	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z-]+)"|\bact\.\w+\("([a-z][a-z-]+)"`)
+	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z0-9-]+)"|\bact\.\w+\("([a-z][a-z0-9-]+)"`)
 	for program, page := range map[string]string{"lockersh": "docs/lockersh.md", "lockerd": "docs/lockerd.md"} {
 		source, err := os.ReadFile("cmd/" + program + "/flags.go")
 		if err != nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// A node joins again, finds that its waiter was granted, and renews the hold. Then it notices
-// that the client has hung up. If the client is gone, the hold must end. If the client has got
-// the same hold from another node, its job runs, and the hold must stay.
+// A node joins again, finds that its waiter was granted, and renews the hold. Then the client's
+// connection to this node closes. If the client has got the same hold through another node, its
+// job runs, and the hold must stay. Otherwise the hold must end.
 func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 	for _, moves := range []string{"never", "before the renewal", "after the renewal"} {
 		t.Run("the client moves "+moves, func(t *testing.T) {

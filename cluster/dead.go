@@ -13,10 +13,10 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Dead handles a client's report that a process has ended. If a server runs on the host of that
-// process, that server checks the report. If only an agent runs there, Dead does not end the
-// hold: the agent reports the death itself. On a host without a node, Dead believes the report,
-// like the server of IPC::Locker.
+// Dead handles a client's report that a process has ended. If a node runs on the host of that
+// process, the first such node by name decides. A server checks the report. For an agent, Dead
+// leaves the hold alone: the agent reports the death itself. On a host without a node, Dead
+// believes the report, like the server of IPC::Locker.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {
@@ -72,7 +72,7 @@ func (n *Node) pass(ctx context.Context, m gossip.Member, p fsm.Process) error {
 	l := n.links[m.ID]
 	n.mu.Unlock()
 	if l == nil {
-		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is disconnected", p.PID, m.Name)
+		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is an agent, or disconnected", p.PID, m.Name)
 	}
 	_, err := l.ask(ctx, peerwire.AskDead, mustJSON(p))
 	return err

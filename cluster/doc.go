@@ -6,7 +6,7 @@
 // A client on this node asks for a lock. Its request goes to the leader and into the log, and
 // the grant comes back. File names are relative to this folder. The lock table is in ../fsm.
 //
-//  1. internal/clientport: session.serve (session.go) reads and parses the client's request.
+//  1. internal/clientport: session.serve (session.go) reads the request with a transport.Reader.
 //     session.execute (verbs.go) passes it to session.lock (lock.go). That calls the node
 //     through the interface clientport.Node, which nodeForSessions (session_node.go)
 //     implements.
@@ -21,18 +21,18 @@
 //     makes one log entry of all queued commands, and gives it to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
-//     (../fsm/acquire.go) then grants the lock, or queues the request.
+//     (../fsm/acquire.go) then queues the request, or calls Machine.grant (../fsm/grant.go).
 //  7. leaderterm.go: inFlight.answer passes the result on. If this node leads, it goes to the
-//     callback in ownTerm.send. Otherwise it goes over the connection to link.handle. Both call
-//     pendingRequests.answer, and Node.submit returns the result to session.lock.
+//     callback in ownTerm.send. Otherwise the callback in peer.submit sends it to link.handle. Both
+//     call pendingRequests.answer, and Node.submit returns the result to session.lock.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
-// A queued request is granted by a later entry, for example by the entry with a release. Then
-// Node.entryApplied (raftnode.go) gets the event on the leader, and peers.push sends it to the
-// client's node. There pendingRequests.deliver (claim.go) finds the Claim, and calls
-// session.notify (session.go). That wakes session.await (lock.go), which writes the grant to the
-// client. If the client's node is a server, its own log brings the same event a moment later; the
-// first one counts.
+// Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one
+// with a release. The replica's hook Applied calls Node.entryApplied (raftnode.go) with the event.
+// On the leader, peers.push sends it to the client's node. There pendingRequests.deliver (claim.go)
+// finds the Claim, and calls session.notify (session.go). That wakes session.await (lock.go), which
+// writes the grant to the client. If the client's node is a server, its own log brings the same
+// event a moment later; the first one counts.
 //
 // When the leader changes, pendingRequests.setRoute sends every unanswered command to the new
 // one. The table remembers its answers, so a command takes effect once, however often it
@@ -47,25 +47,25 @@
 //
 // # When a holder dies
 //
-// A hold with autounlock ends with the process that has it. Package liveness watches the
-// processes of this host that have such holds or wait for locks. It learns of them from the
-// table's events, and of their ends from a pidprobe.Watcher. For a host without a node, the
-// leader asks that host's pidstatd instead (internal/polls).
+// A client can ask for autounlock: the hold then ends with a process that the client names. Package
+// liveness watches such processes of this host. It learns of them from the table's events, and of
+// their ends from a pidprobe.Watcher. For a host without a node, the leader asks pidstatd, a small
+// daemon on that host (internal/polls). If a whole host is down, its holds stay until their lease or
+// time limit ends (Machine.expire), or until its node returns: see ../docs/guarantees.md.
 //
-// A command can outlive the process that took the lock for it, or leave descendants behind.
-// For this case a client can open a second connection to the node, the anchor. The command and
-// its descendants inherit the anchor. The hold lasts until the last of them has closed the
-// anchor or ended (see anchor.go).
+// A command can outlive the process that took the lock for it, or leave descendants behind. So a
+// client can open a second connection to the node, the anchor (anchor.go), which the command and its
+// descendants inherit. The hold lasts until the last of them has closed the anchor or ended.
 //
 //  1. internal/liveness/liveness.go: when a process has ended, Watch.died and Watch.report make
 //     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes.
-//  2. processes.go: the function Report in Node.openLiveness submits the report like a client's
+//  2. processes.go: the callback Report in Node.openLiveness submits the report like a client's
 //     command, and also spreads it by gossip. Gossip may reach the leader when this node
 //     cannot. After an election, it may reach the new leader first. The leader's node then
-//     proposes the report (see Heard in gossip.go).
-//  3. ../fsm/release.go: Machine.processGone ends the holds in the table. The next waiters get the
-//     locks. Only a job that dies during its restart from a checkpoint keeps its hold.
+//     proposes the report (the callback Heard in Node.openGossip, gossip.go).
+//  3. ../fsm/release.go: Machine.processGone ends the holds, and the next waiters get the locks. There
+//     is one exception: if a job dies while it restarts from a checkpoint, its hold is suspended again.
 //
 // # Where things are
 //
@@ -90,13 +90,13 @@
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
-//	internal/clientport, adminhttp     the ports for clients and for people; console has the pages
-//	internal/liveness, polls           which processes hold locks, and whether they live
+//	internal/{clientport,adminhttp}    the ports for clients and people; internal/console has the pages
+//	internal/{liveness,polls}          which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order
-//	internal/raftstore, raftnet        Raft's disk and connections
+//	internal/{raftstore,raftnet}       Raft's disk and connections
 //	internal/readindex                 the index that a linearizable read waits for
 //	internal/datadir                   who the node is, and other small files on its disk
-//	internal/gossip, feed, view        memberlist, events, the table as JSON
+//	internal/{gossip,feed,view}        memberlist, events, the table as JSON
 //
 // # What must hold
 //
@@ -115,7 +115,7 @@
 //     have applied later entries, and may have answered a client from them.
 //   - The leader only proposes. The log decides what happens.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
-//     anchor open.
+//     anchor open. Only for a host without a node, Node.Dead believes a client's report.
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server

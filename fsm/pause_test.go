@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// recoveredTableWithPauses returns a table that still settles, with a pause of each scope and a
-// waiter of the drained host.
+// recoveredTableWithPauses returns a recovered table whose settle time has not passed yet. It has
+// one pause of each scope, and a waiter on the drained host.
 func recoveredTableWithPauses(t testing.TB) *Machine {
 	t.Helper()
 	m := tableWithRevokedTokens(t)

@@ -26,8 +26,8 @@ func (m *Machine) NextDeadline() (Millis, bool) {
 
 // Status answers IPC::Locker's STATUS. If the owner holds one of the locks: Granted, with the
 // first such lock and its fence. Else Busy, with the owner of the first lock that is held.
-// Else Done. A suspended hold counts as held. Otherwise, old clients would believe that their
-// UNLOCK has released it.
+// Else Done. A suspended hold counts as held, so that an old client does not believe that its
+// UNLOCK has released the hold.
 func (m *Machine) Status(owner string, locks []string) Result {
 	var busy string
 	held := false
@@ -134,7 +134,8 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 	}
 }
 
-// PassedOver reports whether a waiter is set aside.
+// PassedOver reports whether grants skip a waiter, because its node is disconnected or its host
+// is drained.
 func (m *Machine) PassedOver(w *Wait) bool { return m.belongsAside(w) }
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.
@@ -179,7 +180,7 @@ type Counts struct {
 	Ended  OrdersEnded
 	Fence  Fence  // the last one given out
 	Ticket Ticket // the last one given out
-	Floor  uint64 // fences and tickets have continued from this number: see [Machine.Recover]
+	Floor  uint64 // fences and tickets given out since the last [Machine.Recover] are above this number
 }
 
 // Counts returns the sizes of the table.

@@ -4,7 +4,7 @@ package api
 type Locks struct {
 	Holds   []Hold   `json:"holds"`
 	Waiters []Waiter `json:"waiters"`
-	Paused  *Pauses  `json:"paused,omitempty"` // what may keep these locks from being granted
+	Paused  *Pauses  `json:"paused,omitempty"` // the pauses that may apply to these locks, and the remaining settle time
 }
 
 // Hold is one grant of one or more locks. Its times, and those of a Suspension and a Waiter,
@@ -26,12 +26,12 @@ type Hold struct {
 	Suspended  *Suspension `json:"suspended,omitempty"` // set while the job is on disk; the lock is kept for the job
 }
 
-// Suspension describes why a hold has no process.
+// Suspension says who suspended a hold, when, and where the job's checkpoint is.
 type Suspension struct {
 	By      string `json:"by"`
 	Ago     int64  `json:"ms_ago"`
 	Context string `json:"context,omitempty"` // path of the job's checkpoint file
-	Ending  bool   `json:"ending,omitempty"`  // the job may still run; false once it has ended
+	Ending  bool   `json:"ending,omitempty"`  // true until the cluster knows that all processes of the saved job have ended
 }
 
 // Waiter is a queued request.

@@ -19,10 +19,10 @@ const usage = `cr_restart - start processes again from a checkpoint file
 
 Usage: cr_restart [OPTION]... [FILE]
 
-Restarts processes that cr_checkpoint has saved. cr_restart becomes the parent of the
-eldest process, and waits for its end. Then cr_restart ends in the same way: with the
-same exit status, or by the same signal (128+n after signal n if cr_restart is the
-first process of a container).
+Restarts processes that cr_checkpoint has saved. All of them descend from one, the
+eldest process. cr_restart waits until that process ends, and then ends in the same way:
+with the same exit status, or by the same signal (128+n after signal n if cr_restart is
+the first process of a container).
 
 Examples:
   cr_restart context.4711
@@ -37,8 +37,11 @@ Options:
 
 const usageEnd = `
 If options exclude each other, the last one counts. But it is an error to give two of
-FILE, --file and --fd. OLDPATH is the canonical path of a file or directory. If several
-relocations match a path, the first one counts. In both paths, write \= for = and \\ for \.
+FILE, --file and --fd.
+
+In --relocate OLDPATH=NEWPATH, OLDPATH is the absolute path of a file or directory, without
+., .. or //. If several relocations match a path, the first one counts. In OLDPATH and
+NEWPATH, write \= for = and \\ for \.
 
 The options --run-on-... set hooks. A hook is a command for /bin/sh. If a hook fails,
 cr_restart ends with the hook's exit status. It then prints no error message, and does
@@ -104,7 +107,7 @@ func flags(o *options) *pflag.FlagSet {
 
 	omit := func(v checkpoint.Omit) func() { return func() { o.omit = v } }
 	act.Alone("omit-maybe", "", "leave cr_restart out of a later checkpoint if it would be the eldest process of that checkpoint (default)", omit(checkpoint.OmitMaybe))
-	act.Alone("omit-always", "", "leave cr_restart out of later checkpoints; a checkpoint in which it is not the eldest process fails", omit(checkpoint.OmitAlways))
+	act.Alone("omit-always", "", "like --omit-maybe, but refuse a later checkpoint that would include cr_restart below its eldest process", omit(checkpoint.OmitAlways))
 	act.Alone("omit-never", "", "never leave cr_restart out of later checkpoints", omit(checkpoint.OmitNever))
 
 	hook := func(classes ...checkpoint.Class) func(string) error {

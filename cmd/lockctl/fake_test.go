@@ -261,7 +261,7 @@ func TestThawOfAnEndedOrderIsAnError(t *testing.T) {
 		{closed("thawed", "", asked), "freezing", true, "order 5 was not frozen yet"},
 		{closed("thawed", "", asked), "", false, "order 5 was not frozen yet"},
 		{closed("thawed", "", []api.OrderNode{{Node: "n1", Cause: "guard"}}), api.OrderFrozen, true, "order 5: n1 had thawed by itself: guard"},
-		{order{OrderInfo: api.OrderInfo{ID: 5, State: api.OrderThawing, Reason: "thawed", Nodes: asked}}, api.OrderFrozen, true, "perhaps: order 5: some nodes have not reported yet whether they stayed frozen until this request"},
+		{order{OrderInfo: api.OrderInfo{ID: 5, State: api.OrderThawing, Reason: "thawed", Nodes: asked}}, api.OrderFrozen, true, "order 5 may have thawed too early: some nodes have not reported yet whether they stayed frozen until this request"},
 	} {
 		err := c.o.frozenUntilRequest(c.before, c.byID)
 		if c.want == "" && err != nil || c.want != "" && (!errors.Is(err, errThawed) || !strings.HasSuffix(err.Error(), c.want)) {

@@ -116,7 +116,7 @@ func (o *order) frozenUntilRequest(before string, byID bool) error {
 	case before != api.OrderFrozen:
 		return fmt.Errorf("%w: order %d was not frozen yet", errThawed, o.ID)
 	case o.State != api.OrderClosed:
-		return fmt.Errorf("%w, perhaps: order %d: some nodes have not reported yet whether they stayed frozen until this request", errThawed, o.ID)
+		return fmt.Errorf("order %d may have %w: some nodes have not reported yet whether they stayed frozen until this request", o.ID, errThawed)
 	}
 	return o.frozenUntilThaw()
 }
@@ -143,8 +143,8 @@ type orderStream struct {
 	cancel context.CancelCauseFunc
 }
 
-// openOrder sends an order and returns the stream of its states. Closing the stream ends an
-// attached order.
+// openOrder sends an order and returns the stream of its states. If req.Attached is set, closing
+// the stream ends the order.
 func (p *program) openOrder(ctx context.Context, req api.OrderRequest, w *waiting) (*orderStream, error) {
 	s := &orderStream{orders: make(chan order)}
 	ctx, s.cancel = context.WithCancelCause(ctx)

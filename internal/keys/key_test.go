@@ -67,7 +67,8 @@ func TestDerivedKeysHaveOnlyTheirOwnRights(t *testing.T) {
 		if _, err := k.Sign(Admin, "ann", time.Now()); err == nil {
 			t.Errorf("%v has signed a token", k)
 		}
-		// The owner of a lower key can sign whatever it likes with its own authority.
+		// The owner of a lower key can derive a CA from its own secret, and sign a certificate that
+		// names a higher role. That certificate must get no role.
 		forger := k
 		forger.role, forger.public[k.role+1] = k.role+1, nil
 		forger = newKey(forger.role, forger.secret, forger.public)

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	frameData = 'd' // number, bytes
-	frameEnd  = 'e' // number: the sender has closed the stream, or its side of it
+	frameData = 'd' // payload: the stream's number, and bytes of the stream
+	frameEnd  = 'e' // payload: the stream's number. The sender sends no more on this stream
 
 	maxPart   = 32 << 10  // bytes of a stream in one frame
 	maxUnsent = 256 << 10 // bytes that wait to be written; then Write waits

@@ -21,7 +21,7 @@ import (
 type Config struct {
 	// MaxClients is the largest number of connections and streams together. Further clients
 	// get an error, and the server closes their connections. The limit on open files may allow
-	// fewer connections. It does not limit streams, because they need no file.
+	// fewer connections. Streams need no file, so only MaxClients limits them.
 	MaxClients int
 
 	// Idle is how long a connection may go without a complete request before the server ends

@@ -108,7 +108,7 @@ func ForAgent(dir string, log hclog.Logger) *Identity {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		} else if err == nil && json.Unmarshal(b, &before) != nil {
-			log.Warn("the file with the earlier boots of this host is damaged, and is replaced: if the host has rebooted since its last start, locks of processes from before may stay held; lockctl locks shows them, and lockctl break ends them", "file", path)
+			log.Warn("replacing the damaged file that lists this host's earlier boots. If the host has rebooted since this node last ran, locks taken before the reboot may stay held: find them with lockctl locks, and end them with lockctl break", "file", path)
 			before = Identity{}
 		}
 	}

@@ -18,7 +18,8 @@ const (
 )
 
 // Commands returns the beginnings of the command lines of processes, with blanks between the
-// words. A line is "" if its process is not of this place, or has ended.
+// words. A line is "" if its process has ended, or is not in this node's pid namespace and boot
+// (see [Place.Counts]). Lines after the first maxCommands are "", too.
 func (p Place) Commands(list []fsm.Process) []string {
 	lines := make([]string, len(list))
 	for i, q := range list[:min(len(list), maxCommands)] {
