@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -30,6 +31,7 @@ type descendantFinder struct {
 	mark       string // a mark in the command's environment variable LOCKER_ID (see markName)
 	secondMark string // another mark; may be empty
 	file       string // a file of the command, as its link in /proc/PID/fd reads; may be empty
+	since      uint64 // no descendant has started before this time, in clock ticks since boot
 
 	mu     sync.Mutex
 	pidfds map[int]int // by pid: the pidfds of signalled processes that have not ended
@@ -91,36 +93,52 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			add(descendantsOf(k.root)...)
 		}
 	}
-	// Processes that were signalled may have lost the ties by which they were found.
-	for pid, fd := range k.pidfds {
-		if p, ok := readProcess(pid); ok && !exited(fd) {
-			add(p)
-			add(descendantsOf(pid)...)
-		} else if exited(fd) {
-			_ = unix.Close(fd)
-			delete(k.pidfds, pid)
+	// addTrees reads the process table once for all roots, because a job may have thousands.
+	addTrees := func(roots []process) {
+		var pids []int
+		for _, p := range roots {
+			pids = append(pids, p.pid)
+		}
+		if add(roots...); len(pids) > 0 {
+			add(descendantsOf(pids...)...)
 		}
 	}
+	addTrees(k.signalled())
+	checked := make(map[int]bool)
 	for fresh, passes := true, 0; fresh && passes < maxPasses; passes++ {
 		fresh = false
+		var tied []process
 		for _, pid := range processNumbers() {
-			if seen[pid] {
+			if seen[pid] || checked[pid] {
 				continue
 			}
-			fresh = true
+			fresh, checked[pid] = true, true
 			if k.hasTie(pid) {
 				if stop {
 					k.stop(pid)
 				}
 				if p, ok := readProcess(pid); ok {
-					add(p)
-					add(descendantsOf(pid)...)
+					tied = append(tied, p)
 				}
 			}
-			seen[pid] = true
 		}
+		addTrees(tied)
 	}
 	return found
+}
+
+// signalled lists the processes that were signalled and have not ended. They may have lost the
+// ties by which they were found.
+func (k *descendantFinder) signalled() (list []process) {
+	for pid, fd := range k.pidfds {
+		if p, ok := readProcess(pid); ok && !exited(fd) {
+			list = append(list, p)
+		} else if exited(fd) {
+			_ = unix.Close(fd)
+			delete(k.pidfds, pid)
+		}
+	}
+	return list
 }
 
 func (k *descendantFinder) hasTie(pid int) bool { return k.hasMark(pid) || k.hasFileOpen(pid) }
@@ -168,8 +186,13 @@ func (k *descendantFinder) hasMark(pid int) bool {
 	return false
 }
 
+// hasFileOpen makes a system call for each descriptor of a process, and a server may have a
+// million. So it skips processes that are too old to be descendants.
 func (k *descendantFinder) hasFileOpen(pid int) bool {
 	if k.file == "" {
+		return false
+	}
+	if s, err := procfs.Read(pid); err == nil && s.Start < k.since {
 		return false
 	}
 	dir := "/proc/" + strconv.Itoa(pid) + "/fd/"
@@ -191,6 +214,21 @@ func (k *descendantFinder) hasFileOpen(pid int) bool {
 func (k *descendantFinder) signal(s syscall.Signal) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	return k.signalLocked(s)
+}
+
+// killQuickly kills the processes that can be found without the search for the file. That
+// search may take longer than the rest of a lease.
+func (k *descendantFinder) killQuickly() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	file := k.file
+	k.file = ""
+	k.signalLocked(syscall.SIGKILL)
+	k.file = file
+}
+
+func (k *descendantFinder) signalLocked(s syscall.Signal) int {
 	found := k.findLocked(s == syscall.SIGKILL)
 	var fds []int
 	for _, p := range found {

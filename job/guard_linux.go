@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -49,6 +50,9 @@ func guardMain(sock int, id string) int {
 	}
 	alarm := os.NewFile(uintptr(timer), "timer")
 	k := &descendantFinder{fd: -1, mark: id, wrapper: -1}
+	if self, err := procfs.Read(os.Getpid()); err == nil {
+		k.since = self.Start // the guard starts before the command
+	}
 	k.findWrapper(sock)
 	over := make(chan bool, 2) // true after "done", and false if the command has to be killed
 	go func() {
@@ -60,6 +64,7 @@ func guardMain(sock int, id string) int {
 	if <-over {
 		return 0
 	}
+	k.killQuickly()
 	pause := killInterval // killed processes need some time to end
 	for until := time.Now().Add(killPatience); k.signal(syscall.SIGKILL) > 0; time.Sleep(pause) {
 		if time.Now().After(until) {

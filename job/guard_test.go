@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -372,5 +373,45 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 		if left := k.find(); len(left) > 0 {
 			t.Fatalf("the processes %v still run", left)
 		}
+	}
+}
+
+// The guard has only a tenth of a lease, and the descriptors of other processes may take longer to
+// read. Here a process has the file but no mark, so it shows whether its descriptors were read.
+func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	id, link := newID(), fileLink(w)
+	marked, withFile := exec.Command("sleep", "1000"), exec.Command("sleep", "1000")
+	marked.Env, withFile.ExtraFiles = []string{Mark(id)}, []*os.File{w}
+	for _, c := range []*exec.Cmd{marked, withFile} {
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+		defer func() {
+			_ = c.Process.Kill()
+			_ = c.Wait()
+		}()
+	}
+	_, _ = r.Close(), w.Close()
+	pid := withFile.Process.Pid
+	stat, err := procfs.Read(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	k := &descendantFinder{fd: -1, wrapper: -1, mark: id, file: link, since: stat.Start}
+	await(t, "the mark", func() bool { return k.hasMark(marked.Process.Pid) })
+	k.killQuickly()
+	await(t, "the end of the process with the mark", func() bool { return !running(marked.Process.Pid) })
+	if _, signalled := k.pidfds[pid]; signalled {
+		t.Error("the first round has searched for the file, want only parents and marks")
+	}
+	if !k.hasFileOpen(pid) {
+		t.Error("the file is not found in a process that is as old as the guard")
+	}
+	if k.since++; k.hasFileOpen(pid) {
+		t.Error("the file is found in a process that is older than the guard, want no search there")
 	}
 }

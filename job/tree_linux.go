@@ -3,6 +3,7 @@ package job
 import (
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -29,8 +30,8 @@ func signalDescendants(s syscall.Signal) int {
 	return len(all)
 }
 
-// descendantsOf lists the living descendants of a process, parents first.
-func descendantsOf(root int) []process {
+// descendantsOf lists the living descendants of some processes, parents first.
+func descendantsOf(roots ...int) []process {
 	children := make(map[int][]process)
 	for _, pid := range processNumbers() {
 		if p, ok := readProcess(pid); ok {
@@ -38,7 +39,7 @@ func descendantsOf(root int) []process {
 		}
 	}
 	var all []process
-	next := []int{root}
+	next := slices.Clone(roots)
 	for len(next) > 0 {
 		kids := children[next[0]]
 		// The table was not read at one instant, so reused numbers could make it
