@@ -3,6 +3,7 @@ package job
 import (
 	"bytes"
 	"io"
+	"maps"
 	"os"
 	"strconv"
 	"strings"
@@ -81,10 +82,14 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
+	// The search for the file may take longer than the rest of a lease. So it comes last, and
+	// is left out if the wrapper leads to all descendants.
+	searchFile := k.file != ""
 	if !exited(k.wrapper) {
 		seen[k.wrapperPID] = true
 		if all := descendantsOf(k.wrapperPID); !exited(k.wrapper) {
 			add(all...)
+			searchFile = false
 		}
 	}
 	if k.root > 0 && !exited(k.fd) {
@@ -104,27 +109,46 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 		}
 	}
 	addTrees(k.signalled())
-	checked := make(map[int]bool)
-	for fresh, passes := true, 0; fresh && passes < maxPasses; passes++ {
-		fresh = false
-		var tied []process
-		for _, pid := range processNumbers() {
-			if seen[pid] || checked[pid] {
-				continue
-			}
-			fresh, checked[pid] = true, true
-			if k.hasTie(pid) {
-				if stop {
-					k.stop(pid)
-				}
-				if p, ok := readProcess(pid); ok {
-					tied = append(tied, p)
-				}
+	ties := []func(pid int) bool{k.hasMark}
+	if searchFile {
+		ties = append(ties, k.hasTie)
+	}
+	for _, hasTie := range ties {
+		if stop && searchFile {
+			// Killing these now could end others, for example by a closed pipe, before their
+			// children are found.
+			for _, p := range found {
+				p.signal(syscall.SIGSTOP)
 			}
 		}
-		addTrees(tied)
+		checked := maps.Clone(seen)
+		for fresh, passes := true, 0; fresh && passes < maxPasses; passes++ {
+			var tied []process
+			tied, fresh = k.pass(checked, hasTie, stop)
+			addTrees(tied)
+		}
 	}
 	return found
+}
+
+// pass checks the processes that are not in checked yet, and adds them to it. It returns those
+// that have a tie, and whether there was any process to check.
+func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
+	for _, pid := range processNumbers() {
+		if checked[pid] {
+			continue
+		}
+		if fresh, checked[pid] = true, true; !hasTie(pid) {
+			continue
+		}
+		if stop {
+			k.stop(pid)
+		}
+		if p, ok := readProcess(pid); ok {
+			tied = append(tied, p)
+		}
+	}
+	return tied, fresh
 }
 
 // signalled lists the processes that were signalled and have not ended. They may have lost the
@@ -214,21 +238,6 @@ func (k *descendantFinder) hasFileOpen(pid int) bool {
 func (k *descendantFinder) signal(s syscall.Signal) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.signalLocked(s)
-}
-
-// killQuickly kills the processes that can be found without the search for the file. That
-// search may take longer than the rest of a lease.
-func (k *descendantFinder) killQuickly() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	file := k.file
-	k.file = ""
-	k.signalLocked(syscall.SIGKILL)
-	k.file = file
-}
-
-func (k *descendantFinder) signalLocked(s syscall.Signal) int {
 	found := k.findLocked(s == syscall.SIGKILL)
 	var fds []int
 	for _, p := range found {

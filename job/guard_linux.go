@@ -64,7 +64,6 @@ func guardMain(sock int, id string) int {
 	if <-over {
 		return 0
 	}
-	k.killQuickly()
 	pause := killInterval // killed processes need some time to end
 	for until := time.Now().Add(killPatience); k.signal(syscall.SIGKILL) > 0; time.Sleep(pause) {
 		if time.Now().After(until) {

@@ -377,16 +377,16 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 }
 
 // The guard has only a tenth of a lease, and the descriptors of other processes may take longer to
-// read. Here a process has the file but no mark, so it shows whether its descriptors were read.
+// read. Here a process has only the file, so it is found only if its descriptors are read.
 func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, link := newID(), fileLink(w)
-	marked, withFile := exec.Command("sleep", "1000"), exec.Command("sleep", "1000")
-	marked.Env, withFile.ExtraFiles = []string{Mark(id)}, []*os.File{w}
-	for _, c := range []*exec.Cmd{marked, withFile} {
+	link := fileLink(w)
+	wrapper, withFile := exec.Command("sleep", "1000"), exec.Command("sleep", "1000")
+	withFile.ExtraFiles = []*os.File{w}
+	for _, c := range []*exec.Cmd{wrapper, withFile} {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -396,22 +396,28 @@ func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 		}()
 	}
 	_, _ = r.Close(), w.Close()
-	pid := withFile.Process.Pid
-	stat, err := procfs.Read(pid)
+	stat, err := procfs.Read(withFile.Process.Pid)
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &descendantFinder{fd: -1, wrapper: -1, mark: id, file: link, since: stat.Start}
-	await(t, "the mark", func() bool { return k.hasMark(marked.Process.Pid) })
-	k.killQuickly()
-	await(t, "the end of the process with the mark", func() bool { return !running(marked.Process.Pid) })
-	if _, signalled := k.pidfds[pid]; signalled {
-		t.Error("the first round has searched for the file, want only parents and marks")
+	pidfd, err := unix.PidfdOpen(wrapper.Process.Pid, 0)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if !k.hasFileOpen(pid) {
-		t.Error("the file is not found in a process that is as old as the guard")
-	}
-	if k.since++; k.hasFileOpen(pid) {
-		t.Error("the file is found in a process that is older than the guard, want no search there")
+	defer unix.Close(pidfd)
+	for _, tc := range []struct {
+		name    string
+		wrapper int
+		since   uint64
+		want    bool
+	}{
+		{"as old as the guard", -1, stat.Start, true},
+		{"older than the guard", -1, stat.Start + 1, false},
+		{"the wrapper lives", pidfd, stat.Start, false},
+	} {
+		k := &descendantFinder{fd: -1, wrapper: tc.wrapper, wrapperPID: wrapper.Process.Pid, file: link, since: tc.since}
+		if got := slices.ContainsFunc(k.find(), func(p process) bool { return p.pid == withFile.Process.Pid }); got != tc.want {
+			t.Errorf("%s: the process was found: %v, want %v", tc.name, got, tc.want)
+		}
 	}
 }

@@ -30,7 +30,7 @@ func signalDescendants(s syscall.Signal) int {
 	return len(all)
 }
 
-// descendantsOf lists the living descendants of some processes, parents first.
+// descendantsOf lists the living descendants of some processes. For one root, parents come first.
 func descendantsOf(roots ...int) []process {
 	children := make(map[int][]process)
 	for _, pid := range processNumbers() {
