@@ -132,10 +132,10 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// unlistedAfter returns the kernel's error if the metadata of a snapshot with a higher index
-// cannot be read, for example because root owns them. List leaves out such a snapshot without an
-// error (getSnapshots in Raft's file_snapshot.go), so an intact log seems to have a gap.
-func (c *checkedSnapshots) unlistedAfter(index uint64) error {
+// checkAccess returns the kernel's error if a snapshot with a higher index cannot be read, for
+// example because root owns it. If the metadata cannot be read, List leaves the snapshot out
+// without an error (getSnapshots in Raft's file_snapshot.go).
+func (c *checkedSnapshots) checkAccess(index uint64) error {
 	found, _ := os.ReadDir(c.dir) // List has reported this error
 	for _, d := range found {
 		var term, last uint64
@@ -144,6 +144,11 @@ func (c *checkedSnapshots) unlistedAfter(index uint64) error {
 			continue
 		}
 		if _, err := os.ReadFile(filepath.Join(c.dir, d.Name(), metaFile)); isHostError(err) {
+			return err
+		}
+		if f, err := os.Open(filepath.Join(c.dir, d.Name(), stateFile)); err == nil {
+			_ = f.Close()
+		} else if isHostError(err) {
 			return err
 		}
 	}

@@ -144,10 +144,18 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (raft.SnapshotSt
 		return nil, unreadable("snapshots", snaps.dir, err)
 	}
 	if err := spans.checkComplete(start); err != nil {
-		if cause := cmp.Or(snaps.unlistedAfter(start), damaged); cause != nil {
+		if cause := cmp.Or(snaps.checkAccess(start), damaged); cause != nil {
 			return nil, unreadable("snapshots", snaps.dir, cause)
 		}
 		return nil, Damaged(logPath, err)
+	}
+	// A snapshot that ends after the log may have the last copy of its entries, if the other
+	// servers are lost.
+	if len(spans) > 0 {
+		start = max(start, spans[len(spans)-1].last)
+	}
+	if err := snaps.checkAccess(start); err != nil {
+		return nil, unreadable("snapshots", snaps.dir, err)
 	}
 	return snaps, nil
 }

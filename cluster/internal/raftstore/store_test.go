@@ -35,6 +35,7 @@ func TestSnapshotThatCannotBeOpenedIsNamed(t *testing.T) {
 		refused  bool
 	}{
 		{"the log follows it", 21, 25, 1, true},
+		{"the log ends before it", 5, 15, 1, true},
 		{"the log replaces it", 5, 25, 1, false},
 		{"a newer one replaces it", 21, 25, 0, false},
 	} {
