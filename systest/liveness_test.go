@@ -172,9 +172,9 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	}
 	m := deathTest{nodes: f.Nodes}
 	ctx, cancel := context.WithCancelCause(limited(t, 3*time.Minute))
-	defer cancel(nil)
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	defer cancel(nil)
 	// Holders may die faster than leaders, so each of the first kills has its share of the rounds.
 	var begun [leastKills]chan struct{}
 	for i := range begun {
