@@ -49,10 +49,14 @@ func TestAdoptRenewsAnOldLease(t *testing.T) {
 	f := newFake(t, 2, nil)
 	f.table.hold("x", "u")
 	for fence, want := range map[uint64]bool{1: true, 2: false} {
-		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, Lease: time.Minute, KeepOnClose: true},
+		before := len(f.requests(transport.VerbRenew))
+		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, Lease: time.Minute, HoldLimit: NoLimit, KeepOnClose: true},
 			Grant{Locks: []string{"x"}, Fence: fence, Since: bootTime() - time.Hour})
 		if err != nil {
 			t.Fatal(err)
+		}
+		if len(f.requests(transport.VerbRenew)) == before {
+			t.Error("Adopt has returned without a renewal")
 		}
 		if !want {
 			if loss := <-l.Lost(); loss.Cause != CauseUnknown {
