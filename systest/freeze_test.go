@@ -355,10 +355,9 @@ func state(pid string) string {
 	return rest[:1]
 }
 
-// show returns a shell command that prints the states of processes. It prints S for R, because a
-// process that was just thawed may still wait for a processor.
+// show returns a shell command that prints the states of processes.
 func show(pids ...string) string {
-	return "for p in " + strings.Join(pids, " ") + "; do sed 's/.*) \\(.\\).*/\\1/; s/R/S/' /proc/$p/stat; done"
+	return "for p in " + strings.Join(pids, " ") + "; do sed 's/.*) \\(.\\).*/\\1/' /proc/$p/stat; done"
 }
 
 func (s *site) processes() {
@@ -370,6 +369,13 @@ func (s *site) processes() {
 		{"--session", parent, "T\nT\nS\n"},
 		{"--pid", child + "," + other, "S\nT\nT\n"},
 	} {
+		// A process that was just started or thawed may still wait for a processor.
+		await(s.t, grantTime, "the processes to sleep", func() error {
+			if states := state(parent) + state(child) + state(other); states != "SSS" {
+				return fmt.Errorf("their states are %s", states)
+			}
+			return nil
+		})
 		code, out, errs := s.run("n2", "freeze", "--node", "n1", c.target, c.pid, "--", "sh", "-c", both+"; exit 7")
 		if code != 7 || out != c.want {
 			s.t.Errorf("%s: exit status %d, states %q, want 7 and %q: %s", c.target, code, out, c.want, errs)

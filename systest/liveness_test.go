@@ -217,6 +217,9 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	must(t, context.Cause(ctx))
 	t.Logf("%d holders and %d leaders killed; the time from death to grant was %v in the median, and %v at most",
 		m.count(), kills, m.took[len(m.took)/2], m.took[len(m.took)-1])
+	if kills < leastKills {
+		t.Errorf("%d leaders were killed, want at least %d", kills, leastKills)
+	}
 	for i, p := range survivors {
 		heldBy(t, f.Nodes[(i+1)%len(f.Nodes)].Client(), fmt.Sprint("survivor", i), fmt.Sprint("survivor", i))
 		p.kill()
