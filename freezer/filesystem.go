@@ -149,7 +149,7 @@ func ThawFS(ctx context.Context, mount string) error {
 	defer f.close()
 	ours, err := f.endGuards(ctx)
 	if err != nil || ours {
-		// The guard's freeze is over. A second FITHAW could end the freeze of a device-mapper
+		// After a guard's thaw, a second FITHAW could end the freeze of a device-mapper
 		// snapshot, which shares a counter with FIFREEZE (fs_bdev_freeze in fs/super.c).
 		return err
 	}

@@ -59,7 +59,8 @@ func (k *descendantFinder) find() []process {
 
 // findLocked does what find does, for a caller that has locked mu. If the parameter stop is
 // true, findLocked sends SIGSTOP to the processes that it can find only by a mark or a file.
-// So they cannot fork and exit before they are killed.
+// So they cannot fork and exit before they are killed. Before it searches for the file, it also
+// stops all other processes that it has found.
 func (k *descendantFinder) findLocked(stop bool) (found []process) {
 	for i := range searches {
 		if i > 0 {
@@ -104,7 +105,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 		for _, p := range roots {
 			pids = append(pids, p.pid)
 		}
-		if add(roots...); len(pids) > 0 {
+		add(roots...)
+		if len(pids) > 0 {
 			add(descendantsOf(pids...)...)
 		}
 	}
@@ -115,8 +117,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	}
 	for _, hasTie := range ties {
 		if stop && searchFile {
-			// Killing these now could end others, for example by a closed pipe, before their
-			// children are found.
+			// These processes must not work during the slow search. SIGKILL would be too early:
+			// a closed pipe could end a process that is the only tie to its children.
 			for _, p := range found {
 				p.signal(syscall.SIGSTOP)
 			}
@@ -138,7 +140,8 @@ func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool,
 		if checked[pid] {
 			continue
 		}
-		if fresh, checked[pid] = true, true; !hasTie(pid) {
+		fresh, checked[pid] = true, true
+		if !hasTie(pid) {
 			continue
 		}
 		if stop {
