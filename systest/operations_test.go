@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -292,6 +293,10 @@ func (o *operator) replaceCluster() {
 	o.awaitOutput("critical: no leader", "lockctl status")
 	command := o.next("recover from a lost majority")
 	o.expect(1, "(?s)Others +n[23], n[23]\n.*nothing was changed", "echo no | "+command)
+	damaged := filepath.Join(n1.DataDir(), "snapshots", "1-999999999-1") // a snapshot that has lost its files
+	must(o.t, os.Mkdir(damaged, 0o700))
+	o.expect(1, "(?s)snapshot .*1-999999999-1 is damaged.*Type yes", "echo no | "+command)
+	must(o.t, os.Remove(damaged))
 	o.expect(0, "Recovered", "echo yes | "+command)
 	o.service("recover from a lost majority", n1)
 	goesOn()

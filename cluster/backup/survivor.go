@@ -26,6 +26,10 @@ type Survivor struct {
 	Term   uint64       // of the last entry. Of several survivors, the one with the highest term, and then index, knows most
 	Others []string     // names of the other servers, or their addresses if the names are not known
 
+	// Skipped has the directories of damaged snapshots that end after Index. Table lacks their
+	// last changes.
+	Skipped []string
+
 	id    *datadir.Identity
 	close func() error
 }
@@ -65,6 +69,7 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 		return nil, err
 	}
 	s.close = func() error { defer unlock(); return closeStores() }
+	s.Skipped = stores.Skipped
 	servers, err := s.replay(stores)
 	if err != nil {
 		return nil, fmt.Errorf("read the data in %s: %w", dir, err)

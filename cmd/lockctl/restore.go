@@ -126,6 +126,9 @@ the old cluster has granted. Agents join it by themselves.`,
 			}
 			defer s.Close()
 			p.say(recoverWarning, dash(s.Header.Node), s.Term, s.Index, when(s.Header.Time), s.Table.Counts().Holds, dash(strings.Join(s.Others, ", ")))
+			for _, dir := range s.Skipped {
+				fmt.Fprintf(p.errs, "lockctl: warning: the newer snapshot %s is damaged, so the table lacks its last changes; prefer another server or a recent backup\n", plain(dir))
+			}
 			if !yes {
 				if err := p.confirm(cmd.Context(), cmd.InOrStdin()); err != nil {
 					return err

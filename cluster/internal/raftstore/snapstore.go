@@ -132,21 +132,29 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// checkAccess returns the kernel's error if a snapshot with a higher index cannot be read, for
-// example because root owns it. If the metadata cannot be read, List leaves the snapshot out
-// without an error (getSnapshots in Raft's file_snapshot.go).
-func (c *checkedSnapshots) checkAccess(index uint64) error {
+// after returns the directories of the snapshots that end after the entry with this index. It
+// goes by their names, because List leaves a snapshot out without an error if its metadata
+// cannot be read (getSnapshots in Raft's file_snapshot.go).
+func (c *checkedSnapshots) after(index uint64) (dirs []string) {
 	found, _ := os.ReadDir(c.dir) // List has reported this error
 	for _, d := range found {
 		var term, last uint64
 		_, err := fmt.Sscanf(d.Name(), "%d-%d-", &term, &last)
-		if err != nil || last <= index || !d.IsDir() || strings.HasSuffix(d.Name(), ".tmp") {
-			continue
+		if err == nil && last > index && d.IsDir() && !strings.HasSuffix(d.Name(), ".tmp") {
+			dirs = append(dirs, filepath.Join(c.dir, d.Name()))
 		}
-		if _, err := os.ReadFile(filepath.Join(c.dir, d.Name(), metaFile)); isHostError(err) {
+	}
+	return dirs
+}
+
+// checkAccess returns the kernel's error if the snapshot in one of the directories cannot be
+// read, for example because root owns it.
+func checkAccess(dirs []string) error {
+	for _, dir := range dirs {
+		if _, err := os.ReadFile(filepath.Join(dir, metaFile)); isHostError(err) {
 			return err
 		}
-		if f, err := os.Open(filepath.Join(c.dir, d.Name(), stateFile)); err == nil {
+		if f, err := os.Open(filepath.Join(dir, stateFile)); err == nil {
 			_ = f.Close()
 		} else if isHostError(err) {
 			return err

@@ -32,6 +32,10 @@ type Stores struct {
 	Stable   raft.StableStore
 	Snapshot raft.SnapshotStore
 	ID       string // the node's Raft id
+
+	// Skipped has the directories of damaged snapshots that end after the log and after all
+	// undamaged snapshots. The stores lack the last entries of these snapshots.
+	Skipped []string
 }
 
 // Options say how to open the stores of a data directory.
@@ -102,11 +106,11 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 			return nil, nil, err
 		}
 	}
-	snaps, err := o.openSnapshots(log.path, spans)
+	snaps, skipped, err := o.openSnapshots(log.path, spans)
 	if err != nil {
 		return nil, nil, err
 	}
-	s = &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID}
+	s = &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID, Skipped: skipped}
 	if len(spans) == 0 {
 		if err := s.undoHalfBootstrap(); err != nil {
 			return nil, nil, fmt.Errorf("reset the term in %s: %w", path, err)
@@ -132,32 +136,39 @@ func (s *Stores) undoHalfBootstrap() error {
 }
 
 // openSnapshots opens the snapshots, and checks that the log has all entries that follow them.
-func (o *Options) openSnapshots(logPath string, spans logSpans) (raft.SnapshotStore, error) {
+// For skipped, see Stores.Skipped.
+func (o *Options) openSnapshots(logPath string, spans logSpans) (_ raft.SnapshotStore, skipped []string, _ error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, snapshotsRetained, o.Log.Named("snapshot"))
 	if err != nil {
-		return nil, fmt.Errorf("open snapshots: %w", err)
+		return nil, nil, fmt.Errorf("open snapshots: %w", err)
 	}
 	snaps := &checkedSnapshots{files, filepath.Join(o.Dir, snapshotDir)}
 	snaps.discard("*") // left by a process that ended while it wrote a snapshot
 	start, damaged, err := startIndex(snaps)
 	if err != nil {
-		return nil, unreadable("snapshots", snaps.dir, err)
+		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
 	if err := spans.checkComplete(start); err != nil {
-		if cause := cmp.Or(snaps.checkAccess(start), damaged); cause != nil {
-			return nil, unreadable("snapshots", snaps.dir, cause)
+		if cause := cmp.Or(checkAccess(snaps.after(start)), damaged); cause != nil {
+			return nil, nil, unreadable("snapshots", snaps.dir, cause)
 		}
-		return nil, Damaged(logPath, err)
+		return nil, nil, Damaged(logPath, err)
 	}
 	// A snapshot that ends after the log may have the last copy of its entries, if the other
 	// servers are lost.
 	if len(spans) > 0 {
 		start = max(start, spans[len(spans)-1].last)
 	}
-	if err := snaps.checkAccess(start); err != nil {
-		return nil, unreadable("snapshots", snaps.dir, err)
+	skipped = snaps.after(start)
+	if err := checkAccess(skipped); err != nil {
+		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
-	return snaps, nil
+	// A leader sends only committed entries in a snapshot. A majority has them, so this server
+	// can start without them.
+	for _, dir := range skipped {
+		o.Log.Warn("skipped a damaged snapshot; this server lacks its entries until the leader sends them again; check the disk", "path", dir, "last_entry_here", start)
+	}
+	return snaps, skipped, nil
 }
 
 // closers are functions that close what was opened, the last one first.

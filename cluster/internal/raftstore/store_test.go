@@ -2,13 +2,16 @@ package raftstore
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
 
@@ -23,6 +26,53 @@ func TestTroubleOfTheHostIsNotCalledDamage(t *testing.T) {
 	}
 	if err := openError(LogFile, errors.New("checksum error")); !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("got %q, want that the file is damaged", err)
+	}
+}
+
+// dirWithSnapshots returns a data directory and the directories of its two snapshots, which end
+// with the entries 10 and 20. Its log has the entries first to last.
+func dirWithSnapshots(t *testing.T, first, last uint64) (dir string, snapshots []string) {
+	t.Helper()
+	dir = t.TempDir()
+	s, closeStores := mustOpen(t, dir, true)
+	defer closeStores()
+	_, trans := raft.NewInmemTransport("")
+	for _, index := range []uint64{10, 20} {
+		sink, err := s.Snapshot.Create(1, index, 1, raft.Configuration{}, 1, trans)
+		must(t, err)
+		must(t, sink.Close())
+		snapshots = append(snapshots, filepath.Join(dir, snapshotDir, sink.ID()))
+	}
+	must(t, s.Log.StoreLogs(numbered(first, last, 8)))
+	return dir, snapshots
+}
+
+func TestDamagedSnapshotAfterTheLogIsNamed(t *testing.T) {
+	for name, damage := range map[string]func(path string) error{
+		"overwritten": func(path string) error { return os.WriteFile(path, []byte("rubbish"), 0o600) },
+		"removed":     os.Remove,
+	} {
+		for _, file := range []string{metaFile, stateFile} {
+			for lastEntry, named := range map[uint64]bool{19: true, 20: false} {
+				t.Run(fmt.Sprintf("%s %s, log up to %d", file, name, lastEntry), func(t *testing.T) {
+					dir, snapshots := dirWithSnapshots(t, 5, lastEntry)
+					must(t, damage(filepath.Join(snapshots[1], file)))
+
+					var log strings.Builder
+					ignore := func(bool) error { return nil }
+					s, closeStores, err := Open(Options{Dir: dir, Log: hclog.New(&hclog.LoggerOptions{Output: &log}), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
+					must(t, err)
+					must(t, closeStores())
+					var want []string
+					if named {
+						want = snapshots[1:]
+					}
+					if !slices.Equal(s.Skipped, want) || strings.Contains(log.String(), "skipped a damaged snapshot") != named {
+						t.Errorf("got %q and the log %q, want %q in both", s.Skipped, &log, want)
+					}
+				})
+			}
+		}
 	}
 }
 
@@ -41,19 +91,8 @@ func TestSnapshotThatCannotBeOpenedIsNamed(t *testing.T) {
 	} {
 		for _, file := range []string{metaFile, stateFile} {
 			t.Run(c.name+"/"+file, func(t *testing.T) {
-				dir := t.TempDir()
-				s, closeStores := mustOpen(t, dir, true)
-				_, trans := raft.NewInmemTransport("")
-				var ids []string
-				for _, index := range []uint64{10, 20} {
-					sink, err := s.Snapshot.Create(1, index, 1, raft.Configuration{}, 1, trans)
-					must(t, err)
-					must(t, sink.Close())
-					ids = append(ids, sink.ID())
-				}
-				must(t, s.Log.StoreLogs(numbered(c.from, c.to, 8)))
-				closeStores()
-				path := filepath.Join(dir, snapshotDir, ids[c.blocked], file)
+				dir, snapshots := dirWithSnapshots(t, c.from, c.to)
+				path := filepath.Join(snapshots[c.blocked], file)
 				must(t, os.Remove(path))
 				must(t, os.Symlink(file, path))
 
