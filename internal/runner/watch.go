@@ -153,12 +153,19 @@ func (r *runner) handleSignal(s syscall.Signal) {
 		}
 	default:
 		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
+		if s == syscall.SIGINT {
+			// The command gets a whole interval to clean up and exit. If it goes on instead, it
+			// still needs its checkpoints.
+			r.overdue = false
+			r.schedule(r.Every)
+		}
 		_ = syscall.Kill(-r.root, s)
 	}
 }
 
-// stopSaving cancels all planned checkpoints when the command is told to end. The command may now
-// delete its files, and that state must not become its newest checkpoint.
+// stopSaving cancels the checkpoints that the runner has planned, after the lock is lost or a
+// drain has failed. The command may now delete its files, and that state must not become its
+// newest checkpoint. The command can still ask for a checkpoint by itself.
 func (r *runner) stopSaving() {
 	r.toldToEnd = true
 	r.Every, r.nextTime, r.nextSignal, r.overdue = 0, nil, 0, false

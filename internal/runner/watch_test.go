@@ -66,3 +66,16 @@ func TestNoCheckpointAfterTheCommandWasToldToEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestInterruptPostponesTheNextCheckpoint(t *testing.T) {
+	for s, postpones := range map[syscall.Signal]bool{syscall.SIGINT: true, syscall.SIGQUIT: false, syscall.SIGUSR1: false} {
+		const noProcess = 1 << 30
+		planned := make(chan time.Time)
+		r := &runner{root: noProcess, series: &series{}, nextTime: planned, overdue: true}
+		r.Every = time.Hour
+		r.handleSignal(s)
+		if r.nextTime == nil || (r.nextTime != planned) != postpones || r.overdue == postpones {
+			t.Errorf("%v: got timer %v (before: %v), overdue %v; want postponed %v", s, r.nextTime, planned, r.overdue, postpones)
+		}
+	}
+}
