@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// commandWait bounds the wait for another node's answer about commands. Older releases give none.
+// commandWait bounds the wait for command lines from another node. Older releases never send them.
 const commandWait = 300 * time.Millisecond
 
 // Commands returns the command lines of processes, or "" for those that are not known. The table

@@ -21,7 +21,7 @@ func (n *Node) watchDisk() {
 		case <-t.C:
 		}
 		if n.disk.Hung() {
-			n.fail(fmt.Errorf("%w: a write to the log has hung for %v (the node stops: check the disk, then start it again)", raftstore.ErrDisk, raftstore.HangTime))
+			n.fail(fmt.Errorf("%w: a write to the log has hung for %v (the node stops: check the disk, then restart the node)", raftstore.ErrDisk, raftstore.HangTime))
 			return
 		}
 		if n.cfg.DataDir != "" {

@@ -6,17 +6,17 @@ import (
 	"fmt"
 )
 
-// Extras are the terms of an [Acquire] that need [FormatRuns]. The package comment explains them
+// Extras are the options of an [Acquire] that need [FormatRuns]. The package comment explains them
 // under Priorities, Runs and Deadlocks.
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // the window: skip the request if a run with Once began later than the request's time minus Once; implies Record
+	Once   Millis // the length of the window that the package comment describes under Runs; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
 	Age    Millis // with Once: how long ago the client began to ask
 
-	Inside     []Outer // the holds whose commands have made this request
+	Inside     []Outer // the holds that the client runs under
 	NoDeadlock bool    // answer Deadlocked instead of closing a cycle
 }
 
@@ -71,7 +71,7 @@ func WithoutRuns(c Command) (Command, error) {
 	switch c := c.(type) {
 	case Acquire:
 		if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && len(c.Inside) > 0 {
-			return nil, errors.New("priorities, running once and failing on a deadlock need all nodes upgraded and connected: lockctl status shows which are not")
+			return nil, errors.New("the options for a priority, for running once and for failing on a deadlock need all nodes upgraded and connected: lockctl status shows which nodes are not")
 		}
 		c.Extras = Extras{}
 		return c, nil

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// ErrClosed is returned by a [Watcher] or a [Stream] that has been closed.
+// ErrClosed is returned by a [Watcher] that has been closed, and by [Stream.Receive] after Close.
 var ErrClosed = errors.New("the watcher or stream is closed")
 
 // maxPending limits the unanswered questions of a [Stream].

@@ -188,8 +188,8 @@ func awaitMembers(t *testing.T, f *farm.Farm, ok func(api.Member) bool) {
 }
 
 // TestKeyRotationFailsNoRequest rotates the key twice under load: once with the new key as the
-// last line, and once as the first. A job that was started with the first key keeps its lock,
-// also when only its child is left.
+// last line, and once as the first. A job that was started with the original key keeps its
+// lock, even when only its child is left.
 func TestKeyRotationFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
@@ -351,7 +351,8 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 			replayed++
 		}
 	}
-	// A node handles datagrams in order, so the replay is over when it has refused a last, invalid one.
+	// A node decrypts datagrams in order, so it has read the whole replay when it refuses a last,
+	// invalid one. memberlist acts on the messages a moment later.
 	for _, n := range f.Nodes {
 		counted, conn := refusals(t, n, "gossip"), must1(net.Dial("udp", n.Gossip()))(t)
 		await(t, time.Minute, "the end of the replay", func() error {

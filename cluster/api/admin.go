@@ -46,7 +46,7 @@ type RevokeRequest struct {
 const (
 	ScopeLock   = "lock"   // one lock
 	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
-	ScopeHost   = "host"   // all requests of processes on a host; a request may name a node instead of its host
+	ScopeHost   = "host"   // all lock requests of processes on a host; in a PauseRequest, Name may also be a node on that host
 )
 
 // PauseRequest is the body of POST /v1/pause and of POST /v1/resume.

@@ -20,9 +20,9 @@ import (
 // each state are the events that end it, each with the next state:
 //
 //	running  no checkpoint is being made
-//	           It is time for one, or a signal asks for one.
-//	             The command handles that signal, and gets it:       asking
-//	             It does not:                                        saving
+//	           A checkpoint is due, or a signal asks for one.
+//	             The command handles the checkpoint signal:          asking
+//	             The command does not, or cannot be signalled:       saving
 //	           The command asks for a checkpoint by itself:          saving
 //	asking   the command was told to ask for a checkpoint
 //	           A signal asks for more than the last one did:         asking or saving, as in running

@@ -84,7 +84,7 @@ func TestPermitModelAcceptsOnlyLegalHistories(t *testing.T) {
 		{"an unknown acquire may have taken a slot", true, []step{get("a", Slots, 2, 1), unknown(get("b", Slots, 2, 0)), busy("c", Slots, 2)}},
 		{"an unknown acquire may have taken no slot", true, []step{get("a", Slots, 2, 1), unknown(get("b", Slots, 2, 0)), get("c", Slots, 2, 2)}},
 		{"an unknown acquire cannot explain both a busy answer and a free slot", false, []step{get("a", Slots, 2, 1), unknown(get("b", Slots, 2, 0)), busy("c", Slots, 2), get("c", Slots, 2, 2)}},
-		{"the end of an unknown acquire shows its token", true, []step{unknown(get("b", Slots, 2, 0)), get("a", Slots, 2, 1), expire("b", 2), get("c", Slots, 2, 3)}},
+		{"an expiry reveals the token of an unknown acquire", true, []step{unknown(get("b", Slots, 2, 0)), get("a", Slots, 2, 1), expire("b", 2), get("c", Slots, 2, 3)}},
 		{"the end of a hold that nobody acquired", false, []step{get("a", Slots, 2, 1), expire("b", 2)}},
 		{"broken", true, []step{get("a", Shared, 0, 1), get("b", Shared, 0, 2), {Input{Kind: Break}, Output{Owner: "b"}}, get("c", "", 0, 3)}},
 		{"broken, but reported with a wrong owner", false, []step{get("a", Shared, 0, 1), {Input{Kind: Break}, Output{Owner: "z"}}}},

@@ -78,10 +78,11 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
-	if err := cmd.Start(); err != nil {
+	err = cmd.Start()
+	_ = tell.Close()
+	if err != nil {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
-	_ = tell.Close()
 
 	guarded := make(chan struct{})
 	go func() {
@@ -168,7 +169,7 @@ func Enter() (dir string, freezing func(dir string, frozen bool), err error) {
 		if frozen {
 			what = "freeze"
 		}
-		_, _ = fmt.Fprintf(pipe, "%s %s\n", what, dir) // fails if the process of the guard has ended; then no process is left that could thaw the file system
+		_, _ = fmt.Fprintf(pipe, "%s %s\n", what, dir) // fails only if the parent has ended, and then the kernel kills this process too (Pdeathsig)
 	}
 	return dir, freezing, nil
 }

@@ -28,7 +28,7 @@ type Client struct {
 	process int
 	user    string
 	rng     *rand.Rand
-	firing  int // in the workload once: the firing to which its request belongs
+	firing  int // only in the workload "once": the cron-like round that the client's request belongs to
 }
 
 // newIdentity gives the client a new process number and user.

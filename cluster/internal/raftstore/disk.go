@@ -31,7 +31,7 @@ type Disk struct {
 	stable raft.StableStore
 	fail   func(error)
 
-	// Wrote is called after each write with the time of its start, if it is not nil.
+	// Wrote, if not nil, is called after each write with the time at which the write began.
 	Wrote func(began time.Time)
 
 	mu      sync.Mutex
@@ -84,7 +84,7 @@ func (d *Disk) check(what string, err error) error {
 		d.fail(fmt.Errorf("%w: %w", ErrDisk, damaged))
 		select {}
 	}
-	d.fail(fmt.Errorf("%w: %s: %w (the node stops: check the disk, then start it again)", ErrDisk, what, err))
+	d.fail(fmt.Errorf("%w: %s: %w (the node stops: check the disk, then restart the node)", ErrDisk, what, err))
 	select {}
 }
 

@@ -154,8 +154,8 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (_ raft.Snapshot
 		}
 		return nil, nil, Damaged(logPath, err)
 	}
-	// A snapshot that ends after the log may have the last copy of its entries, if the other
-	// servers are lost.
+	// A snapshot may contain entries beyond the end of the log. If the other servers are lost, it
+	// has their only copy. So Open fails if the kernel refuses to read such a snapshot.
 	if len(spans) > 0 {
 		start = max(start, spans[len(spans)-1].last)
 	}

@@ -28,10 +28,10 @@
 // The job is restored, but stays stopped. Then the executor asks for the lock for the job's
 // eldest process, with the fence and the file id of the suspension. The job runs only if the
 // lock is granted. So if two nodes restart one file, only one of the two jobs runs. When the
-// job runs, the executor tells the table. If this program is killed or the order ends, the job
-// may end before the table is told. In that case the table suspends the hold again, and keeps
-// it for the file. If this program is killed after it has let the job run, but before it has
-// told the table, its next start tells the table.
+// job runs, the executor tells the table. If this program is killed or the order ends while the
+// job is still stopped, the job is killed. If a job ends before the table is told that it runs,
+// the table suspends the hold again, and keeps it for the file. If this program is killed after
+// it has let the job run, but before it has told the table, its next start tells the table.
 //
 // The job's parent is a separate process of this program, in its own session ([AtParent]). It
 // outlives the process that started it. The hold does not depend on this parent: the hold ends

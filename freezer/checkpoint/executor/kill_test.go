@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 )
@@ -39,9 +38,7 @@ func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
 	}
 	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 	session := cmd.Process.Pid
-	for stateOf(session) != 'Z' {
-		time.Sleep(time.Millisecond)
-	}
+	await(t, "the end of the first thread", func() bool { return stateOf(session) == 'Z' })
 	left, err := leftInSession(session, &checkpoint.Manifest{})
 	if err != nil || len(left) != 1 || left[0] != session {
 		t.Fatalf("got the processes %v in session %d, %v; want the process that leads it", left, session, err)
