@@ -32,8 +32,8 @@ import (
 //	           The lock is lost:                                     running
 //	saving   a checkpoint is being made
 //	           It has succeeded, and has ended the command:          saved
-//	           It has succeeded otherwise, has failed or was
-//	           given up (batch.Drain comes again, the lock is lost): running
+//	           It has succeeded otherwise, has failed or was given
+//	           up (SIGINT, a second batch.Drain, a lost lock):       running
 //	saved    the command was ended by its checkpoint
 //	ended    the command has ended otherwise, in any state
 //
@@ -153,13 +153,21 @@ func (r *runner) handleSignal(s syscall.Signal) {
 		}
 	default:
 		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
-		if s == syscall.SIGINT {
-			// The command gets a whole interval to clean up and exit. If it goes on instead, it
-			// still needs its checkpoints.
-			r.overdue = false
-			r.schedule(r.Every)
+		// SIGQUIT does not postpone: operators send it again and again to get Java's thread dumps.
+		if s == syscall.SIGINT && r.series != nil {
+			r.postponeSaving()
 		}
 		_ = syscall.Kill(-r.root, s)
+	}
+}
+
+// postponeSaving gives the command a whole interval to clean up and exit. A command that goes on
+// instead still needs its checkpoints.
+func (r *runner) postponeSaving() {
+	r.overdue = false
+	r.schedule(r.Every)
+	if r.state == saving && r.why == batch.Save {
+		r.cancel() // the checkpoint may still wait for the fence file, and would then save the cleanup
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -68,14 +69,21 @@ func TestNoCheckpointAfterTheCommandWasToldToEnd(t *testing.T) {
 }
 
 func TestInterruptPostponesTheNextCheckpoint(t *testing.T) {
-	for s, postpones := range map[syscall.Signal]bool{syscall.SIGINT: true, syscall.SIGQUIT: false, syscall.SIGUSR1: false} {
-		const noProcess = 1 << 30
-		planned := make(chan time.Time)
-		r := &runner{root: noProcess, series: &series{}, nextTime: planned, overdue: true}
-		r.Every = time.Hour
-		r.handleSignal(s)
-		if r.nextTime == nil || (r.nextTime != planned) != postpones || r.overdue == postpones {
-			t.Errorf("%v: got timer %v (before: %v), overdue %v; want postponed %v", s, r.nextTime, planned, r.overdue, postpones)
-		}
+	for s, want := range map[syscall.Signal]time.Duration{syscall.SIGINT: time.Hour, syscall.SIGQUIT: time.Second, syscall.SIGUSR1: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const noProcess = 1 << 30
+			givenUp := false
+			r := &runner{root: noProcess, state: saving, why: batch.Save, cancel: func() { givenUp = true }, series: &series{}, overdue: true}
+			r.Every = time.Hour
+			r.schedule(time.Second)
+			began := time.Now()
+			r.handleSignal(s)
+			if got := (<-r.nextTime).Sub(began); got != want {
+				t.Errorf("%v: the next checkpoint is due after %v, want %v", s, got, want)
+			}
+			if interrupt := s == syscall.SIGINT; givenUp != interrupt || r.overdue == interrupt {
+				t.Errorf("%v: got given up %v and overdue %v, want %v and %v", s, givenUp, r.overdue, interrupt, !interrupt)
+			}
+		})
 	}
 }
