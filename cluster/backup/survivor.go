@@ -26,8 +26,7 @@ type Survivor struct {
 	Term   uint64       // of the last entry. Of several survivors, the one with the highest term, and then index, knows most
 	Others []string     // names of the other servers, or their addresses if the names are not known
 
-	// Skipped has the directories of damaged snapshots that end after Index. Table lacks their
-	// last changes.
+	// Skipped has the directories of damaged snapshots whose last changes are missing in Table.
 	Skipped []string
 
 	id    *datadir.Identity
@@ -122,6 +121,9 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 				return servers, err
 			}
 		}
+	}
+	if s.Index == 0 && len(s.Skipped) > 0 {
+		return servers, fmt.Errorf("the log is empty, and the snapshot %s is damaged: use another server, or a backup", s.Skipped[0])
 	}
 	if s.Index == 0 {
 		return servers, errors.New("the log is empty: use another server, or a backup")

@@ -132,15 +132,21 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// after returns the directories of the snapshots that end after the entry with this index. It
-// goes by their names, because List leaves a snapshot out without an error if its metadata
-// cannot be read (getSnapshots in Raft's file_snapshot.go).
-func (c *checkedSnapshots) after(index uint64) (dirs []string) {
+// after returns the directories of the snapshots that end after the entry with this index, and
+// whose last entry is not in the log. The log ends with the entry logEnd. A log can be longer than
+// a snapshot and still lack its entries: a former leader keeps uncommitted entries of its own term.
+//
+// It goes by the names of the directories, because List leaves a snapshot out without an error
+// if its metadata cannot be read (getSnapshots in Raft's file_snapshot.go).
+func (c *checkedSnapshots) after(index uint64, logEnd raft.Log) (dirs []string) {
 	found, _ := os.ReadDir(c.dir) // List has reported this error
 	for _, d := range found {
 		var term, last uint64
 		_, err := fmt.Sscanf(d.Name(), "%d-%d-", &term, &last)
-		if err == nil && last > index && d.IsDir() && !strings.HasSuffix(d.Name(), ".tmp") {
+		if err != nil || !d.IsDir() || strings.HasSuffix(d.Name(), ".tmp") {
+			continue
+		}
+		if last > index && (last > logEnd.Index || term > logEnd.Term) {
 			dirs = append(dirs, filepath.Join(c.dir, d.Name()))
 		}
 	}
@@ -148,7 +154,7 @@ func (c *checkedSnapshots) after(index uint64) (dirs []string) {
 }
 
 // checkAccess returns the kernel's error if the snapshot in one of the directories cannot be
-// read, for example because root owns it.
+// opened, for example because root owns it.
 func checkAccess(dirs []string) error {
 	for _, dir := range dirs {
 		if _, err := os.ReadFile(filepath.Join(dir, metaFile)); isHostError(err) {

@@ -33,8 +33,8 @@ type Stores struct {
 	Snapshot raft.SnapshotStore
 	ID       string // the node's Raft id
 
-	// Skipped has the directories of damaged snapshots that end after the log and after all
-	// undamaged snapshots. The stores lack the last entries of these snapshots.
+	// Skipped has the directories of damaged snapshots whose last entries are neither in the log
+	// nor in an undamaged snapshot.
 	Skipped []string
 }
 
@@ -106,7 +106,7 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 			return nil, nil, err
 		}
 	}
-	snaps, skipped, err := o.openSnapshots(log.path, spans)
+	snaps, skipped, err := o.openSnapshots(log, spans)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -137,7 +137,7 @@ func (s *Stores) undoHalfBootstrap() error {
 
 // openSnapshots opens the snapshots, and checks that the log has all entries that follow them.
 // For skipped, see Stores.Skipped.
-func (o *Options) openSnapshots(logPath string, spans logSpans) (_ raft.SnapshotStore, skipped []string, _ error) {
+func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ raft.SnapshotStore, skipped []string, _ error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, snapshotsRetained, o.Log.Named("snapshot"))
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshots: %w", err)
@@ -149,24 +149,27 @@ func (o *Options) openSnapshots(logPath string, spans logSpans) (_ raft.Snapshot
 		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
 	if err := spans.checkComplete(start); err != nil {
-		if cause := cmp.Or(checkAccess(snaps.after(start)), damaged); cause != nil {
+		if cause := cmp.Or(checkAccess(snaps.after(start, raft.Log{})), damaged); cause != nil {
 			return nil, nil, unreadable("snapshots", snaps.dir, cause)
 		}
-		return nil, nil, Damaged(logPath, err)
+		return nil, nil, Damaged(log.path, err)
 	}
-	// A snapshot may contain entries beyond the end of the log. If the other servers are lost, it
-	// has their only copy. So Open fails if the kernel refuses to read such a snapshot.
+	var logEnd raft.Log
 	if len(spans) > 0 {
-		start = max(start, spans[len(spans)-1].last)
+		if err := log.GetLog(spans[len(spans)-1].last, &logEnd); err != nil {
+			return nil, nil, unreadable("log", log.path, err)
+		}
 	}
-	skipped = snaps.after(start)
+	// A snapshot may contain entries that the log lacks. If the other servers are lost, it has
+	// their only copy. So Open fails if the kernel refuses to open such a snapshot.
+	skipped = snaps.after(start, logEnd)
 	if err := checkAccess(skipped); err != nil {
 		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
 	// A leader sends only committed entries in a snapshot. A majority has them, so this server
 	// can start without them.
 	for _, dir := range skipped {
-		o.Log.Warn("skipped a damaged snapshot; this server lacks its entries until the leader sends them again; check the disk", "path", dir, "last_entry_here", start)
+		o.Log.Warn("skipped a damaged snapshot; this server lacks its entries until the leader sends them again; check the disk", "path", dir)
 	}
 	return snaps, skipped, nil
 }

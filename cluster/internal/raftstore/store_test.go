@@ -2,7 +2,6 @@ package raftstore
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -29,49 +28,58 @@ func TestTroubleOfTheHostIsNotCalledDamage(t *testing.T) {
 	}
 }
 
-// dirWithSnapshots returns a data directory and the directories of its two snapshots, which end
-// with the entries 10 and 20. Its log has the entries first to last.
-func dirWithSnapshots(t *testing.T, first, last uint64) (dir string, snapshots []string) {
+// dirWithSnapshots returns a data directory with the given log, and the directories of its two
+// snapshots. They end with the entries 10 and 20, in the given term.
+func dirWithSnapshots(t *testing.T, term uint64, log []*raft.Log) (dir string, snapshots []string) {
 	t.Helper()
 	dir = t.TempDir()
 	s, closeStores := mustOpen(t, dir, true)
 	defer closeStores()
 	_, trans := raft.NewInmemTransport("")
 	for _, index := range []uint64{10, 20} {
-		sink, err := s.Snapshot.Create(1, index, 1, raft.Configuration{}, 1, trans)
+		sink, err := s.Snapshot.Create(1, index, term, raft.Configuration{}, 1, trans)
 		must(t, err)
 		must(t, sink.Close())
 		snapshots = append(snapshots, filepath.Join(dir, snapshotDir, sink.ID()))
 	}
-	must(t, s.Log.StoreLogs(numbered(first, last, 8)))
+	must(t, s.Log.StoreLogs(log))
 	return dir, snapshots
 }
 
-func TestDamagedSnapshotAfterTheLogIsNamed(t *testing.T) {
-	for name, damage := range map[string]func(path string) error{
-		"overwritten": func(path string) error { return os.WriteFile(path, []byte("rubbish"), 0o600) },
-		"removed":     os.Remove,
+func TestDamagedSnapshotIsNamedIfTheLogLacksItsEntries(t *testing.T) {
+	overwrite := func(path string) error { return os.WriteFile(path, []byte("rubbish"), 0o600) }
+	for _, c := range []struct {
+		name      string
+		term      uint64 // of the snapshots; the log's term is 1
+		lastEntry uint64 // of the log
+		damage    func(path string) error
+		named     bool
+	}{
+		{"intact", 1, 19, func(string) error { return nil }, false},
+		{"overwritten", 1, 19, overwrite, true},
+		{"removed", 1, 19, os.Remove, true},
+		{"the log replaces it", 1, 20, overwrite, false},
+		{"the log is longer, but of an older term", 2, 25, overwrite, true},
 	} {
 		for _, file := range []string{metaFile, stateFile} {
-			for lastEntry, named := range map[uint64]bool{19: true, 20: false} {
-				t.Run(fmt.Sprintf("%s %s, log up to %d", file, name, lastEntry), func(t *testing.T) {
-					dir, snapshots := dirWithSnapshots(t, 5, lastEntry)
-					must(t, damage(filepath.Join(snapshots[1], file)))
+			t.Run(c.name+"/"+file, func(t *testing.T) {
+				dir, snapshots := dirWithSnapshots(t, c.term, numbered(5, c.lastEntry, 8))
+				must(t, c.damage(filepath.Join(snapshots[1], file)))
 
-					var log strings.Builder
-					ignore := func(bool) error { return nil }
-					s, closeStores, err := Open(Options{Dir: dir, Log: hclog.New(&hclog.LoggerOptions{Output: &log}), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
-					must(t, err)
-					must(t, closeStores())
-					var want []string
-					if named {
-						want = snapshots[1:]
-					}
-					if !slices.Equal(s.Skipped, want) || strings.Contains(log.String(), "skipped a damaged snapshot") != named {
-						t.Errorf("got %q and the log %q, want %q in both", s.Skipped, &log, want)
-					}
-				})
-			}
+				var log strings.Builder
+				ignore := func(bool) error { return nil }
+				s, closeStores, err := Open(Options{Dir: dir, Log: hclog.New(&hclog.LoggerOptions{Output: &log}), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
+				must(t, err)
+				must(t, closeStores())
+				var want []string
+				if c.named {
+					want = snapshots[1:]
+				}
+				_, warning, warned := strings.Cut(log.String(), "skipped a damaged snapshot")
+				if !slices.Equal(s.Skipped, want) || warned != c.named || warned && !strings.Contains(warning, snapshots[1]) {
+					t.Errorf("got %q and the log %q, want %q in both", s.Skipped, &log, want)
+				}
+			})
 		}
 	}
 }
@@ -91,7 +99,7 @@ func TestSnapshotThatCannotBeOpenedIsNamed(t *testing.T) {
 	} {
 		for _, file := range []string{metaFile, stateFile} {
 			t.Run(c.name+"/"+file, func(t *testing.T) {
-				dir, snapshots := dirWithSnapshots(t, c.from, c.to)
+				dir, snapshots := dirWithSnapshots(t, 1, numbered(c.from, c.to, 8))
 				path := filepath.Join(snapshots[c.blocked], file)
 				must(t, os.Remove(path))
 				must(t, os.Symlink(file, path))
