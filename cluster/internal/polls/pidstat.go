@@ -63,8 +63,8 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // pidstatd. The result is errThisHost.
 //
 // A name may also resolve to another address of this host. If watches is false, that address may
-// be asked. If watches is true, the result is errThisHost. There are two reasons. If this node knows
-// the name as one of its host, it already watches the process. Any other name may belong to a
+// be asked. If watches is true, the result is errThisHost. There are two reasons. If the name is a
+// known name of this host, the node already watches the process. Any other name may belong to a
 // container that uses the host's address but has its own pids.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
