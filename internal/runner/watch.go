@@ -258,6 +258,9 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 func (r *runner) checkpoint(ctx context.Context, o checkpoint.Order, asked bool) (*checkpoint.Report, error) {
 	if r.series != nil && !asked {
 		release, err := fencefile.Hold(ctx, fencefile.Path(r.Lock))
+		if errors.Is(err, context.Canceled) {
+			return nil, errors.New("no checkpoint: it was given up while it waited for the fence file")
+		}
 		if err != nil {
 			return nil, fmt.Errorf("no checkpoint: %w", err)
 		}
