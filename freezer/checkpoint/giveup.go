@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"os"
+	"slices"
 	"syscall"
 	"time"
 	"unsafe"
@@ -12,6 +13,32 @@ import (
 // A restart that is given up must not let the restored processes run. CRIU traces the processes
 // until the last moment. They would start to run when CRIU ends. So they are killed first, and
 // CRIU after them.
+
+// temporaryPIDs returns the pids of the processes that live only while CRIU restores the job.
+// CRIU starts one for each zombie (restore_one_zombie in its cr-restore.c), and one for each
+// missing leader of a group or session (prepare_pstree_ids in pstree.c). They wait for the job's
+// other processes. If only those are killed, they wait for ever.
+func (m *Manifest) temporaryPIDs() (pids []int) {
+	seen := map[int]bool{0: true} // 0 stands for a leader outside of the pid namespace
+	for _, p := range m.Processes {
+		seen[p.PID] = true
+		if p.Ended {
+			pids = append(pids, p.PID)
+		}
+	}
+	for _, p := range m.Processes {
+		for _, leader := range []int{p.Group, p.Session} {
+			if !seen[leader] && !exists(leader) { // a process that exists already is not CRIU's
+				pids = append(pids, leader)
+			}
+			seen[leader] = true
+		}
+	}
+	return pids
+}
+
+// created returns the pids of all processes that CRIU may create for the job.
+func (o *restoreOrder) created() []int { return slices.Concat(o.PIDs, o.Temporary) }
 
 // giveUp kills CRIU and all processes that it has restored or started. One of them may be a
 // child in which CRIU tries kernel features. If only CRIU were killed, that child would stay,
@@ -46,7 +73,7 @@ func (o *restoreOrder) abandon() {
 	if err != nil {
 		return
 	}
-	for _, pid := range o.PIDs {
+	for _, pid := range o.created() {
 		if all[pid].parent == os.Getpid() {
 			_, _ = waitFor(pid)
 		}
@@ -68,7 +95,7 @@ func (o *restoreOrder) kill() {
 	adoptOrphans()
 	repeat(killTime, func(all table) (done bool) {
 		done = true
-		for _, pid := range o.PIDs {
+		for _, pid := range o.created() {
 			if all[pid].lives() && pid != os.Getpid() && all.descends(pid, os.Getpid()) {
 				done = false
 				_ = syscall.Kill(pid, syscall.SIGKILL)

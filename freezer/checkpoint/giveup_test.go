@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -133,5 +134,69 @@ func TestCancelledRestartNeverRunsTheJob(t *testing.T) {
 				checkNoPrivateDirs(t, j.dir)
 			}
 		})
+	}
+}
+
+// CRIU starts temporary processes for zombies and for missing leaders. If one of them outlived a
+// cancelled restart, it would wait for ever, and the next restart would need its pid.
+func TestCancelledRestartLeavesNoTemporaryProcess(t *testing.T) {
+	needCRIU(t)
+	t.Run("zombie", func(t *testing.T) {
+		j := startJob(t, exec.Command("/bin/sh", "-c", `sleep 600 & echo 1 pid $!; exec sleep 600`))
+		zombie := j.field("pid")
+		await(t, "the parent to run a program that reaps nothing", func() bool { return nameOf(j.pid()) == "sleep" })
+		_ = syscall.Kill(zombie, syscall.SIGKILL)
+		await(t, "the child to end", func() bool { return onlyEnded(zombie) })
+		cancelRestartsWhileItLives(t, j, zombie)
+	})
+	t.Run("missing leader of a group", func(t *testing.T) {
+		j := startJob(t, exec.Command("bash", "-c", `set -m; true | sleep 600 & echo 1 pid $(jobs -p); wait`))
+		leader := j.field("pid")
+		await(t, "the leader to be reaped", func() bool { return !exists(leader) })
+		cancelRestartsWhileItLives(t, j, leader)
+	})
+}
+
+// cancelRestartsWhileItLives saves and ends the job. Then it cancels three restarts while the
+// process pid lives, and checks that the pid is free afterwards.
+func cancelRestartsWhileItLives(t *testing.T, j *job, pid int) {
+	file, r := j.save(t)
+	plan := Plan{File: file, CRIU: needCRIU(t), Signal: syscall.SIGSTOP, KeepGroups: true, KeepSessions: true}
+	for hits, end := 0, time.Now().Add(3*time.Minute); hits < 3; {
+		if time.Now().After(end) {
+			t.Fatalf("only %d restarts were cancelled at the right moment", hits)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		hit := make(chan bool)
+		go func() {
+			for ctx.Err() == nil && !exists(pid) {
+				runtime.Gosched()
+			}
+			// The stop keeps the process from exiting before the cancellation takes effect.
+			p, _ := readProcess(pid)
+			stopped := p.lives() && syscall.Kill(pid, syscall.SIGSTOP) == nil
+			cancel()
+			hit <- stopped
+		}()
+		job, err := Restart(ctx, plan)
+		cancel()
+		stopped := <-hit
+		switch {
+		case err == nil: // cancelled too late
+			job.Kill()
+			_, _ = job.Wait()
+			for _, p := range r.Manifest.Processes {
+				reapAll([]int{p.PID})
+			}
+		case !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.EINTR):
+			t.Fatal(err)
+		case exists(pid):
+			t.Errorf("after the cancelled restart, %v", inUse("process", pid))
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+			reapAll([]int{pid})
+			return
+		case stopped:
+			hits++
+		}
 	}
 }

@@ -259,8 +259,9 @@ type restoreOrder struct {
 	Args      []string
 	Log       string
 	Root      int
-	PIDs      []int
+	PIDs      []int // of the processes that lived when checkpointed
 	Stopped   []int // those of PIDs that were stopped when checkpointed
+	Temporary []int // see Manifest.temporaryPIDs
 	Signal    syscall.Signal
 	Asker     *Asker
 	Streams   []string // names of the descriptors that CRIU gives to the job
@@ -284,6 +285,7 @@ func (p *Plan) order(private *privateDir, m *Manifest, leaders []missingLeader) 
 	if o.signalsBeforeRun() || p.Signal == syscall.SIGSTOP {
 		o.Args = append(o.Args, "--leave-stopped")
 	}
+	o.Temporary = m.temporaryPIDs()
 	for _, one := range m.Processes {
 		if one.Ended {
 			continue
