@@ -315,9 +315,9 @@ func (j *Job) run() {
 			signals = j.opts.Signals
 			halts = notifyStops()
 		case s := <-signals:
-			if ended {
+			if ended || j.opts.WaitAll && hasEnded(j.pid) {
 				// With WaitAll, the signal goes to the processes that the command has left
-				// behind.
+				// behind. The report of the command's end may still be on its way to us.
 				signalDescendants(s.(syscall.Signal))
 			} else {
 				j.forward(s.(syscall.Signal))

@@ -54,6 +54,14 @@ func isStopped(pid int) bool {
 	return err == nil && p.Stopped
 }
 
+// hasEnded reports whether a process is a zombie, or has been reaped.
+func hasEnded(pid int) bool {
+	if p, err := bsdproc.Read(pid); err == nil {
+		return p.Ended
+	}
+	return syscall.Kill(pid, 0) == syscall.ESRCH
+}
+
 // stopSelf stops this process. The calling thread may run a little after that.
 func stopSelf() { _ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) }
 

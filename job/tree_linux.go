@@ -132,6 +132,14 @@ func isStopped(pid int) bool {
 	return ok && p.stopped
 }
 
+// hasEnded reports whether a process is a zombie, or has been reaped.
+func hasEnded(pid int) bool {
+	if s, err := procfs.Read(pid); err == nil {
+		return s.Ended()
+	}
+	return syscall.Kill(pid, 0) == syscall.ESRCH // hidepid of proc(5) can hide a living process
+}
+
 // stopSelf stops this process, and returns when it has been continued. The signal goes to the
 // calling thread (tgkill(2)). With kill(2), another thread may take the signal while the caller
 // runs on. The caller could then decide to stop again, and do so only after the SIGCONT.
