@@ -16,8 +16,8 @@ import (
 
 // temporaryPIDs returns the pids of the processes that live only while CRIU restores the job.
 // CRIU starts one for each zombie (restore_one_zombie in its cr-restore.c), and one for each
-// missing leader of a group or session (prepare_pstree_ids in pstree.c). They wait for the job's
-// other processes. If only those are killed, they wait for ever.
+// missing leader of a group or session (prepare_pstree_ids in pstree.c). A temporary process
+// waits until the job is restored. If the job is killed first, the process waits for ever.
 func (m *Manifest) temporaryPIDs() (pids []int) {
 	seen := map[int]bool{0: true} // 0 stands for a leader outside of the pid namespace
 	for _, p := range m.Processes {

@@ -153,7 +153,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 		}
 	default:
 		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
-		// SIGQUIT does not postpone: operators send it again and again to get Java's thread dumps.
+		// SIGQUIT postpones no checkpoint, because operators send it repeatedly for Java's thread dumps.
 		if s == syscall.SIGINT && r.series != nil {
 			r.postponeSaving()
 		}
@@ -167,7 +167,9 @@ func (r *runner) postponeSaving() {
 	r.overdue = false
 	r.schedule(r.Every)
 	if r.state == saving && r.why == batch.Save {
-		r.cancel() // the checkpoint may still wait for the fence file, and would then save the cleanup
+		// The checkpoint may still wait for the fence file. It would then save the command in the
+		// middle of its cleanup.
+		r.cancel()
 	}
 }
 

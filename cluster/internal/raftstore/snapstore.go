@@ -132,12 +132,13 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// after returns the directories of the snapshots that end after the entry with this index, and
-// whose last entry is not in the log. The log ends with the entry logEnd. A log can be longer than
-// a snapshot and still lack its entries: a former leader keeps uncommitted entries of its own term.
+// after returns the directories of the snapshots that end after index. It leaves out a snapshot
+// if the log has the snapshot's last entry. logEnd is the last entry of the log, or zero to leave
+// out none. The terms are compared too, because a former leader keeps its uncommitted entries:
+// its log can be longer than a snapshot and still lack the snapshot's entries.
 //
-// It goes by the names of the directories, because List leaves a snapshot out without an error
-// if its metadata cannot be read (getSnapshots in Raft's file_snapshot.go).
+// The indexes and terms come from the names of the directories. List cannot give them: it silently
+// leaves out a snapshot with unreadable metadata (getSnapshots in Raft's file_snapshot.go).
 func (c *checkedSnapshots) after(index uint64, logEnd raft.Log) (dirs []string) {
 	found, _ := os.ReadDir(c.dir) // List has reported this error
 	for _, d := range found {
