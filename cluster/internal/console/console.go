@@ -68,8 +68,8 @@ type Stopper interface {
 	Done() <-chan struct{}
 }
 
-// Identify returns who has sent a request. With an error, it returns the caller without the
-// rights of its token.
+// Identify returns who has sent a request. If it returns an error, it still returns the caller,
+// but without the rights that the token would give.
 type Identify func(*http.Request) (access.Caller, error)
 
 // Console serves the pages of one node. Any goroutine may call its methods.
@@ -111,7 +111,8 @@ func (c *Console) Register(m *http.ServeMux) {
 	}
 }
 
-// page has what all pages show, and what one page is built from.
+// page is the data for one page. The templates show the exported fields. The unexported fields
+// are input for building Body.
 type page struct {
 	Kind      string // name of the template
 	Query     string // the lock's name, or the text to search for
@@ -168,8 +169,8 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 }
 
 // signIn sets p.Who, and returns the HTTP status. If the token fails, the reader still gets the
-// page that everybody gets: checking a token needs a leader, and people look most when there is
-// none.
+// public page. Checking a token needs a leader, and people need the console most when the cluster
+// has no leader.
 func (c *Console) signIn(r *http.Request, p *page) (code int) {
 	ctx, cancel := context.WithTimeout(r.Context(), clusterWait)
 	defer cancel()

@@ -13,9 +13,9 @@ import (
 
 const (
 	graphLocks = 30
-	graphFan   = 4 // holders of one lock, and likewise its waiters
+	graphFan   = 4 // the graph shows at most this many holders of a lock, and as many waiters
 
-	// Sizes in pixels. The template has the size of a box too.
+	// Sizes in pixels. The HTML template repeats the size of a box.
 	boxWidth, boxHeight = 180, 42
 	columnStep, rowStep = 224, 62
 	labelBytes          = 21
@@ -28,7 +28,7 @@ type graph struct {
 	Boxes         []*box
 	Arrows        []arrow
 	Cycle         bool
-	More          int // locks with waiters that are left out
+	More          int // how many locks have waiters but are not shown
 }
 
 type box struct {

@@ -180,7 +180,8 @@ func nodesOf(st *state) []nodeRow {
 		m, alive := members[s.ID]
 		delete(members, s.ID)
 		m.ID, m.Name, m.Peer, m.Voter, m.Leader = s.ID, cmp.Or(m.Name, s.Name), s.Addr, s.Voter || m.Voter, s.Leader
-		// An agent need not be connected to every server.
+		// An agent need not be connected to every server. So on an agent, a missing connection
+		// counts only if the server is also missing from the members.
 		m.Unreachable = m.Unreachable || !s.Reachable && (!alive || st.status.Role != "agent")
 		add(m)
 	}

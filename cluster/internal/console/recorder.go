@@ -50,8 +50,8 @@ func (t task) Accept() (net.Conn, error) { t.run(); return nil, http.ErrServerCl
 func (t task) Close() error              { t.stop(); return nil }
 func (t task) Addr() net.Addr            { return &net.IPAddr{} }
 
-// record keeps the history and the totals, and tells the streams of changes. On an agent it
-// returns at once.
+// record keeps the history and the totals, and notifies the streams when the table changes. On an
+// agent it returns at once.
 func (c *Console) record(ctx context.Context, stopped <-chan struct{}) {
 	if !c.sample(ctx) {
 		return
@@ -142,8 +142,8 @@ func (c *changes) count(by int) bool {
 	return true
 }
 
-// stream answers GET /console/changes. It writes the line "changed" at once, because the page
-// is older than the stream. It writes the line again after each change.
+// stream answers GET /console/changes. It writes the line "changed" at once, because the table
+// may have changed since the page was rendered. It writes the line again after each change.
 func (c *changes) stream(w http.ResponseWriter, r *http.Request) {
 	next := c.upcoming()
 	if next == nil {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxPast is the largest number of earlier boots that a node remembers. The end of the
-	// holds from older boots was reported long ago.
+	// maxPast is the largest number of earlier boots that a node remembers. Older boots can
+	// be forgotten: the node reported long ago that their processes have ended.
 	maxPast = 32
 
 	machineIDFile = "/etc/machine-id" // machine-id(5)

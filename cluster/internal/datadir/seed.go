@@ -12,11 +12,14 @@ import (
 )
 
 const (
-	// SeedFile has the table from which a restored or recovered cluster begins, as a backup.
+	// SeedFile has the table from which a restored or recovered cluster begins. The file has
+	// the format of a backup.
 	SeedFile = "origin.backup"
 
-	// A cluster's id has 32 characters. The id of a successor keeps the first familyLength of
-	// them. A hyphen follows, and then the time of its creation: Unix milliseconds, in hex.
+	// A cluster's id has 32 characters. A successor is a cluster that a restore or a recovery
+	// creates from a lost one. The successor's id has three parts: the first familyLength
+	// characters of the lost cluster's id, a hyphen, and the time when the successor was created
+	// (Unix milliseconds, in hex).
 	idLength     = 32
 	familyLength = 20
 )

@@ -1,5 +1,4 @@
-// Package feed tells watchers of the events of the lock table, and remembers why holds have
-// ended.
+// Package feed sends the lock table's events to watchers, and remembers why holds have ended.
 package feed
 
 import (
@@ -20,9 +19,8 @@ type Feed struct {
 func New() *Feed { return &Feed{watchers: make(map[chan fsm.Event]struct{})} }
 
 // Subscribe returns a channel with all events from now on, and a function that cancels the
-// subscription. The channel has room for as many events as the parameter buffer says. It is
-// closed when it is full and another event comes, when the watcher cancels or has missed
-// events, and when the feed closes.
+// subscription. The channel's capacity is buffer. If an event finds the channel full, the channel
+// is closed. The cancel function, [Feed.Skip] and [Feed.Close] also close it.
 func (f *Feed) Subscribe(buffer int) (<-chan fsm.Event, func()) {
 	ch := make(chan fsm.Event, buffer)
 	f.mu.Lock()

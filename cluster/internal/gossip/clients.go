@@ -5,11 +5,12 @@ import (
 	"strconv"
 )
 
-// ClientAddr returns the address of a client port for Member.Client. The parameter advertise is
-// a host name or an address of this host, perhaps with the port for other nodes, or empty. The
-// result is empty if the port listens on a loopback address, but advertise names neither
-// localhost nor a loopback address. Clients on other hosts could not connect to such a port. If
-// advertise is empty, the result is always the address of the listener.
+// ClientAddr returns the address of a client port, for Member.Client. In advertise, pass a name or
+// an address of this host. It may include the port for other nodes, which is ignored. If advertise
+// is empty, the result is always the address of the listener.
+//
+// Clients on other hosts cannot connect to a port that listens on a loopback address. For such a
+// port the result is empty, unless advertise is empty, localhost or a loopback address.
 func ClientAddr(listen *net.TCPAddr, advertise string) string {
 	host := advertise
 	if h, _, err := net.SplitHostPort(advertise); err == nil {

@@ -57,7 +57,7 @@ type Member struct {
 	IP net.IP `json:"-"` // where its gossip comes from
 
 	gossipAddr string
-	generation int  // of the memberlist that has reported it
+	generation int  // the value of Gossip.generation when memberlist reported this member
 	failed     bool // its proof has failed, and the log already says so
 }
 
@@ -74,7 +74,7 @@ type Config struct {
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // whether two clusters go back to the same first one, so that their nodes may meet; may be nil
+	Related   func(a, b string) bool     // whether two clusters descend from the same cluster; if so, it is no error that their nodes meet; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when a process has ended; repeated calls do no harm
@@ -100,9 +100,12 @@ type Gossip struct {
 	changed chan struct{} // gets a token when members come, go or change
 	named   chan struct{} // gets a token when a member has told its name
 
-	// regrouped gets a token when a member has come, gone or changed, and claimed when a server
-	// needs a proof. Rekey signals rekeyed, and JoinNow signals joinNow. joinFailed gets a token
-	// when no other server was found at the join addresses.
+	// Each of these channels gets a token on its own occasion:
+	//   - regrouped: a member has come, gone or changed
+	//   - claimed: a server needs a proof
+	//   - rekeyed: Rekey was called
+	//   - joinFailed: no other server was found at the join addresses
+	//   - joinNow: JoinNow was called
 	regrouped, claimed, rekeyed, joinFailed, joinNow chan struct{}
 
 	sending string // id of the key that encrypts; only for keepKeyed

@@ -116,8 +116,10 @@ func (g *Gossip) alone() bool {
 // toJoin returns the gossip addresses that keepJoined should join now. A node that knows no
 // other server joins the addresses of --join. So does a server that has no cluster yet. Any
 // other server joins the addresses of the lost servers. An agent does not look for lost
-// servers, because the servers do that. If the result all is true, the caller must go on with the
-// other addresses after one has answered. Otherwise new servers might find each other only in
+// servers, because the servers do that.
+//
+// If the second result is true, the caller must go on with the other addresses after one has
+// answered. If the caller stopped at the first answer, new servers might find each other only in
 // pairs, and each pair would wait for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {

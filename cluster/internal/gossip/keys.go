@@ -12,8 +12,8 @@ import (
 )
 
 // A node decrypts gossip with each of its keys, but encrypts with only one. So it must choose a
-// key that all members have. Each member announces the ids of its keys for this. With the same
-// rule, a cluster changes from plaintext to its first key, and from one key to the next.
+// key that all members have. To allow that choice, each member announces the ids of its keys. The
+// same choice moves a cluster from plaintext to its first key, and from one key to the next.
 
 // Key is a key for gossip.
 type Key struct {
@@ -157,8 +157,8 @@ func (g *Gossip) send(id string, members []Member) (replaced bool) {
 	if (was == plaintext) == (id == plaintext) || !g.replaceList() {
 		return false
 	}
-	// Join a few members again. Prefer members without keys, because the others may not have
-	// heard of them, and then servers.
+	// Join a few members again. Members without keys come first, because the other members may
+	// not have heard of them. Servers come next.
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	rank := func(m Member) int { return slices.Index([]bool{m.Keys == "", !m.Agent, true}, true) }
 	slices.SortStableFunc(members, func(a, b Member) int { return rank(a) - rank(b) })
@@ -201,7 +201,8 @@ func (g *Gossip) replaceList() bool {
 	}
 	_ = g.list.Load().Shutdown() // it logs its own errors
 	g.stopped = true
-	// A child process may have the old socket for a moment, between its fork and its exec.
+	// Retry, because the port may still be in use: a child process may have the old socket for a
+	// moment, between its fork and its exec.
 	for said := false; g.Context.Err() == nil; said = true {
 		err := g.create()
 		if err == nil {

@@ -111,7 +111,9 @@ func TestMembersTalkAtEveryStepToTheFirstKey(t *testing.T) {
 	t.Parallel()
 	a := startKeyed(t, "a", "", false, nil)
 	b := startKeyed(t, "b", "x", true, a)
-	awaitTalk(t, a, b) // before c starts: without a list of servers, b stops looking for a once it has met any member
+	// Start "c" only after "b" has found "a". The members here have no list of servers, so "b"
+	// stops looking for "a" once it has met any member.
+	awaitTalk(t, a, b)
 	c := startKeyed(t, "c", "x", true, b)
 	awaitTalk(t, a, b, c)
 	before := b.list.Load()

@@ -14,8 +14,8 @@ type Report struct {
 	Ahead     time.Duration // how far its clock is ahead of this node's
 }
 
-// Append encodes a report: the byte 1 if the disk is nearly full and else 0, and then the
-// varints DiskWrite and Unix time, both in milliseconds.
+// Append encodes a report. The first byte is 1 if the disk is nearly full, and otherwise 0. Two
+// varints follow: DiskWrite and the Unix time, both in milliseconds.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
 		b[len(b)-1] = 1
@@ -33,8 +33,8 @@ type Heard struct {
 // clockSamples is the number of reports from which the difference of two clocks is taken.
 const clockSamples = 8
 
-// Note reads a report that has just arrived. It ignores a report that it cannot read: older
-// releases send none.
+// Note reads a report that has just arrived. It ignores a report that it cannot read, and also
+// an empty b: older releases send no report.
 func (h *Heard) Note(b []byte, now time.Time) {
 	if len(b) == 0 {
 		return

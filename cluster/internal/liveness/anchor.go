@@ -55,7 +55,7 @@ func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
 	}
 }
 
-// endFence forgets a hold that has ended. unlock then tells its anchors.
+// endFence forgets a hold that has ended. The hold's anchors are told later, in l.unlock.
 func (l *Watch) endFence(f fsm.Fence) {
 	l.dropFence(f)
 	for a := range l.anchors[f] {

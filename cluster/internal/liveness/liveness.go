@@ -51,7 +51,7 @@ type watchedProcess struct {
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
-	reported  map[fsm.Fence]struct{} // holds in an unanswered report, and so without an anchor; Pending lists them for gossip
+	reported  map[fsm.Fence]struct{} // holds in an unanswered report; they have no anchor, so Pending may list them for gossip
 }
 
 // Watch ends locks when their processes end. It learns from the table which processes of this
@@ -65,8 +65,9 @@ type watchedProcess struct {
 // Old clients name a process by its pid alone. The node looks up the start time of the process
 // when it first hears of each hold and each waiter. So it can tell apart two processes that had
 // the same pid at different times. The end of the first does not end the holds of the second.
-// If the pid was reused before the node heard of the hold, also while the node was down, the
-// hold counts as the new process's: it may last too long, but never ends too early.
+// But the pid may be reused before the node hears of a hold, for example while the node is down.
+// Then the hold counts as the new process's. Such a hold may last too long, but never ends too
+// early.
 type Watch struct {
 	Config
 	place Place
@@ -109,7 +110,7 @@ func New(c Config, hosts ...string) *Watch {
 }
 
 // Start begins to watch processes. It calls the function open, and passes it the functions
-// that report deaths and problems. The parameter past lists the earlier boots of this machine.
+// that report deaths and problems. In past, pass the ids of this machine's earlier boots.
 func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn func(error)) (Processes, error)) error {
 	l.place.Past = past
 	warn := func(err error) { l.Log.Warn("cannot watch all processes: some deaths are noticed late", "error", err) }
@@ -220,9 +221,9 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 	return fences, tickets
 }
 
-// Adopt updates the watch from a table. The parameter list has the holds and waiters of the
-// table. The parameters fences and tickets are the results of Known from before the table was
-// read. Adopt drops those that are not in the table.
+// Adopt updates the watch from a table. In list, pass the table's holds and waiters. Call Known
+// before reading the table, and pass its results as fences and tickets. Adopt drops each of these
+// fences and tickets that is not in the table.
 func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	l.mu.Lock()
 	defer l.unlock()
