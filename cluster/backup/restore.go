@@ -18,12 +18,14 @@ const (
 	// the cluster, and jobs that have lost their locks must end.
 	DefaultSettle = time.Minute
 
-	// MaxSettle is the longest time to settle. No command ends that time early.
+	// MaxSettle is the longest time for which a new cluster may be told to grant nothing. Once
+	// the cluster has started, no command can shorten its settle time.
 	MaxSettle = time.Hour
 )
 
 // Restore prepares the data directory dir for a new cluster with this table. The directory must
-// be empty, or not exist. After its start, the cluster grants nothing for the time settle.
+// be empty, or not exist. The duration settle says how long the new cluster grants nothing
+// after it starts.
 func Restore(dir string, h Header, table *fsm.Snapshot, settle time.Duration) error {
 	if err := checkSettle(settle); err != nil {
 		return err

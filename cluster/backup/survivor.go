@@ -132,8 +132,8 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 	return servers, nil
 }
 
-// Recover prepares the data directory for a new cluster with the survivor's table. After its
-// start, the cluster grants nothing for the time settle.
+// Recover prepares the data directory for a new cluster with the survivor's table. The duration
+// settle says how long the new cluster grants nothing after it starts.
 func (s *Survivor) Recover(settle time.Duration) error {
 	if err := checkSettle(settle); err != nil {
 		return err

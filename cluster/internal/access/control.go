@@ -79,7 +79,7 @@ type Control struct {
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	setting    sync.Mutex              // held while the rules are replaced
-	incomplete []Rule                  // the rules in use, kept for another lookup while a host in them has no address; otherwise nil
+	incomplete []Rule                  // the rules in use, kept for KeepLookingUp; nil if all their hosts have an address
 	addresses  map[string][]netip.Addr // the addresses of the hosts in the rules, by host name
 }
 
@@ -91,7 +91,7 @@ type configError struct{ error }
 func (configError) Is(target error) bool { return target == ErrConfig }
 
 // New reads the files of a node. The identity goes into the certificates that the node issues
-// itself.
+// for itself.
 func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log hclog.Logger) (*Control, error) {
 	a := Open(cluster, log)
 	a.cfg = c

@@ -9,8 +9,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// HoldQuery asks for the hold with a fence. If Fence is 0, it asks for the holds of Locks. Names
-// are in the form of transport.ToUTF8, here and in [Hold], because nodes send both as JSON.
+// HoldQuery asks for the hold that has the given Fence. If Fence is 0, it asks for the holds of
+// Locks. Nodes send HoldQuery and [Hold] as JSON, so the names in both are encoded with
+// transport.ToUTF8.
 type HoldQuery struct {
 	Locks []string  `json:"locks,omitempty"`
 	Fence fsm.Fence `json:"fence,omitempty"`
@@ -78,9 +79,10 @@ func (a *Control) withoutOwn(c Caller, locks []string) []string {
 	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
 }
 
-// MayUse is MayTake for the locks of the hold with a fence. If exists is false, the port must not
-// submit the request: a new hold could get this fence a moment later, and the request would act on
-// it unchecked. For an administrator, and without rules for Take, exists is always true.
+// MayUse finds a hold by its fence, and calls MayTake for the hold's locks. If exists is false, the
+// port must not submit the request: a new hold could get this fence a moment later, and the request
+// would act on that hold unchecked. If the caller is an administrator, or if there are no rules for
+// Take, MayUse checks nothing, and exists is always true.
 func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return true, nil
@@ -182,10 +184,11 @@ func (a *Control) mayBreak(c Caller, locks []string) error {
 	return a.may(c, take, slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(breakLock, lock) != nil }))
 }
 
-// breakEach breaks the checked holds by their fences, so that a later, unchecked hold stays.
+// breakEach breaks the holds that Break has checked. It names each hold by its fence, so that it
+// cannot break a hold that was granted after the check.
 func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all fsm.Result, err error) {
 	if b.Fence != 0 {
-		all.Code = fsm.NotHeld // unless it is broken below
+		all.Code = fsm.NotHeld // becomes Done if the loop breaks the hold
 	}
 	for _, h := range holds {
 		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence})

@@ -48,7 +48,8 @@ func (a *Control) ClientPort() *Port { return a.port("client port", keys.Client,
 func (a *Control) HTTPPort() *Port { return a.port("HTTP port", keys.None, false) }
 
 // Secure returns a connection that speaks TLS if the other side begins with it. It does not
-// block: the first Read makes the handshake. Without credentials, it returns raw.
+// block: the first Read makes the handshake. If the node has no credentials, or if the connection
+// is on a UNIX socket, Secure returns the connection unchanged.
 func (p *Port) Secure(raw net.Conn) net.Conn {
 	if _, local := raw.(*net.UnixConn); local || p.control.creds == nil {
 		return raw
@@ -151,13 +152,13 @@ func (c *eitherConn) Read(b []byte) (int, error) {
 }
 
 // hasEnded reports whether a handshake has failed only because its connection has ended. A
-// stopping node ends connections by their deadlines.
+// passed deadline counts as an end too, because a stopping node uses deadlines to end connections.
 func hasEnded(err error) bool {
 	ends := []error{io.EOF, net.ErrClosed, os.ErrDeadlineExceeded, syscall.ECONNRESET, syscall.EPIPE}
 	return slices.ContainsFunc(ends, func(e error) bool { return errors.Is(err, e) })
 }
 
-// handshake begins TLS. The parameter first has the bytes that were read already.
+// handshake begins TLS. Its argument has the bytes that were already read from the connection.
 func (c *eitherConn) handshake(first []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTime)
 	defer cancel()
@@ -172,8 +173,9 @@ func (c *eitherConn) handshake(first []byte) error {
 	if err != nil {
 		return err
 	}
-	// Lift the limit of handshakeBytes. This also drops any unread bytes of the parameter first.
-	// There are none, unless the other side has sent more without waiting for this side's reply.
+	// Lift the limit of handshakeBytes. This also drops any bytes of the argument that TLS has
+	// not read. Such bytes exist only if the other side has sent more without waiting for this
+	// side's reply.
 	below.in = c.Conn
 	c.tls.Store(s)
 	return nil

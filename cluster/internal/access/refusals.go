@@ -35,8 +35,8 @@ const (
 type refusals struct {
 	mu     sync.Mutex
 	total  map[Reason]uint64
-	recent map[Reason]int // refusals since the time in the field since
-	since  time.Time
+	recent map[Reason]int // refusals in the current logPeriod
+	since  time.Time      // start of the current logPeriod
 }
 
 // note counts a refusal, and returns how many of its kind this logPeriod has had.
@@ -72,7 +72,7 @@ func (d *Denied) Error() string { return d.Text }
 // IsDenied reports whether err is a [Denied].
 func IsDenied(err error) bool { return errors.As(err, new(*Denied)) }
 
-// Refuse logs and counts a refusal, and returns it as a [Denied]. The parameter what names the
+// Refuse logs and counts a refusal, and returns it as a [Denied]. The argument "what" names the
 // request. The format and its arguments say why it is refused.
 func (a *Control) Refuse(c Caller, reason Reason, what, format string, args ...any) error {
 	text := transport.Printable(fmt.Sprintf(format, args...))

@@ -27,7 +27,7 @@ type Rule struct {
 	Take, Break, List []string
 }
 
-// action is what a caller does with a lock. It is the index into the type rules.
+// action is what a caller does with a lock. It is also the index into a [rules] array.
 type action int
 
 const (
@@ -107,7 +107,8 @@ func (a *Control) setRules(ctx context.Context, given []Rule, retry bool) error 
 	return nil
 }
 
-// KeepLookingUp looks up the host names of the rules that have no address yet, until ctx ends.
+// KeepLookingUp retries the lookup of each host name in the rules that has no address yet. It runs
+// until ctx ends.
 func (a *Control) KeepLookingUp(ctx context.Context) {
 	t := time.NewTicker(lookupEvery)
 	defer t.Stop()

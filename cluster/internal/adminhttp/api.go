@@ -108,7 +108,7 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 
 // why answers GET /v1/why?lock=NAME[&user=USER].
 func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.caller(w, r) // a token decides whether the answer has the arguments of commands
+	who, ok := p.caller(w, r) // the role matters: only administrators see the arguments of holders' commands
 	if !ok {
 		return
 	}

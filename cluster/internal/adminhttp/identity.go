@@ -36,8 +36,8 @@ func (p *webPort) socketPath() string {
 
 type connKey struct{}
 
-// withConn lets a request find its connection. It stores the connection and not the caller,
-// because the HTTP server calls it before the handshake.
+// withConn lets a request find its connection. It cannot store an access.Caller instead: the
+// HTTP server calls withConn before the TLS handshake, when the client has proved nothing yet.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, conn)
 }
@@ -75,7 +75,8 @@ func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Calle
 }
 
 // reader is like [webPort.caller], for a request that lists locks. It ignores the token unless a
-// lock rule hides locks: checking a token needs a leader, and people read most when there is none.
+// lock rule hides locks. The reason is that checking a token needs a leader, and people look at the
+// locks most often when the cluster has no leader.
 func (p *webPort) reader(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
 	if !p.access.HidesLocks() {
 		return connected(r), true

@@ -32,9 +32,9 @@ type nodeCollector struct {
 	node   Node
 	build  *prometheus.Desc
 	checks *prometheus.Desc
-	ended  *prometheus.Desc // only for servers, like the metrics in the field table
-	all    []metric
-	table  []metric
+	ended  *prometheus.Desc // only servers report this
+	all    []metric         // all nodes report these
+	table  []metric         // only servers report these
 }
 
 func newNodeCollector(node Node) *nodeCollector {

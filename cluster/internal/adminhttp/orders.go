@@ -37,7 +37,7 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 // openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of
 // the order. The stream of an attached order ends when the order is closed. Any other stream
 // ends when the order is frozen or closed. If the connection ends before the stream does, the
-// node ends the order. Otherwise the order could be frozen without the requester knowing it.
+// node ends the order, so that the order cannot be frozen without the requester knowing it.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.admin(w, r)
 	if !ok {
@@ -144,8 +144,8 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 }
 
 // logFailure logs a request that the cluster has refused, or that got no answer. Without an
-// answer, the outcome is unknown. The words "order refused" are also in the log of a node that
-// refuses its part of an order.
+// answer, the outcome is unknown. A refused order is logged as "order refused". A node that
+// refuses its own part of an order logs the same words.
 func (p *webPort) logFailure(what string, err error, asked []any) {
 	text := what + ": no answer from the cluster"
 	if no := Refusal(""); errors.As(err, &no) {

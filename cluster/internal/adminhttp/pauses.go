@@ -16,8 +16,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// formatWait is how long a pause waits for the cluster to use fsm.FormatPauses. The leader turns
-// that format on a second or two after the cluster was created, or its last node was upgraded.
+// formatWait is how long a request to pause or resume waits for the cluster to use
+// fsm.FormatPauses. The leader turns that format on a second or two after the cluster is created,
+// or after the last old node is upgraded.
 const formatWait = 3 * time.Second
 
 // pauses answers GET /v1/pauses.

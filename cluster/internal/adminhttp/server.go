@@ -33,7 +33,7 @@ const (
 // Node is what the HTTP port needs of a node. Every call may be made from
 // many goroutines at once, and ends with its context.
 type Node interface {
-	// Report works without a leader; with digest it costs as much as a snapshot.
+	// Report works without a leader. If digest is true, it costs as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
@@ -193,7 +193,8 @@ func answer(w http.ResponseWriter, code int, v any) {
 }
 
 // failNode reports an error of the node as "503 Service Unavailable": the request failed now,
-// but a retry may soon succeed. A refusal of package access gets its own status.
+// but a retry may soon succeed. The exception is a refusal by package access, which gets the
+// status 401 or 403.
 func failNode(w http.ResponseWriter, err error) {
 	if !failDenied(w, err) {
 		fail(w, http.StatusServiceUnavailable, err)

@@ -177,7 +177,8 @@ func (s *session) startRead() bool {
 	return s.watch == watched
 }
 
-// endWatch ends the watch goroutine. The channel over is closed when that goroutine has ended.
+// endWatch ends the watch goroutine, and waits for it. That goroutine closes the given channel
+// when it ends.
 func (s *session) endWatch(over <-chan struct{}) {
 	s.mu.Lock()
 	s.watch = watchEnding
@@ -271,7 +272,7 @@ func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 	return nil
 }
 
-// answerWait answers a LOCK whose wait has ended with the notice n. The parameter later has the
+// answerWait answers a LOCK whose wait has ended with the notice n. The second argument has the
 // notices that came after n.
 func (s *session) answerWait(n notice, later []notice) bool {
 	h := n.hold

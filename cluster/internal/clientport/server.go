@@ -70,7 +70,7 @@ const (
 	reachPeriod         = 100 * time.Millisecond // how often the server calls Reachable
 	inputMemory         = 16 << 20               // bytes of memory for requests longer than 4 KiB, for all clients together
 	reservedFiles       = 64                     // file descriptors kept for other uses
-	maxRefusals         = 64                     // surplus clients that get an error message at the same time
+	maxRefusals         = 64                     // how many surplus clients may be sent their error at the same time
 	acceptPause         = 50 * time.Millisecond  // pause after a failed accept; it doubles with each further failure
 	maxAcceptPause      = time.Second
 	moveTime            = 2 * time.Second  // time for clients to move to another server
@@ -108,7 +108,7 @@ type clientPort struct {
 	failed bool         // the last attempt to reopen failed; only the first failure is logged
 }
 
-// Start serves clients on listeners, which the server closes.
+// Start serves clients on the given listeners. The server owns the listeners, and closes them.
 func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 	if cfg.MaxClients <= 0 {
 		cfg.MaxClients = defaultMaxClients

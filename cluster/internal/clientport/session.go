@@ -72,7 +72,7 @@ type session struct {
 	hasAnchor bool                       // ANCHOR was answered
 	admit     func(net.Conn)             // starts the session of a stream that this connection carries; nil if it can carry none
 	waiting   bool                       // a LOCK waits, and waitEnd is the read deadline
-	waitEnd   time.Time                  // zero = none
+	waitEnd   time.Time                  // the deadline of a LOCK's wait; zero if it has none
 	client    *access.Caller             // nil until it is needed: see caller
 
 	mu           sync.Mutex
@@ -98,7 +98,7 @@ type sessionHold struct {
 type watchState uint8
 
 const (
-	unwatched   watchState = iota // the session's own
+	unwatched   watchState = iota // the session's own goroutine reads
 	watched                       // a LOCK is slow on its way to the leader, and the watch goroutine reads
 	watchEnding                   // the LOCK is answered, and the watch goroutine must end
 )
