@@ -36,8 +36,8 @@ func run(args []string) int {
 	case o.self:
 		return o.checkpointSelf()
 	}
-	// Catch SIGPIPE. Otherwise this signal would end the process before the cleanup if the
-	// reader of --fd 1 goes away.
+	// With --fd 1, this process gets SIGPIPE if the reader goes away. Catch the signal, so that
+	// it does not end the process before the cleanup.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)

@@ -122,9 +122,9 @@ func alone() {
 }
 
 // able COMMAND... does the same as alone, but the command can also checkpoint other users'
-// processes. In many containers, root may not read the limits of such processes. The root of a
-// new user namespace may, so able creates one if necessary. (The processes cannot be restarted
-// in that namespace.)
+// processes. In many containers, root may not read the limits of such processes. In a new user
+// namespace, root may read them. So the program able creates such a namespace if necessary. (The
+// processes cannot be restarted in that namespace.)
 func able() {
 	if !lacksResource() {
 		alone()

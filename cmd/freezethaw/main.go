@@ -56,8 +56,9 @@ func freeze(o *options) int {
 	signal.Notify(pipe, syscall.SIGPIPE)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// Start the guard before Prepare. After Prepare, orphans become children of this process,
-	// and so would the guard. The job would then treat the guard as a process of the command.
+	// Start the guard before Prepare. The guard starts as an orphan, and Prepare makes this
+	// process adopt orphans. If the guard started later, it would become a child of this process.
+	// The job would then treat the guard as a process of the command.
 	guard, err := freezer.Start(ctx, "")
 	if err != nil {
 		return complain(err)

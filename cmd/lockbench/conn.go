@@ -26,7 +26,7 @@ type conn struct {
 	proto        int
 	replyTimeout time.Duration // the timeout for an answer
 	single       bool          // the server closes the connection after the first answer
-	protoSent    bool          // the first request, which has the protocol version, was stored
+	protoSent    bool          // put has stored the first request, which has the protocol version
 }
 
 // dialer connects one client to one server.

@@ -48,8 +48,8 @@ type handoffResult struct {
 	Rate    float64 `json:"handoffs_per_second"`
 	Handoff spread  `json:"handoff"`
 	Queued  float64 `json:"queued_per_second"`
-	// Swaps counts the clients that were overtaken: another client sent its LOCK after they
-	// were queued, and got the lock before them. Clients send their LOCKs at the same time,
+	// Swaps counts the clients that were overtaken. B overtakes A if B sends its LOCK when A is
+	// already queued, and still gets the lock first. Clients send their LOCKs at the same time,
 	// over several servers. Two requests that overlap have no order, so they do not count.
 	Swaps int `json:"swaps"`
 }
@@ -161,8 +161,8 @@ func (w *waiter) queue() error {
 const slowHandoff = 100 * time.Millisecond
 
 // pass releases the first hold, and measures the handoffs until the time limit has passed. It
-// returns only when the queue is empty. A client that left earlier could still get the lock,
-// and a server of --connect would then keep it held.
+// returns only when the queue is empty. If a client left while it was queued, it could still get
+// the lock. With --connect, the servers outlive lockbench, so the lock would then stay held.
 func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	var (
 		mu       sync.Mutex
@@ -203,8 +203,7 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 }
 
 // swaps counts the clients that were overtaken. The argument has the clients in the order of
-// their grants. A client counts if it was already queued when a client with an earlier grant
-// sent its LOCK.
+// their grants. See handoffResult.Swaps for what it means to overtake.
 func swaps(order []*waiter) int {
 	n := 0
 	var latest time.Time // the latest time at which a client before w sent its LOCK

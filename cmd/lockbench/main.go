@@ -49,8 +49,9 @@ func main() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	// Signals after the first one are ignored. The cleanup is short, and the kernel may signal
-	// the death of our parent more than once.
+	// Signals after the first one are ignored. The cleanup is short, and a second signal need not
+	// come from the user: if isolate has started this process, the kernel sends SIGTERM when the
+	// parent dies, and may send it more than once.
 	go func() { cancel(interrupted{(<-signals).(syscall.Signal)}) }()
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }

@@ -44,18 +44,18 @@ type Options struct {
 	ID  string // the node's Raft id
 	Log hclog.Logger
 
-	// Bolt keeps the log in raft.db, like the first release. Otherwise it is in segments. If
-	// the log is at the other place, Open moves it.
+	// If Bolt is true, the log is kept in raft.db, as in the first release. Otherwise it is kept
+	// in segments. If Open finds the log in the other place, it moves the log.
 	Bolt bool
 
-	// Moved says that the log is known to be in segments, so a missing list of segments is
-	// damage. Open calls SetMoved to store a new value.
+	// Moved is true if the log is known to be in segments. A missing list of segments then
+	// counts as damage. Open calls SetMoved to store a new value of Moved.
 	Moved    bool
 	SetMoved func(bool) error
 
 	// AllowSegments(true) marks the directory, so that releases without segments refuse it.
-	// Open calls it with true before it moves the log to segments, and with false
-	// when the log is in raft.db. During these calls, no other process uses the directory.
+	// Open makes this call before it moves the log to segments. When the log is in raft.db, Open
+	// calls AllowSegments(false). During these calls, no other process uses the directory.
 	AllowSegments func(bool) error
 }
 
@@ -143,7 +143,7 @@ func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ raft.Snapsho
 		return nil, nil, fmt.Errorf("open snapshots: %w", err)
 	}
 	snaps := &checkedSnapshots{files, filepath.Join(o.Dir, snapshotDir)}
-	snaps.discard("*") // left by a process that ended while it wrote a snapshot
+	snaps.discard("*") // an earlier process may have left an unfinished snapshot
 	start, damaged, err := startIndex(snaps)
 	if err != nil {
 		return nil, nil, unreadable("snapshots", snaps.dir, err)
@@ -160,14 +160,15 @@ func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ raft.Snapsho
 			return nil, nil, unreadable("log", log.path, err)
 		}
 	}
-	// A snapshot may contain entries that the log lacks. If the other servers are lost, it has
-	// their only copy. So Open fails if the kernel refuses to open such a snapshot.
+	// A snapshot may contain entries that the log lacks. If the other servers are lost, that
+	// snapshot is the only copy of these entries. So Open fails if the kernel refuses to open it.
 	skipped = snaps.after(start, logEnd)
 	if err := checkAccess(skipped); err != nil {
 		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
-	// A leader sends only committed entries in a snapshot. A majority has them, so this server
-	// can start without them.
+	// The kernel can open the skipped snapshots, so they are damaged. This server can start
+	// without their entries: a leader sends only committed entries in a snapshot, so a majority
+	// has them.
 	for _, dir := range skipped {
 		o.Log.Warn("skipped a damaged snapshot; this server lacks its entries until the leader sends them again; check the disk", "path", dir)
 	}

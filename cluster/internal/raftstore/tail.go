@@ -17,8 +17,9 @@ import (
 )
 
 // The format of a segment (raft-wal, segment/format.go): a header, and then frames. A frame has
-// a type, 3 zeros, a length (or a checksum for a commit), and content up to a multiple of 8
-// bytes. Each append ends with a commit, whose checksum covers all bytes since the last one.
+// a type, 3 zeros, a length, and content that is padded to a multiple of 8 bytes. Each append ends
+// with a commit frame, which has a checksum instead of the length. The checksum covers all bytes
+// since the previous commit frame.
 const (
 	segmentHeader = 32
 	frameHeader   = 8
@@ -27,7 +28,8 @@ const (
 	frameCommit   = 3
 )
 
-// cleanTail prepares the segment that grows, before raft-wal opens it.
+// cleanTail checks and repairs the tail before raft-wal opens it. The tail is the segment that
+// new entries are appended to.
 func (m *segmentMeta) cleanTail() error {
 	s, err := m.Load("")
 	if err != nil || len(s.Segments) == 0 {
@@ -52,8 +54,9 @@ func (m *segmentMeta) cleanTail() error {
 	if err := cleanEnd(path, b, last, end); err != nil || index == 0 {
 		return err
 	}
-	// The segment was full, and the machine died before the list had the next one. raft-wal
-	// would open this segment, and then refuse each append to it.
+	// The segment was full, and the machine died before the next segment was added to the list of
+	// segments. Add it now. Otherwise raft-wal would open the full segment, and then refuse each
+	// append to it.
 	tail.IndexStart, tail.MaxIndex, tail.SealTime = uint64(index), tail.BaseIndex+uint64(entries)-1, time.Now()
 	next := types.SegmentInfo{
 		ID: s.NextSegmentID, BaseIndex: tail.MaxIndex + 1, MinIndex: tail.MaxIndex + 1,
@@ -63,8 +66,8 @@ func (m *segmentMeta) cleanTail() error {
 	return m.CommitState(s)
 }
 
-// checkEnd returns an error if the log had entries after the given index. The parameter last
-// is the index of the last entry that can still be read.
+// checkEnd returns an error if the end of the log is lost. The parameter last is the index of the
+// last entry that can still be read. The end is lost if [logEnd] has recorded a higher index.
 func (m *segmentMeta) checkEnd(path string, last uint64) error {
 	e, err := openEnd(filepath.Join(filepath.Dir(m.path), endFile))
 	if err != nil {
@@ -82,9 +85,9 @@ func (m *segmentMeta) checkEnd(path string, last uint64) error {
 // But if another append follows, the damage is in confirmed entries, which raft-wal would drop
 // silently. cleanEnd then returns an error.
 //
-// cleanEnd also writes the last undamaged append again, from byte last to byte end. The
-// previous lockerd may have ended before the kernel had written this append to the disk, or
-// because that write had failed. The append is then only in the kernel's memory.
+// cleanEnd also writes the last undamaged append again, which is b[last:end]. The reason is that
+// this append may be only in the kernel's memory. The previous lockerd may have ended before the
+// kernel wrote the append to the disk. Or that write failed, and lockerd ended because of it.
 func cleanEnd(path string, b []byte, last, end int) error {
 	rest := b[end:]
 	if at := laterAppend(rest); !isZero(rest) && at > 0 {
@@ -146,9 +149,9 @@ func intact(b []byte) (last, end, entries, index int) {
 	}
 }
 
-// laterAppend returns the place of an undamaged append that follows the damaged one at the start
-// of b, or 0 if there is none. If a power failure has interrupted the damaged append, then
-// nothing was appended after it.
+// laterAppend returns the offset of an undamaged append in b, or 0 if there is none. b starts with
+// a damaged append. Nothing can follow an append that a power failure has interrupted. So a later
+// append shows that the damage has another cause.
 func laterAppend(b []byte) int {
 	for at := frameHeader; at < len(b); at += frameHeader {
 		if isEntry(b[at:]) && isAppend(b[at:]) {

@@ -101,11 +101,11 @@ func (r *Replica) isHalted() bool {
 	return r.halted
 }
 
-// Snapshot implements raft.FSM. Only pointers are copied while Apply waits.
+// Snapshot implements raft.FSM. It blocks Apply, but only while it copies pointers.
 //
-// Snapshot fails after an entry could not be applied. Raft gives a snapshot the index of the last
-// entry that it passed to Apply, whatever the result was (runFSM in its fsm.go). After a restart
-// from such a snapshot, the table would lack entries without any error.
+// Snapshot fails if an earlier entry could not be applied. Raft gives a snapshot the index of the
+// last entry that it passed to Apply, whatever the result was (runFSM in Raft's fsm.go). So the
+// snapshot would claim entries that the table lacks, and a restart from it would report no error.
 func (r *Replica) Snapshot() (raft.FSMSnapshot, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

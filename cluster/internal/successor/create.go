@@ -5,9 +5,10 @@
 //
 //   - A successor has a new cluster id, and its server has a new Raft id. So the servers of the
 //     lost cluster cannot exchange log entries with it.
-//   - Create can be repeated after a crash at any step. The server serves only after the last one.
-//   - A cluster that still works never gives way: see [Watch]. If the successor sees the old
-//     cluster working before it has settled, the successor stops.
+//   - Create can be repeated after a crash at any step. The server serves only after Create has
+//     finished the last step.
+//   - A cluster that still works never gives way: see [Watch]. A successor grants nothing during
+//     its settle time. If it sees during that time that the old cluster works, the successor stops.
 package successor
 
 import (

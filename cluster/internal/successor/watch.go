@@ -11,12 +11,14 @@ const (
 	// election and the start of a node both take less time.
 	lostAfter = 5 * time.Second
 
-	// If a node's cluster still works worksAfter after a successor appeared, the node ignores
-	// the successor. This is longer than an agent can mistake a lost server for the leader.
+	// worksAfter is counted from when a node first sees a successor. If the node's own cluster
+	// still works after this time, the node ignores the successor. An agent can mistake a lost
+	// server for the leader, but only for less than this time.
 	worksAfter = 30 * time.Second
 
-	// heardAfter is how long a starting agent waits before it joins a successor. Gossip needs
-	// less time to report all members of one list, and their proofs.
+	// heardAfter is how long a starting agent waits before it joins a successor. This is enough
+	// for gossip to report all members of one member list, including the time that the servers
+	// need to prove their ids and addresses.
 	heardAfter = time.Second
 )
 
@@ -43,9 +45,9 @@ func (w *Watch) MayJoin(id string) bool {
 	return time.Since(w.offered) >= heardAfter
 }
 
-// Yield returns the id of the successor that the node must give way to, or "". The parameter
-// others has the clusters of the live servers that do not belong to own. lost says for how long
-// the node's own cluster has looked lost.
+// Yield returns the id of the successor that the node must give way to, or "". The parameter own
+// is the id of the node's cluster, and the parameter lost is how long that cluster has looked lost.
+// The list others has the cluster id of each live server that belongs to another cluster.
 func (w *Watch) Yield(own string, others []string, lost time.Duration) (to string) {
 	for _, id := range others {
 		if !datadir.Succeeds(id, own) || w.ignored[id] {

@@ -93,9 +93,9 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 }
 
-// Of returns a View of a table. It goes over the queues only once, however long they are. But
-// for each waiter, it also goes over all holds of several locks that include one of the
-// waiter's locks.
+// Of returns a View of a table. It goes over the queues only once, however long they are. Holds
+// that have several locks cost more: Of visits such a hold again for each waiter that wants one of
+// the hold's locks.
 func Of(t fsm.Table) *View {
 	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits))}
 	queued := make(map[string]int)

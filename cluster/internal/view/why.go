@@ -14,7 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// maxListed is how many holders, first waiters and own waiters an [api.Why] lists.
+// maxListed limits each of three groups in an [api.Why]: the holders, the first waiters in the
+// queue, and the asker's own waiters (see [LockOf]).
 const maxListed = 20
 
 // Lock is a copy of the part of the table that explains one lock.
@@ -26,8 +27,9 @@ type Lock struct {
 	runs         []*fsm.Run
 }
 
-// LockOf copies a lock from the table. The parameter now is the table's present time. After the
-// first maxListed waiters, the copy has up to maxListed more whose owner ends with asker.
+// LockOf copies a lock from the table. The parameter now is the table's present time. The copy
+// has the first maxListed waiters. It also has up to maxListed of the asker's own waiters from
+// further back in the queue. These are the waiters whose owner ends with the text in asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
