@@ -40,7 +40,7 @@ type checker struct {
 	list    []*grant
 	bad     int
 	away    map[fsm.Ticket][]awaySpan // when the node of a waiter was disconnected
-	ended   map[string]fsm.Fence      // by lock: the highest exclusive fence whose release was asked for
+	ended   map[string]fsm.Fence      // by lock: the fence of the latest exclusive hold that a client has asked to release
 	count   map[string]int
 }
 
@@ -162,8 +162,9 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 				continue
 			}
 		}
-		// The two holds conflict, so the older one must have ended without a release. The
-		// methods released and conclude report an error if it had not.
+		// The two holds conflict, so the older one must have ended without a release. Only note
+		// that here. Later, c.released reports an error if an exclusive hold was still there,
+		// and c.conclude reports one if only the owner was allowed to end the hold.
 		older, newer := h, g
 		if g.fence < h.fence {
 			older, newer = g, h

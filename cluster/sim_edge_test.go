@@ -27,9 +27,9 @@ func (s *sim) follower() *Node {
 	return nil
 }
 
-// TestABadCommandOfAFollowerIsRefused submits invalid commands at a follower. It must refuse
-// them before it sends them. Otherwise the leader would close the connection, and get the same
-// command again over the next one, for ever.
+// TestABadCommandOfAFollowerIsRefused submits invalid commands at a follower. The follower
+// must refuse them itself. If it sent one to the leader, the leader would close the connection.
+// The follower would then reconnect and send the same command again, for ever.
 func TestABadCommandOfAFollowerIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
@@ -164,12 +164,14 @@ func TestCloseInEveryState(t *testing.T) {
 
 // TestStaleRequestCannotTakeTheLock sends a request to a node that is cut off. The request is
 // stuck in the node, or in the network. The client gives up, and gets the lock at another node.
-// When the first node is connected again, the old request must not arrive as a new one: the
-// client would lose its lock.
+// When the first node is connected again, the old request must not count as a new one. If it
+// did, the client would lose its lock.
 func TestStaleRequestCannotTakeTheLock(t *testing.T) {
 	tests := []struct {
-		name          string
-		before, after time.Duration // from the cut to the request, and from the grant at the other node to the repair of the network
+		name string
+		// before: the time from the cut to the request.
+		// after: the time from the grant at the other node until the network heals.
+		before, after time.Duration
 	}{
 		{"in the node", 7 * time.Second, 0},
 		{"in the network", 10 * time.Millisecond, 3 * time.Second},
@@ -407,7 +409,7 @@ func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 						t.Fatalf("the request at the new node: got %+v, %v", moved, err)
 					}
 					s.net.Heal()
-					// The node notices sooner that it was given up if it sends a request.
+					// Send a request, so that the node notices sooner that it was given up.
 					for err := ErrNoLeader; err != nil; time.Sleep(time.Millisecond) {
 						_, err = first.Submit(ctx, fsm.Release{Owner: "x", Locks: []string{"x"}})
 					}

@@ -233,7 +233,7 @@ func TestSimulatedCrashIsNoticedAtOnce(t *testing.T) {
 }
 
 // TestSimulatedBrokenConnectionIsNoCrash breaks all connections to a leader that was restarted some
-// time ago. Its process has not ended since, so there is no election.
+// time ago. The leader's process keeps running, so there must be no election.
 func TestSimulatedBrokenConnectionIsNoCrash(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)

@@ -299,8 +299,8 @@ func TestSimulatedWipedServer(t *testing.T) {
 
 // TestNewServerAtTheOldAddressOfAMovedServer moves a server to another address, while a new
 // server already uses the old one. Raft refuses the new server until the leader has recorded the
-// move. The new server comes first in the list of live servers, so the leader must go on to the
-// moved server after that refusal.
+// move. The new server comes first in the list of live servers, so the leader tries to add it
+// first, and fails. The leader must still go on through the list, and record the move.
 func TestNewServerAtTheOldAddressOfAMovedServer(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newChaos(t, 1, 3, 0)
@@ -388,7 +388,7 @@ func TestRemovalMustKeepAQuorum(t *testing.T) {
 		return list
 	}
 	for _, c := range []struct {
-		votes, connected string // one character for each server: v if it has a vote, y if it is connected, or -
+		votes, connected string // one character per server; votes has v for a voter, connected has y for yes, and - means no
 		remove           int
 		force, ok        bool
 	}{

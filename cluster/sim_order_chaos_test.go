@@ -22,7 +22,7 @@ const (
 	// slowestThaw is the longest time that a thaw takes in this test.
 	slowestThaw = 200 * time.Millisecond
 
-	// chaosSlack is added to the grace: the time of a thaw, and rounding.
+	// chaosSlack is added to chaosGrace. It allows for the time of a thaw, and for rounding.
 	chaosSlack = slowestThaw + 50*time.Millisecond
 )
 
@@ -82,7 +82,7 @@ func (c *orderChaos) boot(id string, rng *rand.Rand) {
 		defer c.mu.Unlock()
 		c.execs[id], c.all, c.dead[id] = x, append(c.all, x), dead
 	}
-	n := c.launch(id) // users read c.nodes meanwhile
+	n := c.launch(id) // c.start would write c.nodes without the mutex, while the users' goroutines read it
 	c.mu.Lock()
 	c.nodes[id] = n
 	c.mu.Unlock()

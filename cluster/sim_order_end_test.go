@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// TestOrderEndsWithItsRequester kills or cuts off the node through which an attached order was
-// requested, or has the client hang up. That node has no part in the order.
+// TestOrderEndsWithItsRequester requests an attached order through a node that has no part in
+// the order. Then that node is killed or cut off, or the client hangs up.
 func TestOrderEndsWithItsRequester(t *testing.T) {
 	for role, faults := range map[string][]string{
 		"agent": {"killed", "cut", "hung up"}, "follower": {"killed"}, "leader": {"killed", "cut"},
@@ -310,9 +310,9 @@ func TestIdleOrdersWriteNoLogEntries(t *testing.T) {
 	})
 }
 
-// TestOrderLeaseIsRenewedWhileConnected checks the lease of a freeze. The node renews it as
-// long as it is connected. When the node is cut off, the renewals stop. If the node then hangs,
-// its guard thaws when the lease ends.
+// TestOrderLeaseIsRenewedWhileConnected checks the lease of a freeze. A connected node keeps
+// renewing the lease. When the node is cut off, the renewals stop. If the node then hangs, the
+// guard of the freeze thaws when the lease ends.
 func TestOrderLeaseIsRenewedWhileConnected(t *testing.T) {
 	for _, role := range []string{"agent", "leader"} {
 		t.Run(role, func(t *testing.T) {

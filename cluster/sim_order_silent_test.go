@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// oneWay breaks connections in one direction, which pipenet cannot do. The connections that one
-// host has dialed to another break. Those that the other host has dialed stay.
+// oneWay breaks connections in one direction, which pipenet cannot do. After cut(a, b), the
+// connections that a has dialed to b are broken. The connections that b has dialed to a stay.
 type oneWay struct {
 	mu    sync.Mutex
 	lost  [][2]string // from, to
@@ -57,7 +57,7 @@ func (w *oneWay) heal() {
 
 // TestOrderEndsWhenANodeGetsNoHeartbeats breaks the connections that the leader has dialed to a
 // server, while all nodes are frozen. So the server gets no heartbeats, but its own connection
-// to the leader stays. It thaws by itself, and the others thaw soon after.
+// to the leader stays. The server thaws by itself, and the other nodes thaw soon after.
 func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := &oneWay{conns: make(map[[2]string][]net.Conn)}
@@ -90,10 +90,10 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 	})
 }
 
-// TestOrderWaitsForReconnectingNodes kills the leader while an agent is connected to no other
-// server. If the agent reconnects in time, the order stays frozen. If it does not, the agent thaws
-// by itself. After that the order ends, and the server thaws. Both have thawed within twice
-// Config.OrderGrace after the election.
+// TestOrderWaitsForReconnectingNodes freezes an agent and a follower. It then kills the leader,
+// which is the only server that the agent is connected to. If the agent reconnects in time, the
+// order stays frozen. If it does not, the agent thaws by itself. After that the order ends, and
+// the follower thaws. Both must thaw within 2*Config.OrderGrace after the election.
 func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 	for _, reconnects := range []bool{true, false} {
 		t.Run(fmt.Sprint("reconnects ", reconnects), func(t *testing.T) {

@@ -199,8 +199,8 @@ func (w *lossyConns) drain(wg *sync.WaitGroup) {
 }
 
 // TestMissedOrderIsToldFirst breaks the connection of an agent before the first order is sent.
-// The leader does not notice, so the message is lost. The agent reconnects before a second
-// order for the same processes. The agent must hear of the missed order before the second one.
+// The leader does not notice, so the message is lost. The agent reconnects, and then a second
+// order for the same processes is opened. The agent must hear of the missed order first.
 func TestMissedOrderIsToldFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := &lossyConns{}

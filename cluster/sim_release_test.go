@@ -10,11 +10,11 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// TestSimulatedReleaseOfUnknownEffect isolates a node that waits for the answer to a release,
-// until the table has dropped the node's incarnation. When the node has joined again, it
-// repeats the release, and may hear that nothing is held. The hold may have ended by the first
-// release, or because somebody else broke it. The node may confirm the release to a client only
-// if the client certainly held the lock until then.
+// TestSimulatedReleaseOfUnknownEffect isolates a node that waits for the answer to a release.
+// The node stays isolated until the table has dropped its incarnation. When the node has joined
+// again, it repeats the release, and may hear that nothing is held. It then cannot tell whether
+// the first release ended the hold, or somebody else broke the lock. The node may confirm the
+// release to a client only if the client certainly held the lock until the release.
 func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 	tests := []struct {
 		name    string
@@ -44,8 +44,8 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 					}
 					release := fsm.Release{Fence: held.Fence}
 					if tt.arrives {
-						// Enqueue the first request at the leader, under the number that the
-						// node gives it below.
+						// Enqueue the first request directly at the leader. Give it the
+						// sequence number that n.Submit will use below.
 						n.pending.mu.Lock()
 						p := fsm.Proposal{Ask: fsm.Ask{Node: n.pending.node, Seq: n.pending.next}, Floor: n.pending.floor, Command: release}
 						n.pending.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
-// sim is a cluster of real nodes over an in-memory network. It runs in a bubble, so its time is
-// virtual.
+// sim is a cluster of real nodes over an in-memory network. It runs in a testing/synctest
+// bubble, so its time is virtual.
 type sim struct {
 	t     *testing.T
 	net   *pipenet.Net
@@ -62,7 +62,7 @@ func (s *sim) start(id string) *Node {
 	return s.nodes[id]
 }
 
-// launch only starts a node.
+// launch starts a node, but does not list it in s.nodes.
 func (s *sim) launch(id string) *Node {
 	s.t.Helper()
 	ln, err := s.net.Listen(s.addr(id))

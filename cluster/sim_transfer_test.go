@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 )
 
-// transfer asks a node to make a server the leader, and checks the answer. An empty server id
-// means any server but the present leader.
+// transfer asks a node to make a server the leader, and checks the answer. The parameter "to" is
+// the server's id, or "" for any server but the present leader.
 func (c *chaos) transfer(n *Node, to string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

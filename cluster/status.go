@@ -97,7 +97,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	}
 	if n.raft == nil {
 		if l := n.leaderLink(); l != nil {
-			// Only servers see Raft's configuration.
+			// Only servers see Raft's configuration, so an agent asks the leader.
 			if b, err := l.ask(ctx, peerwire.AskMembers, nil); err == nil && json.Unmarshal(b, &list) == nil {
 				return list, nil
 			}
@@ -118,7 +118,7 @@ func (n *Node) gossipMembers(voters map[string]bool) []api.Member {
 			Name: m.Name, ID: m.ID, Kind: kind, Host: m.Host, Peer: m.Addr, Client: m.Client,
 			Version: m.Version, Voter: voters[m.ID], Leader: m.ID == lead, Note: notes[m.ID],
 			Keys: m.KeyIDs(), Insecure: m.Insecure,
-			// Agents connect only to servers.
+			// Agents connect only to servers, so only a server reports an agent as unreachable.
 			Unreachable: !m.Agent && !n.isConnected(m.ID) || m.Agent && !n.cfg.Agent && !connected[m.ID],
 		})
 	}
@@ -161,7 +161,7 @@ func (n *Node) isConnected(id string) bool {
 }
 
 // voterIDs returns the ids of the servers with a vote. An agent does not have Raft's
-// configuration, so it asks the leader. Without a leader, the result is empty.
+// configuration, so it asks the leader. An agent without a leader returns an empty map.
 func (n *Node) voterIDs(ctx context.Context) map[string]bool {
 	ids := make(map[string]bool)
 	if l := n.leaderLink(); n.raft == nil && l != nil {

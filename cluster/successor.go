@@ -22,7 +22,7 @@ func (n *Node) yieldToSuccessor() {
 	}
 	lost := n.pending.leaderless()
 	if up, all := n.reachable(); !n.cfg.Agent && 2*up > all {
-		lost = 0 // these servers can elect a leader
+		lost = 0 // this server reaches a majority of its cluster, so they can elect a leader
 	}
 	switch to := n.successors.Yield(n.clusterID(), others, lost); {
 	case to == "":
@@ -39,7 +39,7 @@ func (n *Node) yieldToSuccessor() {
 }
 
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
-// a leader. It looks only while the table settles: in that time, this cluster grants nothing.
+// a leader. It checks only during the settle time, in which the new cluster grants nothing yet.
 func (n *Node) watchPredecessor() {
 	for settles := true; n.ctx.Err() == nil; pause(n.ctx, pingInterval/4) {
 		if n.replica.View(func(m *fsm.Machine) { settles = m.Settled() != 0 }); !settles {
@@ -54,8 +54,8 @@ func (n *Node) watchPredecessor() {
 	}
 }
 
-// hasLeader reports whether the server at an address knows a leader. A server of another cluster
-// refuses the connection, but its refusal names its leader.
+// hasLeader reports whether the server at addr belongs to the replaced cluster and knows a leader.
+// That server refuses a connection from another cluster, but its refusal names its leader.
 func (n *Node) hasLeader(addr string) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, dialTimeout)
 	defer cancel()

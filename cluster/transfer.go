@@ -20,7 +20,7 @@ type transferQuery struct {
 	From string `json:"from,omitempty"`
 }
 
-// Transfer hands leadership to another server. The parameter named to has that server's name,
+// Transfer hands leadership to another server. The parameter "to" is that server's name,
 // id or peer address, or "" for the server with the longest log. Transfer waits until the new
 // leader serves, and returns its name. If the transfer is refused, the error is a [Refusal],
 // which says why.
@@ -38,7 +38,7 @@ func (n *Node) Transfer(ctx context.Context, to string) (leader string, err erro
 }
 
 // confirmedLeader returns the id of the leader. It first waits until a majority has confirmed
-// that this server leads, because a former leader may believe for a while that it still leads.
+// the leader, because a former leader may believe for a while that it still leads.
 func (n *Node) confirmedLeader(ctx context.Context) (id string, err error) {
 	err = n.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
 		if own != nil {
@@ -88,8 +88,8 @@ func (n *Node) transferTo(ctx context.Context, q transferQuery) adminReply {
 	return n.leaderReply(id)
 }
 
-// handOverTo hands leadership to the server target, waits for the new leader, and returns its
-// id. If target does not lead after that, the result failed has the reason.
+// handOverTo hands leadership to target, waits until target serves, and returns its id. If
+// target does not become the leader, handOverTo returns a reply with the reason instead.
 func (n *Node) handOverTo(ctx context.Context, lead *leaderTerm, target namedServer) (leader string, failed *adminReply) {
 	n.log.Info("handing leadership over", "to", target.title())
 	err := waitFor(ctx, n.raft.LeadershipTransferToServer(target.ID, target.Address).Error)
@@ -107,7 +107,7 @@ func (n *Node) handOverTo(ctx context.Context, lead *leaderTerm, target namedSer
 	case err != nil:
 		return "", &adminReply{Failed: fmt.Sprintf("%s has handed leadership over, but there is no new leader yet: %v (see lockctl status)", n.cfg.Name, err)}
 	case id != string(target.ID):
-		// The last entries may have been on their way to target. Then it could not win.
+		// Target may have lost the election because it did not have the last log entries yet.
 		return "", &adminReply{AskNext: fmt.Sprintf("%s was elected instead of %s", n.leaderReply(id).Name, target.title()), Begun: true}
 	}
 	return id, nil

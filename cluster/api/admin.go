@@ -46,7 +46,7 @@ type RevokeRequest struct {
 const (
 	ScopeLock   = "lock"   // one lock
 	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
-	ScopeHost   = "host"   // all lock requests of processes on a host; in a PauseRequest, Name may also be a node on that host
+	ScopeHost   = "host"   // all lock requests from processes on the host Name; a PauseRequest may name a node on that host instead
 )
 
 // PauseRequest is the body of POST /v1/pause and of POST /v1/resume.
@@ -63,12 +63,12 @@ type Pause struct {
 	By      string `json:"by"`
 	Reason  string `json:"reason,omitempty"`
 	Ago     int64  `json:"ms_ago"`
-	Holds   int    `json:"holds"`   // of these locks, or of processes on this host; suspended holds do not count
-	Waiters int    `json:"waiters"` // likewise
+	Holds   int    `json:"holds"`   // number of holds of the paused locks, or on the paused host; suspended holds do not count
+	Waiters int    `json:"waiters"` // number of waiters for the paused locks, or on the paused host
 }
 
 // Pauses is the answer to GET /v1/pauses.
 type Pauses struct {
 	Pauses   []Pause `json:"pauses"`
-	SettleMS int64   `json:"settle_ms,omitempty"` // a restored or recovered cluster grants nothing for this much longer
+	SettleMS int64   `json:"settle_ms,omitempty"` // time left until a restored or recovered cluster begins to grant locks
 }

@@ -16,11 +16,15 @@ const (
 )
 
 // OrderRequest is the body of POST /v1/orders.
+//
+// If All is set, the order is refused while any server or agent is disconnected. The exception
+// is an agent that has been disconnected for Config.NodeGrace: the order goes ahead without it.
+// For an agent without waiters, that time is at most 10 s.
 type OrderRequest struct {
 	Action      string          `json:"action"`                 // freeze, fsfreeze, checkpoint or restart
 	Spec        json.RawMessage `json:"spec"`                   // what exactly to do; only the nodes' executors read it
 	Nodes       []string        `json:"nodes,omitempty"`        // by name
-	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes; refused if one is disconnected. A disconnected agent is left out after Config.NodeGrace, or after at most 10 s if it has no waiters
+	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes
 	TimeoutMS   int64           `json:"timeout_ms,omitempty"`   // how long the order may last, counted from when all nodes are ready; 0: 60 s; negative: no timeout
 	WithinMS    uint64          `json:"within_ms,omitempty"`    // how long the nodes may take to carry out the order, counted from when all are ready; 0: 60 s
 	Attached    bool            `json:"attached,omitempty"`     // the order ends when this request's connection ends
@@ -50,10 +54,14 @@ type OrderInfo struct {
 	// DeadlineMS is when the table ends the order by itself. While the nodes prepare, it is
 	// the limit for preparing. While they freeze, it is the limit for freezing or the order's
 	// timeout, whichever is earlier. After that, it is the timeout. DeadlineMS is missing if
-	// the order has no deadline or has ended. LeftMS is the time until DeadlineMS, counted
-	// from when this record was made. It is never below 0. It is missing when DeadlineMS is
-	// missing. Each node also counts the timeout on its own clock, from when it begins to
-	// freeze. An election stops the replicated time, so a node may thaw before DeadlineMS.
+	// the order has no deadline or has ended.
+	//
+	// Each node also counts the timeout on its own clock, from when it begins to freeze. That
+	// clock keeps running during an election, but the replicated time stops. So a node may
+	// thaw before DeadlineMS.
+	//
+	// LeftMS is the time until DeadlineMS, counted from when this record was made. It is never
+	// below 0. It is missing when DeadlineMS is missing.
 	DeadlineMS uint64  `json:"deadline_ms,omitempty"`
 	LeftMS     *uint64 `json:"left_ms,omitempty"`
 

@@ -38,12 +38,12 @@ type Status struct {
 	Applied uint64         `json:"applied_index"`
 	Servers []ServerStatus `json:"servers"`
 
-	Format   uint64   `json:"format,omitempty"`   // of the log and of messages, as the cluster uses it; 0 on an agent
-	Outdated []string `json:"outdated,omitempty"` // older or disconnected nodes that keep the cluster from using this node's latest format
+	Format   uint64   `json:"format,omitempty"`   // the format version that the cluster uses for its log and messages; 0 on an agent
+	Outdated []string `json:"outdated,omitempty"` // nodes that are older or disconnected; they delay the switch to the latest format that this node knows
 
 	Counts *TableCounts `json:"counts"`                 // null on an agent
 	Digest string       `json:"digest,omitempty"`       // digest of the lock table, if the request asked for it
-	Index  uint64       `json:"digest_index,omitempty"` // the last log entry in Digest
+	Index  uint64       `json:"digest_index,omitempty"` // index of the last log entry that Digest covers
 }
 
 // Severities of a [Problem].
@@ -98,8 +98,8 @@ type Member struct {
 	Leader  bool   `json:"leader"`
 	Note    string `json:"note,omitempty"` // what is wrong with it, and what to do
 
-	Unreachable bool `json:"unreachable,omitempty"` // the node that answers has no connection to it
+	Unreachable bool `json:"unreachable,omitempty"` // the node that made this list has no connection to this member
 
-	Keys     []string `json:"keys,omitempty"`     // ids of the keys in its key file, in that order
+	Keys     []string `json:"keys,omitempty"`     // ids of the keys in its key file, in the order of the file
 	Insecure bool     `json:"insecure,omitempty"` // it has keys, but also works with nodes that have none
 }

@@ -1,13 +1,13 @@
 package api
 
-// Why is the answer to GET /v1/why: all that the cluster knows about one lock. Its holders and
-// waiters name only this lock, even if they have others too.
+// Why is the answer to GET /v1/why: all that the cluster knows about one lock. A holder or a
+// waiter may have asked for several locks, but its Locks field lists only this one here.
 type Why struct {
 	Lock    string   `json:"lock"`
 	Holds   int      `json:"holds"`
 	Holders []Holder `json:"holders"` // the oldest 20
 	Queue   int      `json:"queue"`   // the number of waiters
-	Waiters []Waiter `json:"waiters"` // the first 20, and up to 20 more of the user who asks
+	Waiters []Waiter `json:"waiters"` // the first 20, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 that have ended, the latest first
 
 	// Usual is the median duration of Runs. If some of them have succeeded, only these count.
