@@ -115,8 +115,8 @@ func (m *membership) addServers(ctx context.Context) {
 		if err != nil {
 			m.warnOnce(g.ID, "cannot change the configuration of the cluster for a server", "name", g.Name, "addr", addr, "error", err)
 		}
-		// Raft refuses an address that another server in the configuration has. A change for a
-		// later server in the list may free the address, so go on.
+		// After other errors, go on. For example, Raft refuses an address that is already in the
+		// configuration, but the change for a later server in the list may free that address.
 		if refusesAll(err) {
 			return
 		}
@@ -142,8 +142,8 @@ func (m *membership) warnOnce(id, msg string, args ...any) {
 }
 
 // blockedServers returns the servers that cannot be added because another server in the
-// configuration has their address. It maps the id of each to the id of that other server.
-// Normally both are the same server, which has lost its data and has got a new id.
+// configuration has their address. The result maps each blocked id to the id that blocks it.
+// Normally the two ids belong to one server, which has lost its data and has got a new id.
 func blockedServers(servers []raft.Server, near []gossip.Member) map[string]string {
 	list := make(map[string]string)
 	for _, g := range near {

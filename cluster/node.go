@@ -63,8 +63,8 @@ const (
 	// failedTimeout bounds the stop of a node that has failed already.
 	failedTimeout = time.Second
 
-	// handover is how long Close may take to hand over leadership. Before that, Close may take
-	// just as long to thaw this host. Both are part of closeTimeout.
+	// handover is the time limit for each of two steps of Close: thawing this host, and handing
+	// over leadership. Both steps count towards closeTimeout.
 	handover = 2 * time.Second
 
 	// refuseClientsAfter is how long this node can be without a leader before it refuses new
@@ -99,13 +99,13 @@ type Node struct {
 	route         route
 	knownLeader   peerwire.Leader
 	routeChanged  chan struct{} // closed and replaced when route changes
-	endReload     func()        // ends the latest comparison with the table: see reload
-	rests         atomic.Bool   // some link may rest: see pings.go
+	endReload     func()        // cancels the work that the latest call of reload has started
+	rests         atomic.Bool   // true if this agent may be resting, that is, sending fewer pings: see pings.go
 	commandLines  liveness.CommandReader
 	heardFormat   atomic.Uint64 // on an agent: the cluster's format as the leader last reported it, or 0
 	openQuestions atomic.Int64  // questions to servers that are not answered yet
 
-	timers  sync.Pool // for submit, which reuses them; each node has its own pool, because a simulation has its own clock, and its timers do not work outside it
+	timers  sync.Pool // timers that submit reuses. The pool is not global, because a timer made in a simulation uses the simulated clock, and does not work outside that simulation
 	pending *pendingRequests
 	peers   *peers
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
@@ -120,7 +120,7 @@ type Node struct {
 	backups    autobackup.Schedule
 	successors successor.Watch // only for the goroutine of keepLinks
 
-	// Only servers have the fields below; they are nil in an agent.
+	// Only servers have the fields in this group; they are nil or zero in an agent.
 	replica   *replica.Replica
 	raft      *raft.Raft
 	entries   raft.LogStore  // Raft's log

@@ -250,7 +250,7 @@ func TestADataDirectoryHasOneNode(t *testing.T) {
 // of its pages. Each time, the log is either opened, or refused with an error of one line. The
 // node never crashes.
 func TestDamagedLogIsOpenedOrRefused(t *testing.T) {
-	f := newFarm(t, 1, func(c *Config) { c.LogStore = LogStoreBolt }) // the tests of package raftstore damage a log in segments
+	f := newFarm(t, 1, func(c *Config) { c.LogStore = LogStoreBolt }) // the other log store, segments, has such tests in package raftstore
 	f.leader()
 	if err := f.nodes[0].Close(context.Background()); err != nil {
 		t.Fatal(err)

@@ -21,9 +21,9 @@ import (
 // there is none yet.
 const followFor = 5 * time.Second
 
-// OpenOrder opens an order, which either all of its nodes carry out or none, and returns the
-// order's id. If the order is refused, the error is a [Refusal], which says why. After any
-// other error, the order may still be opened. In that case the node ends it at once.
+// OpenOrder opens an order and returns its id. Either all nodes of the order carry it out, or
+// none does. If the order is refused, the error is a [Refusal], which says why. After any other
+// error, the cluster might still open the order. In that case this node ends the order at once.
 func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (uint64, error) {
 	c, err := orders.OpenCommand(req, by)
 	if err != nil {
@@ -54,7 +54,7 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 				if err == nil {
 					return
 				}
-				<-left // the order may still be opened: retry to learn its id, and then end it
+				<-left // the cluster might still open the order: retry to learn its id, and then end it
 			case <-left:
 				if err == nil && res.Order != 0 {
 					n.AbandonOrder(uint64(res.Order))

@@ -33,8 +33,7 @@ func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 }
 
 // orderStates fills in the states of the orders in list. Only the leader can do that. An order
-// counts as closed for a node if it is closed or forgotten, or if the node has no part in it
-// that is still open.
+// is also reported as closed if it is forgotten, or if the asking node has no open part in it.
 func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	if len(list) > orders.MaxWords {
 		return fmt.Errorf("%w: a node asked for %d orders at once", peerwire.ErrGarbage, len(list))

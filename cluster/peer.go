@@ -35,9 +35,9 @@ const (
 	maxPeers = 20_000
 
 	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes
-	// send a ping every second, unless they rest (see pings.go). The limit is short because of
-	// requests that are stuck in the network: their clients may have asked another node
-	// meanwhile. When the connection is closed, such a request no longer arrives.
+	// send a ping every second, unless they rest (see pings.go). The limit is short so that a
+	// request that is stuck in the network cannot arrive much later. By then, the client may
+	// have asked another node.
 	peerSilence = 3 * time.Second
 
 	// maxPeerRequest is the largest size of a frame from a peer, in bytes.
@@ -50,7 +50,7 @@ type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
 	byIncarnation map[fsm.Incarnation]*peer
-	byPlace       map[string][]*peer            // peers by the host names and the boots of the processes that they watch
+	byPlace       map[string][]*peer            // finds the peers that watch a process; the key is a host name or a boot id (liveness.KeyOf)
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
 	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
 	changed       chan struct{}                 // holds a token after an incarnation has connected or disconnected
@@ -131,7 +131,7 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	if p != nil && ps.byIncarnation[inc] == p {
 		delete(ps.byIncarnation, inc)
 		if p.rests.Load() {
-			ps.lastContact[inc] = time.Now() // it rested, so its last ping may be old
+			ps.lastContact[inc] = time.Now() // a resting node sends few pings, so the time of its last ping may be too early
 		}
 		ps.signalChange()
 	}
@@ -189,9 +189,9 @@ func (ps *peers) forget(alive map[fsm.Incarnation]bool) {
 	}
 }
 
-// push sends events to the nodes that they concern. These are the nodes whose clients made the
-// requests, and the agents on the hosts of the processes. Servers on such hosts get the events
-// from their own logs.
+// push sends each event to the nodes that need it. An event about a request goes to the node of
+// the client. If the request has Autounlock, the event also goes to the agents that watch the
+// request's process. A server that watches the process gets the event from its own log.
 func (ps *peers) push(events []fsm.Event) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -405,9 +405,8 @@ func (p *peer) handle(kind byte, b []byte) error {
 	return nil
 }
 
-// submit gives a peer's command to this node's term as the leader. If this node does not lead,
-// it tells the peer that it refuses the command. The parameter encoded is the proposal as the
-// peer has sent it.
+// submit queues a peer's command for the log. If this node does not lead, submit tells the peer
+// that the command is refused. The parameter encoded is prop in the form that the peer has sent.
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.node.peers.noteConnected(p, prop.Ask.Node)
 	lead := p.node.leading.Load()

@@ -10,16 +10,17 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// maxOpen is the send window: a command waits while its number is maxOpen or more above that of the
-// oldest unanswered one. The table remembers more answers per node, so it never runs out of room.
+// maxOpen is the size of the send window, which begins at the oldest unanswered command. Commands
+// beyond the window wait. The table can remember more than maxOpen answers for each node, so the
+// table never runs out of room for them.
 const maxOpen = 32 << 10
 
 // resendPause is the pause before a refused command is sent again. A node refuses commands
 // while it does not lead. A newly elected leader needs about this time to begin.
 const resendPause = 20 * time.Millisecond
 
-// route takes commands to the present leader: to this node's own term, or over the link to the
-// leader's node. send must not block, and must not call back into pendingRequests.
+// A route carries commands to the present leader: directly if this node leads, or else over the
+// link to the leader. send must not block, and must not call back into pendingRequests.
 type route interface {
 	send(p fsm.Proposal)
 }
@@ -240,7 +241,7 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 		return nil
 	case res.Code == fsm.Done && c.acquires():
 		// The request was sent twice. The first copy was granted or queued, but its hold or
-		// waiter has ended since then. The client knows neither the first answer nor the end.
+		// waiter has ended since then. The client has not been told any of this.
 		var again bool
 		if res, again = c.claim.answerFromEvents(); again {
 			p.renumber(c)
@@ -294,8 +295,8 @@ func (p *pendingRequests) renumber(c *call) {
 	p.number()
 }
 
-// joined handles the answer to a request to join, which has the new incarnation. A late answer
-// to an earlier request is ignored: that incarnation has already ended.
+// joined handles the answer to a request to join. The answer has this node's new incarnation. A
+// late answer to an earlier request is ignored: the incarnation in it has already ended.
 func (p *pendingRequests) joined(res fsm.Result) {
 	if p.node != 0 || res.Node != 0 && res.Node <= p.past {
 		return
@@ -329,13 +330,13 @@ const perhapsBroken = "this node was disconnected before it had the answer, so t
 
 // rejoin begins a new incarnation after the cluster has given up the present one: the node was
 // disconnected for too long, and its waiters were withdrawn. All open requests are sent again,
-// except those whose answer no client needs any more. If the request of a claim was already
-// answered, the node compares the claim with the table before it sends anything for it. The
-// client may have moved to another node meanwhile.
+// except those whose answer no client needs any more. For a claim that already has its answer,
+// nothing is sent yet. The node first compares such a claim with the table, because the client
+// may have moved to another node meanwhile.
 //
-// A break that was already sent may have taken effect. If it names no fence, it is not sent
-// again, because it could end the hold of a new holder. For each such break, rejoin returns a
-// function that answers it with perhapsBroken. The caller must call these functions.
+// There is one more exception: a Break without a fence is not sent a second time. The first copy
+// may have taken effect, and a second could end the hold of a new holder. For each such Break,
+// rejoin returns a function that answers it with perhapsBroken. The caller must call them all.
 func (p *pendingRequests) rejoin() (tell []func()) {
 	again := make([]*call, 0, len(p.open)+len(p.unnumbered))
 	for _, seq := range p.openSeqs() {

@@ -38,7 +38,7 @@ func (r *refusingRoute) begin() {
 	r.accepts = true
 }
 
-// await waits until a count is above 0: the refused or the accepted commands of the route.
+// await waits until *count is above 0. The parameter count points to r.refused or r.accepted.
 func (r *refusingRoute) await(t *testing.T, what string, count *int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {

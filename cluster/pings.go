@@ -41,7 +41,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		}
 		l.sendPing(out)
 		if rests != was {
-			l.extendDeadline(conn) // at other times, only a frame of the server extends it
+			l.extendDeadline(conn) // a rest begins or ends; otherwise only a frame from the server extends the deadline
 		}
 		t.Reset(interval)
 		select {

@@ -59,8 +59,8 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 	var procs []fsm.Process
 	for range 3 {
 		cmd, p := sleeper(t)
-		// IPC::Locker sends the process like this, without start time and boot. lockersh sends
-		// both, as procs[1] has them below.
+		// IPC::Locker sends no start time and no boot id with a process. lockersh sends both.
+		// After this loop, procs[1] gets both, so that it looks like a process of lockersh.
 		p.Host, p.Start, p.Boot = "far.example", 0, ""
 		cmds, procs = append(cmds, cmd.Process), append(procs, p)
 	}

@@ -33,9 +33,9 @@ type AdminNode = adminhttp.Node
 // [ListenAdmin], the kernel tells which user connects. On a listener of [Node.SecureHTTP], a key
 // or a token proves it.
 //
-// Over TCP, a request for lock data must name this server by an IP address, a name without a
-// public domain, this host's name, or one of the given names. Programs that use another name
-// must send [transport.ProgramHeader].
+// Over TCP, the server checks the Host header of each request for lock data. It accepts an IP
+// address, a name without a public domain, this host's name, and the given names. Programs that
+// use another name must send [transport.ProgramHeader].
 func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Server {
 	var control *access.Control
 	if n, ok := node.(interface{ accessControl() *access.Control }); ok {

@@ -230,8 +230,8 @@ func (n *Node) watchLeader() {
 }
 
 // elected returns the leader that Raft knows, and its term. Raft has no call that reads both at
-// once. It forgets the leader before it begins the next term. So if the term is the same before
-// and after the leader is read, it is the leader's term.
+// once, so elected reads the term before and after the leader. If the term has not changed, the
+// leader belongs to that term, because Raft forgets a leader before it begins the next term.
 func (n *Node) elected() peerwire.Leader {
 	for {
 		term := n.raft.CurrentTerm()

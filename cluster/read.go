@@ -55,7 +55,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if err != nil {
 			return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
 		}
-		var r readIndex // it has the leader's time; the table's time advances only with log entries
+		var r readIndex // needed for the leader's time; the table's own time advances only with log entries
 		if l := n.leaderLink(); l != nil {
 			r, _ = readIndexOf(ctx, l)
 		}
@@ -154,9 +154,8 @@ func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
 }
 
 // ownReadIndex returns the read index of this node, which must be the leader. All entries up
-// to that index are committed. Before the call, no client had received the result of an entry
-// after that index. A quorum has confirmed, after the index was read, that this node still
-// leads.
+// to that index are committed. They include every entry whose result a client received before
+// the call. After the index is read, a quorum has to confirm that this node still leads.
 func (n *Node) ownReadIndex(ctx context.Context) (readIndex, error) {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -167,9 +166,10 @@ func (n *Node) ownReadIndex(ctx context.Context) (readIndex, error) {
 }
 
 // verifyLeader asks a quorum to confirm that this node still leads in a term. An answer counts
-// only if its request was sent after verifyLeader was called. Raft never answers a question
-// that is asked while it shuts down. So Close first waits until all calls of verifyLeader have
-// returned, and new calls fail.
+// only if its request was sent after verifyLeader was called.
+//
+// If Raft.VerifyLeader is called while Raft shuts down, the result never comes. So Close makes
+// new calls of verifyLeader fail, and waits for the running ones before it shuts Raft down.
 func (n *Node) verifyLeader(term uint64) error {
 	n.mu.Lock()
 	if n.stopped {

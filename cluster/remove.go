@@ -38,8 +38,8 @@ func (n *Node) Remove(ctx context.Context, node string, force bool) (api.Removed
 //  1. The table records that the removal has begun. If this leader fails, the next one
 //     completes it.
 //  2. The server is removed from Raft's configuration.
-//  3. The table records that the removal is complete. Only after that is the server told,
-//     because its vote may count until then.
+//  3. The table records that the removal is complete. The server is told only after this
+//     step, because its vote may count until then.
 func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 	done, err := n.serialize(ctx)
 	if err != nil {

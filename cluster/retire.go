@@ -42,7 +42,7 @@ func (n *Node) toldRemoved(cluster string) {
 
 // retire stops this server, after another server of its cluster has said that it was removed.
 // It first writes the removal to disk, so that the node does not start with this data again.
-// The other servers would refuse its connections.
+// If the node did start, the other servers would refuse its connections.
 func (n *Node) retire() {
 	n.mu.Lock()
 	if n.retired || n.cfg.Agent {

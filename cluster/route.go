@@ -192,8 +192,8 @@ func (n *Node) resync(ctx context.Context) {
 	}
 }
 
-// reloadOwned updates package liveness from the table, after events were missed. liveness has
-// the holds and waiters of this host's processes.
+// reloadOwned reads the holds and waiters of this host's processes from the table, and updates
+// the copy in n.liveness. It is called after events were missed.
 func (n *Node) reloadOwned(ctx context.Context) {
 	if n.cfg.Processes == nil {
 		return
@@ -210,7 +210,7 @@ func (n *Node) reloadOwned(ctx context.Context) {
 	}
 }
 
-// owned returns the holds and waiters that end with one of the processes that p describes.
+// owned returns the holds and waiters that have Autounlock and belong to a process of place p.
 func (n *Node) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
 	if n.replica == nil {
 		return decoded[[]liveness.Hold](n.askServer(ctx, peerwire.AskOwned, mustJSON(p)))
@@ -271,15 +271,16 @@ func (n *Node) syncLinks() {
 }
 
 // learnCluster stores the id of the cluster that this node has joined. A server takes the id
-// from its leader, once Raft has given it a log. An agent takes it from any server. Between a
-// cluster and its successor, the agent chooses the older; yieldToSuccessor may switch it later.
+// from its leader, once Raft has given it a log. An agent takes the id from any server. If the
+// agent sees both a cluster and a successor (made by a restore or a recovery), it chooses the
+// older cluster. yieldToSuccessor may move the agent to the successor later.
 func (n *Node) learnCluster() {
 	if n.identity == nil || n.clusterID() != "" || (n.raft != nil && n.raft.LastIndex() == 0) {
 		return
 	}
 	lead, cluster := n.leader().ID, ""
 	if l := n.leaderLink(); l != nil {
-		cluster = l.cluster() // empty if the link is older than the cluster
+		cluster = l.cluster() // empty if the link connected before the cluster was formed
 	}
 	for _, m := range n.liveServers() {
 		if cluster == "" && (n.cfg.Agent || m.ID == lead) || n.cfg.Agent && datadir.Succeeds(cluster, m.Cluster) {

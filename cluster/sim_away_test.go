@@ -9,8 +9,8 @@ import (
 )
 
 // TestSimulatedDeadWaiterBlocksNobody releases a lock after the node of the first waiter has
-// died, alone or together with all other nodes. Nobody could tell the waiter's client of a
-// grant, and nothing would end the hold. So the next waiter must get the lock. If all nodes
+// died, alone or together with all other nodes. If that waiter got the lock, nobody could tell
+// its client, and nothing would end the hold. So the next waiter must get the lock. If all nodes
 // have died, all waiters are passed over, and the lock must be free.
 func TestSimulatedDeadWaiterBlocksNobody(t *testing.T) {
 	for name, tc := range map[string]struct{ all bool }{"its node dies": {}, "all nodes die": {all: true}} {

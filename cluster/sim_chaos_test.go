@@ -21,8 +21,8 @@ import (
 )
 
 // chaosSeeds returns the seeds to run. LOCKERD_SIM_SEED=n means only seed n.
-// LOCKERD_SIM_SEEDS=n means the seeds 1 to n. The default and smallest n is 2, or 1 under the
-// race detector.
+// Otherwise the seeds 1 and 2 are run, or only seed 1 under the race detector.
+// LOCKERD_SIM_SEEDS=n extends that range to the seeds 1 to n; it cannot shorten the range.
 func chaosSeeds(t *testing.T) []uint64 {
 	number := func(name string) uint64 {
 		n, err := strconv.ParseUint(os.Getenv(name), 10, 64)
