@@ -155,9 +155,10 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 	}
 }
 
-// tryEachOnce tries each server once. If all servers fail, it returns the last error. But it
-// prefers the answer "no leader", which says more than a failed connection. It returns a refused
-// key only if all servers refused it: a server that is down may accept the key later.
+// tryEachOnce tries each server once. If all servers fail, it returns the last error, with two
+// exceptions. It prefers the answer "no leader", which says more than a failed connection. And it
+// reports that the key was refused only if all servers refused the key: a server that is down may
+// accept the key later.
 func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) error {
 	var reported error
 	for _, at := range l.servers.order() {

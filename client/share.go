@@ -38,7 +38,7 @@ type place struct {
 type sharing struct {
 	own     int           // open connections of single Lockers
 	carrier *streams.Conn // the shared connection, or nil
-	carries net.Conn      // the connection below carrier
+	carries net.Conn      // the network connection that carrier runs on
 	dialing *sharedDial   // nil if nobody dials a shared connection
 	refused time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
 }
@@ -57,8 +57,8 @@ var sharings = struct {
 // errNoStreams is the result of sharedDial if the server cannot carry streams.
 var errNoStreams = errors.New("the server does not know streams")
 
-// connect opens a connection for requests of a Locker, or a stream of the connection that the
-// Lockers of this process share.
+// connect opens a connection for the requests of a Locker. The result is either an unshared
+// connection, or a stream of the connection that the Lockers of this process share.
 func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
@@ -154,8 +154,8 @@ func (s *sharing) dial(p place, o Options, d *sharedDial) {
 	}
 	var c *streams.Conn
 	if err == nil {
-		// A write that times out ends the connection for all waiters. They need it to outlast a
-		// network failure, so a write may take as long as ClientSilence.
+		// A write that times out ends the connection for all waiters. The waiters need the
+		// connection to outlast a network failure, so a write may take as long as ClientSilence.
 		c = streams.New(nc, streams.Config{Unused: unusedTime, WriteTimeout: transport.ClientSilence})
 	}
 	sharings.Lock()

@@ -12,7 +12,7 @@ type Grant struct {
 	Locks []string
 	Fence uint64
 	ID    [16]byte
-	Since time.Duration // on CLOCK_BOOTTIME; the hold limit counts from this time, and the lease until its first renewal
+	Since time.Duration // on CLOCK_BOOTTIME; the hold limit counts from this time, and so does the lease until it is first renewed
 }
 
 // Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after
@@ -29,8 +29,8 @@ func (l *Locker) Grant() Grant {
 // reach the cluster. From now on, a loss is reported to the new Locker and not to the old one.
 //
 // A Grant does not say when its lease was last renewed. So if a quarter of the lease has passed
-// since Grant.Since, Adopt first tries to renew it. It waits for each server for a quarter of the
-// lease, and for 5 s at most.
+// since Grant.Since, Adopt first tries to renew the lease. Each server gets a quarter of the lease
+// to answer, but at most 5 s.
 func Adopt(o Options, g Grant) (*Locker, error) {
 	if len(g.Locks) == 0 || g.Fence == 0 {
 		return nil, errors.New("cannot adopt the hold: its grant has no lock or no fence")

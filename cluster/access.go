@@ -50,8 +50,8 @@ func (n *Node) Reload(rules []Rule) error {
 // certificates.
 func (n *Node) SecureHTTP(ln net.Listener) net.Listener { return n.access.HTTPPort().Listener(ln) }
 
-// accessControl is for NewHTTPServer. AdminNode cannot get this method, because other programs
-// implement that interface.
+// accessControl is called by NewHTTPServer. It is not part of the interface AdminNode, because
+// other programs implement AdminNode, and a new method would break them.
 func (n *Node) accessControl() *access.Control { return n.access }
 
 // secureGossip adds the keys to the configuration of gossip.

@@ -141,7 +141,7 @@ func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.Serve
 type namedServer struct {
 	raft.Server
 	Name   string
-	Member bool // of Raft's configuration
+	Member bool // the server is in Raft's configuration
 	Up     bool // connected
 }
 

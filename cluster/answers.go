@@ -117,7 +117,6 @@ func (p *peer) mayAsk(method byte) error {
 	return nil
 }
 
-// answer serves one question.
 func (p *peer) answer(id uint64, method byte, payload []byte) {
 	ctx, cancel := context.WithTimeout(p.node.ctx, p.node.cfg.NoLeaderGrace)
 	defer cancel()
@@ -128,7 +127,9 @@ func (p *peer) answer(id uint64, method byte, payload []byte) {
 		}
 	}
 	if p.node.ctx.Err() != nil {
-		return // This node stops. An error would count as final, but another node can answer.
+		// This node is stopping, so send nothing. If it sent an error, the asking node would
+		// give up, although another node can answer.
+		return
 	}
 	status := byte(peerwire.ReplyOK)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // Backups says where a node saves the lock table by itself, and how often.
 type Backups = autobackup.Config
 
-// Backup returns a copy of the table, for [backup.Write]. Normally the read is linearizable. With
-// stale, a server returns its own copy, which may be older.
+// Backup returns a copy of the table, for [backup.Write]. Normally the read is linearizable. If
+// stale is true, a server returns its own copy, which may be older.
 func (n *Node) Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error) {
 	_, table, err := n.capture(ctx, stale)
 	h := backup.Header{Cluster: n.clusterID(), Node: n.cfg.Name, Version: n.cfg.Version, Time: time.Now().UTC(), Stale: stale}

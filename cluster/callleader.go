@@ -60,8 +60,7 @@ func (n *Node) leaderChanged() <-chan struct{} {
 	return n.routeChanged
 }
 
-// awaitLeader waits until another try may succeed. The parameter err is the error of the last
-// try.
+// awaitLeader waits until another try may succeed. err is the error of the last try.
 func (n *Node) awaitLeader(ctx context.Context, changed <-chan struct{}, err error) error {
 	if n.pending.leaderless() > n.cfg.NoLeaderGrace {
 		return n.noLeader()

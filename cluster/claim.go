@@ -23,10 +23,10 @@ type Claim struct {
 	notify      func(fsm.Event)
 	earlyEvents []fsm.Event   // events that came before the answer to the request
 	fence       fsm.Fence     // of the hold, or 0 if this node knows of none
-	renewed     bool          // ask is the number of a Renew; a Withdraw of that number would not end the hold
+	renewed     bool          // the latest request is a Renew, not an Acquire, so a Withdraw of that request would not end the hold
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
-	undone      chan struct{} // closed when the cluster has undone the request; nil until the cluster is asked to
+	undone      chan struct{} // closed when the cluster has undone the request; nil until undo has made the Withdraw
 }
 
 // Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
@@ -72,13 +72,13 @@ func (c *Claim) Cancel() {
 	case c.ask == (fsm.Ask{}):
 		return // the request has no number yet, and is never sent
 	case sent && open.repeated:
-		return // updateClaim undoes the result of this request, and of the earlier request that this one repeats
+		return // this request repeats an earlier one; when the answer comes, updateClaim undoes both
 	case sent:
 		// Do not send the request again. The client may have got the lock at another node
 		// meanwhile, and a late copy of this request would take the lock away.
 		pending.close(open)
 	case c.awaitsNumber():
-		return // the next request has no number yet: it is never sent, or updateClaim undoes it
+		return // the claim's next request waits for a number: either it is never sent, or updateClaim undoes it after its answer
 	}
 	pending.undo(c)
 	pending.number()
@@ -110,10 +110,13 @@ func (c *Claim) awaitsNumber() bool {
 	return false
 }
 
-// undo asks the cluster to end the hold or the waiter of a claim, by the number of its request.
-// A release by fence is unsafe: the client may have got the same hold from another node. A
-// Withdraw of a Renew ends no hold, so after a Renew, undo first repeats the Acquire. The table
-// ignores that Acquire if the client has moved. updateClaim withdraws it when it is answered.
+// undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the
+// number of the claim's request. A release by fence would be unsafe: the client may have got the
+// same hold from another node.
+//
+// There is an exception if the latest request is a Renew, because withdrawing a Renew ends no hold.
+// Then undo repeats the Acquire, and updateClaim withdraws that Acquire after its answer. If the
+// client has asked at another node meanwhile, the table ignores the Acquire, and the hold stays.
 func (p *pendingRequests) undo(c *Claim) {
 	if c.renewed && !c.attach {
 		c.renewed = false
@@ -234,7 +237,7 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
-	c.request.NoDeadlock = false // this request was queued before: if there is a cycle now, another request has closed it
+	c.request.NoDeadlock = false // this request was queued before: if there is a deadlock now, another request has caused the deadlock
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
@@ -420,7 +423,8 @@ func (p *pendingRequests) askAgain(c *Claim) {
 
 // submit sends a command to the leader and waits for the answer. It returns an error if ctx
 // ends first, or if there is no leader for longer than Config.NoLeaderGrace. The command may
-// still take effect after an error. A failed Break is not resent: the lock may have a new holder.
+// still take effect after an error, and the node keeps sending it. The exception is a Break: after
+// an error it is not sent again, because the lock may have a new holder.
 func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm.Result, err error) {
 	// Check the command here. If the leader cannot read a command, it closes the link. The node
 	// would reconnect and send the command again, without end.

@@ -19,7 +19,7 @@ import (
 const commandWait = 300 * time.Millisecond
 
 // Commands returns the command lines of processes, or "" for those that are not known. The table
-// does not have them, so a server asks the nodes on their hosts. An agent knows only its own host.
+// has no command lines, so a server asks a node on each process's host. An agent asks nobody.
 func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	lines := n.ownCommands(list)
 	hosts := make(map[*peer][]int)
@@ -55,8 +55,8 @@ func (n *Node) ownCommands(list []fsm.Process) []string {
 	return n.commandLines.Read(n.liveness.Place(), list, commandWait/2)
 }
 
-// Why describes the holders, the queue and the last runs of a lock. Of a long queue, it lists the
-// first waiters, and those whose owners end with the text in asker. The read is linearizable.
+// Why describes the holders, the queue and the last runs of a lock. The read is linearizable.
+// If the queue is long, Why lists the first waiters, and later ones whose owner ends in asker.
 func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
 	if n.replica == nil {
 		q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}

@@ -30,8 +30,7 @@ type Config struct {
 
 	// DataDir is the directory with the identity, the log and the snapshots of a server. It is
 	// created if it does not exist. Only one node can use it at a time. An agent needs no
-	// DataDir. If it has one, it keeps only the ids of its machine and of that machine's boots
-	// there.
+	// DataDir. An agent that has one stores only the machine's id and its boot ids there.
 	DataDir string
 
 	// Agent makes a node without Raft, which serves clients through the servers.
@@ -122,7 +121,7 @@ type Config struct {
 	// MiB.
 	MinFreeBytes int64
 
-	// Host is the fully qualified name of this host. Clients on this host name it in their
+	// Host is the fully qualified name of this host. Local clients send this name in their
 	// requests, together with their process. The kernel's name of the host is accepted, too.
 	Host string
 
@@ -146,9 +145,9 @@ type Config struct {
 	Executor Executor
 
 	// OrderGrace is how long this host may stay frozen for orders while the node has no
-	// contact with the leader. After that the node thaws it. Default 2 s. If it is shorter
-	// than an election, every election thaws the hosts. If it is longer, the hosts of a
-	// partitioned cluster stay frozen longer.
+	// contact with the leader. After that the node thaws the host. Default 2 s. If OrderGrace
+	// is shorter than an election, every election thaws the hosts. With a larger value, the
+	// hosts of a partitioned cluster stay frozen longer.
 	OrderGrace time.Duration
 
 	// Backups makes the node save the table at regular times.

@@ -17,9 +17,8 @@ import (
 // passed over until their node connects. syncConnected runs before this term's first command,
 // and returns the newest incarnation in the table.
 //
-// Each entry has the latest timestamp that the table already has. With a later timestamp,
-// holds could expire and locks could be granted before the table knows which nodes are
-// connected.
+// Its log entries have the timestamp base, the table's present time. With a later timestamp, holds
+// could expire and locks could be granted before the table knows which nodes are connected.
 func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 	for _, c := range n.connectionChanges(math.MaxUint64, n.nodesInOrders()) {
 		n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
@@ -37,12 +36,12 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 // leads. When a connection ends, trackConnections writes that to the log, after all requests
 // that came over the connection. The node's waiters are passed over until it connects again.
 // One entry covers many nodes. A node that connects is told its open orders. While no node
-// connects or disconnects, nothing is written. The ticker finds changes whose signal came too
-// early, for example before the table had the node.
+// connects or disconnects, nothing is written. A change may be signalled too early, for example
+// before the table has the node. The ticker finds such changes later.
 //
-// Marking a node disconnected ends the orders that need it, and so their freezes on all nodes.
-// A new leader therefore gives the nodes of open orders Config.OrderGrace to reconnect. A node
-// stays frozen without a leader for the same time.
+// Marking a node disconnected ends the orders that need it, and all nodes of those orders thaw.
+// A new leader therefore gives the nodes of open orders time to reconnect. That time is
+// Config.OrderGrace, which is also how long a node stays frozen without a leader.
 func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fsm.Incarnation) {
 	t := time.NewTicker(nodeCheckEvery)
 	defer t.Stop()
@@ -128,8 +127,8 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 		}
 	}
 	n.peers.mu.Unlock()
-	// Reconnected nodes come first. Otherwise a lock could go to a later waiter while their
-	// waiters are still passed over.
+	// Reconnected nodes come first. Otherwise their waiters would still be passed over when
+	// NodesAway is applied, and a lock could go to a later waiter.
 	var list []fsm.Command
 	for part := range slices.Chunk(back, fsm.MaxNamed) {
 		list = append(list, fsm.NodesBack{Nodes: part})
@@ -140,8 +139,8 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 	return list
 }
 
-// nodesInOrders returns the nodes that an open order needs: the nodes with a part in it and,
-// if it is attached, the node that requested it.
+// nodesInOrders returns the nodes that open orders need. An order needs the nodes that have a
+// part in it. An attached order also needs the node that requested it.
 func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })

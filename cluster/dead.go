@@ -13,10 +13,10 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Dead handles a client's report that a process has ended. A node on the host of that process
-// decides: this node if it is there, or else the first one by name. Another server checks the
-// report, and another agent reports the death itself. On a host without a node, Dead believes the
-// report, like the server of IPC::Locker.
+// Dead handles a client's report that a process has ended. If the process ran on this host, this
+// node checks the report. Otherwise Dead picks the first node, by name, on the process's host. A
+// server there gets the report and checks it. An agent cannot be asked, but reports the death
+// itself. If that host has no node, Dead believes the report, like the server of IPC::Locker.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {

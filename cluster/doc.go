@@ -115,7 +115,8 @@
 //     have applied later entries, and may have answered a client from them.
 //   - The leader only proposes. The log decides what happens.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
-//     anchor open. Only for a host without a node, Node.Dead believes a client's report.
+//     anchor open. The exception is a host without a node: Node.Dead then believes a client's
+//     report.
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server

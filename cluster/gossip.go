@@ -36,7 +36,6 @@ func (n *Node) openGossip() (err error) {
 	return err
 }
 
-// selfForGossip returns the information about this node that gossip spreads.
 func (n *Node) selfForGossip() gossip.Member {
 	m := gossip.Member{
 		ID: n.id, Name: n.cfg.Name, Cluster: n.clusterID(), Host: n.host,

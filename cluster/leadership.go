@@ -178,10 +178,10 @@ func (n *Node) deadline() (due fsm.Millis, ok bool) {
 }
 
 // giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for
-// emptyGrace if none of their clients waits for a lock. The grace counts from the node's last
-// contact with this leader. If there was none in this leader's term, it counts from the start
-// of the term or, if that was later, from the creation of the incarnation. A new node connects
-// only some time after the table has given out its incarnation.
+// emptyGrace if none of their clients waits for a lock. The grace counts from the latest of
+// three times: the node's last contact with this leader, the start of this leader's term, and the
+// creation of the incarnation. The creation counts because a new node connects only some time
+// after the table has given out its incarnation.
 func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	since := make(map[fsm.Incarnation]time.Time) // when this leader first saw the incarnation
 	t := time.NewTicker(nodeCheckEvery)
@@ -228,9 +228,9 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	}
 }
 
-// refuse returns the reason why this leader cannot accept a command now, or "" if it can: see
-// veto. It accepts a repeated request even with a full disk. Otherwise a waiter whose node has
-// stopped could not ask again at another node, and would lose its place in the queue.
+// refuse is this leader's veto: while the disk is nearly full, it refuses requests for locks. The
+// exception is a repeated request. If that were refused, a waiter whose node has stopped could not
+// ask again at another node, and would lose its place in the queue.
 func (n *Node) refuse(lead *leaderTerm, c fsm.Command) (reason string, soon bool) {
 	accept := true
 	if a, ok := c.(fsm.Acquire); ok && n.space.IsLow() {

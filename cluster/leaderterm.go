@@ -42,13 +42,13 @@ var errNotLeading = readindex.ErrNotLeading
 
 // proposal is a command in the leader's queue.
 type proposal struct {
-	encoded []byte                  // as the log entry has it
-	aged    func() []byte           // replaces encoded for a request to run once: it adds the time in the queue
+	encoded []byte                  // the command, encoded for the log entry
+	aged    func() []byte           // set for an Acquire with Once: encodes the command again, with its time in this queue added to its Age
 	done    func(fsm.Result, error) // called once; must not block
 }
 
-// veto returns the reason why the leader cannot accept a command now, or "" if it can. The
-// result soon is true if another leader may soon accept the command.
+// veto returns the reason why the leader cannot accept a command now, or "" if it can. Its
+// second result is true if another leader may soon accept the command.
 type veto func(fsm.Command) (reason string, soon bool)
 
 // leaderTerm is one term of this node as leader. It begins when the term's first entry has been
@@ -98,7 +98,7 @@ func (t *leaderTerm) enqueue(p fsm.Proposal, done func(fsm.Result, error)) {
 	t.enqueueEncoded(p, fsm.AppendProposal(make([]byte, 0, usualProposal), p), done)
 }
 
-// usualProposal is the size of most encoded proposals, or more.
+// usualProposal is a buffer size that is enough for most encoded proposals.
 const usualProposal = 256
 
 // enqueueEncoded is enqueue for a proposal that is already encoded.

@@ -215,7 +215,6 @@ func (l *link) connect(ctx context.Context) error {
 	return l.read(conn, r)
 }
 
-// sayHello says hello and reads the welcome.
 func (n *Node) sayHello(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 	var w peerwire.Welcome
 	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
@@ -249,7 +248,7 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 		if changed { // otherwise the same line would come every second
 			l.node.log.Warn("another node refuses this node's connection", "peer", w.Name, "reason", w.Error)
 			if l.node.gossip != nil && datadir.Succeeds(w.Cluster, l.node.clusterID()) {
-				l.node.gossip.JoinNow() // gossip may list the lost servers for half a minute more
+				l.node.gossip.JoinNow() // a later cluster has replaced this one: look for its servers now, since gossip may list the lost ones for another half minute
 			}
 		}
 		return w, fmt.Errorf("connection refused by the other node: %s", w.Error)
@@ -321,7 +320,7 @@ func (l *link) handle(kind byte, b []byte) error {
 		return err
 	case peerwire.FrameReportQuery:
 		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
-		l.node.run(send) // the report of an agent waits for answers that come over this link
+		l.node.run(send) // on another goroutine: an agent's report waits for answers that this goroutine must read
 		return err
 	case peerwire.FrameGivenUp:
 		inc, _, err := peerwire.Uvarint(b)

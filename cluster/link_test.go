@@ -43,7 +43,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 }
 
 // TestSilentServerIsNoticed connects a node to a server that hangs: its kernel still accepts what
-// the node sends, but nothing comes back. The node's own pings must not keep the connection.
+// the node sends, but nothing comes back. The node's own pings must not keep the connection open.
 func TestSilentServerIsNoticed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 1)
