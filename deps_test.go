@@ -26,8 +26,8 @@ type layer struct {
 	why     string
 }
 
-// layers has the rule for each directory. "dir/..." is for all directories below dir that have
-// no line of their own; dir must be a directory of the module's root.
+// layers has the rule for each directory. The key "dir/..." gives the rule for all directories
+// below dir that have no entry of their own. In such a key, dir must be a top-level directory.
 var layers = map[string]layer{
 	"fsm": {
 		std: []string{

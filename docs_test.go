@@ -25,7 +25,8 @@ func anchors(text string) map[string]bool {
 	return all
 }
 
-// Every link between pages must lead to a file, and to a heading if it has a fragment.
+// Every link between pages must lead to a file. A link with a fragment must also lead to a
+// heading in that file.
 func TestLinksInDocsAreValid(t *testing.T) {
 	pages := 0
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {

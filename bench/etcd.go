@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// etcd is a client of a cluster of members with default options.
+// etcd is a client of an etcd cluster. The members run with default options.
 type etcd struct {
 	// All lockers share one connection to each member. With 256 lockers, 4 or 16 connections
 	// were slower.

@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockerd is a cluster. Its clients use autounlock, which ends a lock with its client, as a lease
-// of etcd does.
+// lockerd is a cluster. Its clients use autounlock, so a lock ends when its client dies. In etcd,
+// a lease has the same effect.
 type lockerd struct {
 	*farm.Farm
 	name                 string
@@ -33,7 +33,7 @@ func withKeys(dir string) (*lockerd, error) {
 	return l, errors.Join(os.WriteFile(l.serverKey, []byte(server.Line()), 0o600), os.WriteFile(l.clientKey, []byte(lower.Line()), 0o600))
 }
 
-// client makes a client of package client.
+// client makes a locker that uses the Go library, package client.
 func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
 	var hosts []string
 	for j := range l.Nodes {
@@ -42,7 +42,8 @@ func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
 	return client.New(client.Options{Hosts: hosts, Locks: []string{lock}, User: fmt.Sprint("client-", i), Autounlock: true, KeyFile: l.clientKey})
 }
 
-// waiting counts the waiters for all locks, because only one lock has any.
+// waiting counts the clients that wait for the shared lock. It uses the cluster's total number of
+// waiters, because no other lock has waiters.
 func (l lockerd) waiting(ctx context.Context) (int, error) {
 	s, err := l.Nodes[0].Status(ctx)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Command bench compares lockerd with other products that have locks: the servers of all of them
-// run on loopback, and take turns at the same work. "make versus" builds it as bin/versus, and
-// runs it.
+// Command bench compares lockerd with other products that have locks. All servers run on
+// loopback, and the products take turns at the same work. "make versus" builds this command as
+// bin/versus, and runs it.
 package main
 
 import (
@@ -33,7 +33,7 @@ type options struct {
 	alone   bool // leave out the other products
 	out     string
 	lockerd string            // path of the program
-	peers   map[string]string // paths of the other programs, by the names of the peers
+	peers   map[string]string // maps the name of another product to the path of its program
 }
 
 func main() {
@@ -120,7 +120,8 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
 		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
 	}
-	// Package client would use the user's key, which none of these clusters has.
+	// If these variables stayed set, package client would use the user's own key. None of the
+	// clusters that we start has that key.
 	for _, name := range []string{"KEY_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"} {
 		_ = os.Unsetenv("IPCLOCKER_" + name) // it cannot fail on Linux
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	firstWarmUp = 2 * time.Second        // of a system; a server in Java is slow until its code is compiled
+	firstWarmUp = 2 * time.Second        // once for each system: a server in Java is slow until its code is compiled
 	warmUp      = 200 * time.Millisecond // clients work this long before they are measured
-	timeout     = 30 * time.Second       // of a measurement, in addition to its length
+	timeout     = 30 * time.Second       // a measurement fails if it takes this much longer than planned
 )
 
 // locker is a client with one lock.
@@ -74,8 +74,8 @@ func newTurn(times []time.Duration, length time.Duration) (turn, error) {
 	return turn{float64(len(times)) / length.Seconds(), ms(50), ms(99)}, nil
 }
 
-// pairs lets clients lock and unlock, each its own lock. A pair counts if it ends after the
-// warm-up and before the end.
+// pairs lets each client lock and unlock its own lock in a loop. The measurement begins after the
+// warm-up, and lasts for length. A pair of Lock and Unlock counts if it ends within that time.
 func (s *system) pairs(ctx context.Context, clients int, length time.Duration) (turn, error) {
 	ctx, cancel := context.WithTimeout(ctx, length+timeout)
 	defer cancel()
@@ -109,8 +109,8 @@ func (s *system) pairs(ctx context.Context, clients int, length time.Duration) (
 	return newTurn(slices.Concat(times...), length)
 }
 
-// handoffs passes one lock through a queue of clients. Each releases the lock as soon as it has
-// it. A handoff takes from the call of Unlock until the next client's Lock returns.
+// handoffs passes one lock through a queue of clients. Each client releases the lock as soon as it
+// gets it. A handoff begins when a client calls Unlock, and ends when the next one's Lock returns.
 func (s *system) handoffs(ctx context.Context) (turn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -148,7 +148,9 @@ func (s *system) handoffs(ctx context.Context) (turn, error) {
 		if err != nil {
 			return err
 		}
-		time.Sleep(warmUp) // a client of etcd joins the queue first, and begins to watch it later
+		// A client of etcd joins the queue first, and only then begins to watch the queue. Give
+		// the clients time for that second step.
+		time.Sleep(warmUp)
 		mu.Lock()
 		began = time.Now()
 		released = began

@@ -57,7 +57,7 @@ var unlock = redis.NewScript(`return redis.call("GET", KEYS[1]) == ARGV[1] and r
 
 func (l *redisLock) Unlock(ctx context.Context) error {
 	err := unlock.Run(ctx, l.client, []string{l.key}, l.owner).Err()
-	if errors.Is(err, redis.Nil) { // what Redis makes of false in Lua
+	if errors.Is(err, redis.Nil) { // the script has returned false, which Redis turns into nil
 		err = errors.New("the lock has been lost")
 	}
 	return err

@@ -32,7 +32,7 @@ func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version s
 	for i, a := range addrs {
 		dir := filepath.Join(d.dir, "zookeeper", fmt.Sprint(i+1))
 		config := filepath.Join(dir, "zoo.cfg")
-		// By default, one address may have only 60 connections.
+		// maxClientCnxns=0 removes the default limit of 60 connections from one address.
 		text := fmt.Sprintf("tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\ndataDir=%s\nclientPortAddress=%s\nclientPort=%d\n%s",
 			dir, a.Host, a.Port, quorum)
 		err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(config, []byte(text), 0o600),
@@ -55,7 +55,7 @@ func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version s
 	return version, []*system{{name: "ZooKeeper", connect: z.lock, waiting: z.waiting}}, err
 }
 
-// serves returns the version of a server that has a leader, or leads.
+// serves returns the version of a server. It fails unless the server leads or has a leader.
 func serves(ctx context.Context, at string) (version string, err error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", at)
 	if err != nil {

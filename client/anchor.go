@@ -56,9 +56,10 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	}
 }
 
-// file returns a copy of the socket's descriptor. This also works for a keys.Conn, which uses
-// TLS but sends nothing when it is closed. file refuses a plain tls.Conn (Options.TLS), because
-// its Close sends close_notify, which would end the anchor.
+// file returns a copy of the socket's descriptor. Anchor closes c afterwards, and the anchor
+// survives that only if closing sends nothing. So file refuses a plain tls.Conn (Options.TLS),
+// whose Close sends close_notify. It accepts a keys.Conn, which also uses TLS but sends nothing
+// when it is closed.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {

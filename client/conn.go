@@ -21,9 +21,10 @@ const (
 	writeTime = 5 * time.Second
 )
 
-// serverProbe is the idle time after which the kernel probes the server's host. While the
-// client waits in a queue, neither side sends anything. A third of [transport.ServerSilence]
-// leaves time for some lost packets.
+// serverProbe is the idle time after which the kernel probes the server's host. The probes are
+// needed because neither side sends anything while the client waits in a queue. The client leaves
+// a host that has been silent for [transport.ServerSilence]. Probing after a third of that time
+// allows for some lost packets.
 const serverProbe = transport.ServerSilence / 3
 
 // conn is a connection to one server. Its reader goroutine ends when close is called or the
@@ -41,7 +42,7 @@ type conn struct {
 	unansweredRenewals int
 	release            func()      // called by close; may be nil
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
-	patience           *time.Timer // for the goroutine that waits for an answer
+	patience           *time.Timer // limits the wait for an answer; see the method wait
 	out                []byte      // the last request
 }
 

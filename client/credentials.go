@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
-// loaded has the credentials of this process, by their files. Lockers with the same files use
-// the same certificate, so that they can share connections.
+// loaded caches the credentials that this process has read. They are indexed by the paths of their
+// files. Lockers with the same files use the same certificate, so that they can share connections.
 var loaded = struct {
 	sync.Mutex
 	of map[keys.Files]*keys.Credentials
@@ -36,8 +36,10 @@ func (o *Options) loadCredentials() (err error) {
 		return errors.New("IPCLOCKER_TLS_CA is set, but a client also needs a certificate: set IPCLOCKER_TLS_CERT and IPCLOCKER_TLS_KEY")
 	}
 	for _, path := range []*string{&files.Keys, &files.Cert, &files.CertKey, &files.CA} {
-		if _, err := os.Stat(*path); err == nil { // otherwise Load names the file as it was given
-			abs, _ := filepath.Abs(*path) // the process may change its directory later
+		// Make the path absolute, because the process may change its directory later. If the file
+		// is missing, leave the path alone, so that the error of keys.Load shows it as it was given.
+		if _, err := os.Stat(*path); err == nil {
+			abs, _ := filepath.Abs(*path)
 			*path = cmp.Or(abs, *path)
 		}
 	}
@@ -56,7 +58,9 @@ func (o *Options) loadCredentials() (err error) {
 // secure makes the TLS handshake with a node. It first reads the key files again, so that a job
 // that waits or runs for days survives a rotation of the key.
 func (o *Options) secure(ctx context.Context, nc net.Conn, at endpoint) (net.Conn, error) {
-	_, stale := o.creds.Reload() // if a file is being replaced right now, the old content may still work
+	// Reload may fail because a file is being replaced right now. Go on with the old keys then:
+	// they may still work.
+	_, stale := o.creds.Reload()
 	ctx, cancel := context.WithTimeoutCause(ctx, o.ConnectTimeout, errSilent)
 	defer cancel()
 	conn, err := o.creds.Connect(ctx, nc, keys.Agent)

@@ -17,7 +17,7 @@ var (
 
 	// ErrNoServer is returned when all tries that Options allow have failed. Either no server
 	// of the list answered, or those that did could not serve, for example without a leader. If
-	// all servers refuse the key, it is returned sooner.
+	// all servers refuse the key, the client gives up sooner, with the same error.
 	ErrNoServer = errors.New("no lock server")
 
 	// ErrLost is returned by Unlock when the hold had ended already.

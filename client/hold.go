@@ -20,8 +20,8 @@ const (
 	// minLease leaves time for an election between two renewals.
 	minLease = 2 * time.Second
 
-	// confirmTime is how long after its grant a hold with Options.Once is renewed. The renewal
-	// confirms that the work has begun. The cluster then skips the waiting requests.
+	// With Options.Once, the client renews a hold when confirmTime has passed since the grant.
+	// The renewal confirms that the work has begun. The cluster then skips the waiting requests.
 	confirmTime = time.Second
 )
 
@@ -176,8 +176,11 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	if confirm {
 		first = min(first, confirmTime)
 	}
+	// The timer is already set to interval. Call wakeIn only if the timer may have to fire sooner,
+	// because wakeIn costs a system call. A new hold with a long hold limit cannot reach that
+	// limit within interval.
 	if limit := h.l.opts.HoldLimit; first < interval || limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
-		wakeIn(first) // skipped for a new hold with a long limit, to save a system call
+		wakeIn(first)
 	}
 	var (
 		sent    time.Duration // when the unanswered ping or renewal was sent
@@ -265,8 +268,8 @@ func (h *hold) lossFrom(st transport.Status) *Loss {
 	return &Loss{Cause: CauseUnknown}
 }
 
-// reattach connects to a server that will report the end of our hold. It tries until it
-// succeeds, the hold is lost, or ctx ends.
+// reattach connects to a server and asks it for our hold. From then on, that server tells us when
+// the hold ends. reattach tries until it succeeds, the hold is lost, or ctx ends.
 func (h *hold) reattach(ctx context.Context) *Loss {
 	r := &retries{pause: firstPause}
 	for {
@@ -312,9 +315,10 @@ func (h *hold) attach(ctx context.Context, at endpoint, timeout time.Duration) *
 }
 
 // left returns how much longer the client may rely on the hold if no server can be reached.
-// When no time is left, the cluster may end the hold even if it cannot tell the client. The client
-// must then report the loss by itself, so left also returns the cause to report. The parameter
-// now is the time on CLOCK_BOOTTIME.
+// This time ends at the hold limit, or a quarter of the lease before the lease ends, whichever
+// comes first. After that, the cluster may end the hold without being able to tell the client.
+// The client must then report the loss by itself, so left also returns the cause to report. The
+// parameter now is the time on CLOCK_BOOTTIME.
 //
 // If the request was queued, the servers may reach the hold limit a little before the client
 // does. They count the limit from the grant, and the client counts it from the grant's arrival.

@@ -12,14 +12,14 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// cancelTime is the longest time for each of the two steps that withdraw a request whose
-// caller has given up. The first step is CANCEL. The second is an UNLOCK over a new
-// connection, if it is needed.
+// cancelTime limits each step of a withdrawal. When the caller of Lock gives up, the client
+// withdraws the request in up to two steps. First it sends CANCEL. Then, if needed, it sends an
+// UNLOCK over a new connection.
 const cancelTime = time.Second
 
-// maxChecks is the largest number of dead processes that one wait reports. There is a limit
-// because each report needs a connection, and because the server decides how many processes it
-// names.
+// maxChecks limits how many dead processes one call of Lock reports to the servers: see
+// reportIfDead. Each report needs a connection, and a server could ask the client to check any
+// number of processes.
 const maxChecks = 16
 
 // Lock waits for the lock. If this Locker already holds the lock, Lock returns nil at once.

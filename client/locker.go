@@ -36,8 +36,8 @@ type Locker struct {
 	inQueue   atomic.Bool            // see InQueue
 }
 
-// WaitedFor returns the owner that the latest call of Lock began to wait for. It is "" if that
-// call has not waited.
+// WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It
+// returns "" if that call has not waited.
 func (l *Locker) WaitedFor() string {
 	if owner := l.waitedFor.Load(); owner != nil {
 		return *owner
@@ -46,7 +46,8 @@ func (l *Locker) WaitedFor() string {
 }
 
 // InQueue reports whether the latest call of Lock waits in a queue, or did so when it gave up. If
-// it is false after ErrTimeout, the call could reach no working server at that moment.
+// Lock has returned ErrTimeout and InQueue is false, Lock could reach no working server when it
+// gave up.
 func (l *Locker) InQueue() bool { return l.inQueue.Load() }
 
 // New prepares a Locker. It does not contact a server.
@@ -176,7 +177,8 @@ func (l *Locker) unlock(ctx context.Context) error {
 	h.stopKeeper()
 	if h.hasLost() {
 		if h.exit.Known && h.loss.Load().Cause == CauseProcess {
-			// The cluster has noticed the end of the command, but does not know its status.
+			// The cluster ended the hold when the process exited, but does not know the exit
+			// status. So send the UNLOCK anyway, to report the status.
 			ctx, cancel := context.WithTimeout(ctx, reportTime)
 			defer cancel()
 			_ = l.release(ctx, h)
@@ -242,7 +244,9 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		case repeated && loss.Cause == CauseOwner:
 			return nil // our own earlier request has released the lock
 		case loss.Cause == CauseSuspended:
-			return ErrSuspended // the job has been resumed since, under a new fence
+			// Our hold was suspended. The server's error no longer says so, because the job has
+			// been resumed since then, under a new fence.
+			return ErrSuspended
 		case loss.Cause != "":
 			return fmt.Errorf("%w: %v", ErrLost, loss)
 		case repeated:

@@ -53,9 +53,9 @@ type Options struct {
 	Family Family
 	// KeyFile is a file with cluster keys, from lockctl keygen. With it, TCP connections use
 	// TLS, and both sides prove that they belong to the cluster. If KeyFile is empty and TLS is
-	// nil, IPCLOCKER_KEY_FILE names the file. Or IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and
-	// IPCLOCKER_TLS_CA name the PEM files of a site with its own authority. The client never
-	// falls back to plaintext. It reads the files again for each new connection.
+	// nil, IPCLOCKER_KEY_FILE names the file. A site with its own certificate authority can
+	// instead name PEM files in IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and IPCLOCKER_TLS_CA. The
+	// client never falls back to plaintext. It reads the files again for each new connection.
 	KeyFile string
 	// TLS, if not nil, encrypts TCP connections with the caller's own settings.
 	TLS *tls.Config
@@ -114,25 +114,27 @@ type Options struct {
 	Priority int32
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
-	// If Once is not 0, Lock returns ErrSkipped if another run with Once began within that
-	// time before the call, or while the call waits. Once needs one exclusive lock, and implies
-	// Record. With Retry, only a run that has finished with status 0 counts.
+	// Once, if not 0, is a length of time. Lock then returns ErrSkipped if another run with Once
+	// began at most that long before the call. It also does so if such a run begins while Lock
+	// waits. With Retry, only a run that has finished with status 0 counts. The option Once
+	// needs one exclusive lock, and implies Record.
 	Once  time.Duration
 	Retry bool
-	// Inside names up to 16 holds whose commands make this request, so these holds cannot end
-	// before it is granted. If the request closes a cycle of holds and waiters, Hooks.Deadlock
-	// is called. With FailOnDeadlock, Lock returns ErrDeadlock instead.
+	// Inside names the holds under which the caller already runs, at most 16. The cluster
+	// assumes that these holds last until this request is granted. If the request closes a cycle
+	// of holds and waiters, Hooks.Deadlock is called. With FailOnDeadlock, Lock returns
+	// ErrDeadlock instead.
 	Inside         []transport.Outer
 	FailOnDeadlock bool
 
-	// With KeepOnClose, the lock stays held after Close. It ends with its process if
-	// Autounlock is set, or when its limit or lease has passed.
+	// With KeepOnClose, the lock stays held after Close. The hold still ends when its limit or
+	// lease has passed. With Autounlock, it also ends when the process PID ends.
 	KeepOnClose bool
 
 	Hooks Hooks
 	// If Verbose is not nil, the client writes to it the lines that IPC::Locker prints when
-	// its option verbose is set. There is one line for each of the events Waiting, Obtained,
-	// Broke and Retry whose hook is nil.
+	// its option verbose is set. The events Waiting, Obtained, Broke and Retry print one line
+	// each. An event prints nothing if its hook is set.
 	Verbose io.Writer
 
 	creds *keys.Credentials // nil without a key or a certificate
@@ -233,12 +235,13 @@ func checkWord(what, s string) error {
 }
 
 // needProto2 reports whether these options need version 2 of the protocol. An older server
-// skips the lines of version 2, and would understand a different request.
+// skips the lines of version 2. If it got such a request, it would misunderstand it.
 func (o *Options) needProto2() bool {
 	return o.Shared || o.Slots > 0 || (o.All && len(o.Locks) > 1) || o.Lease > 0 || o.NeedFence
 }
 
-// features returns the features without which a server would understand a different request.
+// features returns the features that a server needs for these options. If a server lacked one of
+// them, it would misunderstand the request.
 func (o *Options) features() (list []string) {
 	if o.Priority != 0 {
 		list = append(list, transport.FeaturePriority)

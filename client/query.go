@@ -135,8 +135,8 @@ func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 	return fences, nil
 }
 
-// Why describes the holders, the queue and the last runs of a lock. Names that are not UTF-8 are in
-// the form of [transport.ToUTF8]. It may be called while Lock waits.
+// Why describes the holders, the queue and the last runs of a lock. It may be called while Lock
+// waits. In the result, names that are not UTF-8 are encoded by [transport.ToUTF8].
 func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) {
 	if err := checkWord("lock name", lock); err != nil {
 		return why, err
@@ -188,9 +188,10 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 			if st.Fault == nil {
 				return nil
 			}
-			// A server also answers no_leader or stopping if it has lost the leader after it
-			// sent the request there. So these answers do not prove that the locks are still
-			// held. After too_many, the server has not processed the request.
+			// A server may pass the request to the leader, then lose the leader, and answer
+			// no_leader or stopping. So after these answers, the locks may have been broken.
+			// The answer too_many is an exception: the server has not processed the request,
+			// so another try is safe.
 			err = fromFault(st.Fault)
 			if !errors.Is(err, errAgain) || st.Fault.Word == transport.WordTooMany {
 				return err
