@@ -13,15 +13,18 @@ import (
 const InitialNamespace = "4026531836"
 
 // Place says which processes this node watches. A client's request names the boot id and the
-// pid namespace of its process. The node watches the process if both are the node's own. Old
-// clients name only the host, so their processes count if they have this host's name. Host names
-// must match exactly, since two hosts must never be taken for each other. Processes of past boots
-// count too: the watcher finds at once that they are dead. Processes in containers also count if
-// the node runs in the host's own pid namespace, because it sees them all from there.
+// pid namespace of its process. The node watches the process if both are the node's own. The
+// node also watches:
+//   - The process of an old client, if the request has this host's name. Old clients name only
+//     the host. The names must match exactly, since two hosts must never be taken for each
+//     other.
+//   - Processes of past boots. The watcher finds at once that they are dead.
+//   - Processes in containers, if the node runs in the host's own pid namespace. From there,
+//     the node sees all processes of the host.
 type Place struct {
 	Hosts []string `json:"hosts"`
 	Boot  string   `json:"boot"`            // boot id, slash, pid namespace
-	Below bool     `json:"below,omitempty"` // processes of other pid namespaces count too, since the node runs in the host's own
+	Below bool     `json:"below,omitempty"` // the node runs in the host's own pid namespace, so it also watches processes in containers
 	Past  []string `json:"past,omitempty"`  // boot ids of earlier boots of this machine
 }
 
@@ -56,8 +59,8 @@ func (p Place) Outlived(q fsm.Process) bool {
 	return q.PID > 0 && boot != "" && slices.Contains(p.Past, boot)
 }
 
-// Keys returns the keys under which a server finds the nodes that watch the processes of this
-// place, for example to send them events; see KeyOf.
+// Keys returns every key that a process of this place can have; see KeyOf. A server uses the
+// keys to find the nodes that watch a process, for example to send events to these nodes.
 func (p Place) Keys() []string {
 	keys := slices.Clone(p.Hosts)
 	if own, _, _ := strings.Cut(p.Boot, "/"); own != "" {
@@ -86,10 +89,12 @@ func Probed(p fsm.Process) pidprobe.Process {
 	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: boot}
 }
 
-// Lost reports whether a process that names this host is dead. Read the hold from the table
-// first, and call Lost after that. In the other order, a new process could reuse the pid and
-// take the lock after the call, and its new hold would then count as lost. If the pid belongs
-// to another pid namespace, such as a container's, the result is false.
+// Lost reports whether a process that names this host is dead. If the pid belongs to another
+// pid namespace, such as a container's, the result is false.
+//
+// Read the process's hold from the table before you call Lost. If Lost came first, a new
+// process could reuse the pid and take the lock between the two steps. The caller would then
+// treat the new process's hold as lost.
 func (p Place) Lost(q fsm.Process) bool {
 	return (q.Boot == "" || p.Counts(q) || p.Outlived(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
 }

@@ -37,7 +37,7 @@ type Node struct {
 
 	Fail  error         // if not nil, requests fail with this error
 	Stall chan struct{} // if not nil, Acquire hangs until it is closed or ctx ends
-	Late  bool          // when ctx ends, Acquire succeeds: the answer was already on its way
+	Late  bool          // if true, a stalled Acquire succeeds when ctx ends, as if the answer were already on its way
 }
 
 // New returns a fake node with an empty table. At the end of the test, the table is checked.
@@ -64,7 +64,7 @@ type claim = interface {
 type fakeClaim struct {
 	n      *Node
 	ask    fsm.Ask
-	attach bool // made by Attach; Cancel then leaves the hold
+	attach bool // made by Attach, so Cancel does not end the hold
 	notify func(fsm.Event)
 }
 
@@ -213,8 +213,8 @@ func (n *Node) Dead(_ context.Context, p fsm.Process) error {
 	return nil
 }
 
-// Anchor accepts only processes of host h1. When the hold ends or is suspended, the node calls
-// the function over.
+// Anchor accepts only processes of host h1. The node calls over() when the hold ends or is
+// suspended.
 func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (func(), error) {
 	if p.Host != "h1" {
 		return nil, &transport.Fault{Word: transport.WordElsewhere, Text: "the process does not run on this node's host"}

@@ -7,15 +7,15 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Askers notes when each node of an open order last asked this leader about the order. If a
-// node has not asked yet, Askers uses the time when the method Silent was first called with
-// this order.
+// Askers lets the leader find nodes that have stopped asking about an open order. For each node
+// of the order, it notes the time of the last question. Until a node's first question, it uses
+// the time when [Askers.Silent] first saw the order.
 //
 // The network may work in one direction only. A node's messages may reach the leader while the
-// answers are lost, so the node knows no leader. Such a node thaws, but cannot report that.
-// But it also stops asking, and the leader notices that. A node thaws if its last answered
-// question is one Config.Grace old. So a node that has not asked for twice that time has
-// certainly thawed.
+// answers are lost, so the node knows no leader. Such a node thaws, but cannot report that. But
+// the node also stops asking, and the leader notices the silence. A node thaws if its last
+// answered question is one Config.Grace old. So a node that has been silent for twice that time
+// has certainly thawed.
 type Askers struct {
 	mu sync.Mutex
 	at map[asker]time.Time
@@ -26,7 +26,8 @@ type asker struct {
 	node  fsm.Incarnation
 }
 
-// Asked notes the questions of a node that are about to be answered.
+// Asked notes that a node has asked the questions in list. The leader calls it just before it
+// answers them.
 func (a *Askers) Asked(list []Word) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -39,9 +40,9 @@ func (a *Askers) Asked(list []Word) {
 	}
 }
 
-// Silent looks for open orders with a node that has not asked about its order for longer than
-// the parameter span. It returns an OrderEnd for each of these orders. It forgets orders that
-// are over.
+// Silent returns an OrderEnd for each open order that has a silent node. A node is silent if
+// more time than span has passed since its last question about the order. Silent also forgets
+// the orders that are over.
 func (a *Askers) Silent(open []*fsm.Order, span time.Duration) (ends []fsm.OrderEnd) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

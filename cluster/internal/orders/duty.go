@@ -80,7 +80,7 @@ func (s *Duties) renew(asked time.Time) {
 	}
 }
 
-// setRenewable makes renew reach the task that the duty has prepared.
+// setRenewable stores the duty's prepared task, so that Duties.renew renews its lease.
 func (d *duty) setRenewable(prepared Prepared) {
 	d.orders.mu.Lock()
 	defer d.orders.mu.Unlock()
@@ -258,10 +258,10 @@ func (s *Duties) preparedBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	return list
 }
 
-// awaitEarlierFrozen waits until the earlier orders are frozen here, if all nodes are ready
-// for them. Several orders may be prepared before the first one is frozen. Without this wait,
-// one node could begin with the first order and another node with the second, and the two
-// orders could block each other.
+// awaitEarlierFrozen waits until the earlier orders are frozen here. It skips an earlier order
+// if some node is not ready for that order yet. Several orders may be prepared before the first
+// one is frozen. Without this wait, one node could begin with the first order and another node
+// with the second, and the two orders could block each other.
 func (d *duty) awaitEarlierFrozen() {
 	for _, frozen := range d.orders.frozenBefore(d.order) {
 		select {
@@ -272,9 +272,8 @@ func (d *duty) awaitEarlierFrozen() {
 	}
 }
 
-// frozenBefore returns a channel for each order that came before a given one, if all nodes are
-// ready for that earlier order. The channel is closed when the earlier order is frozen here, or
-// will never be.
+// frozenBefore returns the channel freezeDone of each order before a given one. It leaves out
+// the orders for which some node is not ready yet.
 func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -58,8 +58,12 @@ type Prepared interface {
 	// Err returns nil until Done is closed. After that, it may give more detail than Cause.
 	Err() error
 
-	// Cause says why Done was closed. "asked" means Thaw, "deadline" the deadline, "quorum"
-	// the end of the lease, and "guard" the loss of the guard. "local" means that a user
-	// thawed it on this host. For "failed", Err gives the details.
+	// Cause says why Done was closed:
+	//   - "asked": Thaw was called.
+	//   - "deadline": the deadline passed.
+	//   - "quorum": the lease ran out.
+	//   - "guard": the guard was lost.
+	//   - "local": a user thawed the freeze on this host.
+	//   - "failed": Err gives the details.
 	Cause() string
 }

@@ -57,7 +57,7 @@ type Duties struct {
 	stopping     bool
 	idle         chan struct{} // closed when stopping, and no duty is left
 	lastAnswered time.Time     // when this node sent the last question that the leader has answered
-	answered     chan struct{} // closed by the leader's first answer since the node began to ask, or since it lost the leader
+	answered     chan struct{} // closed when the leader answers; replaced when askLeader starts, and when the node loses the leader
 	asking       bool          // askLeader runs
 
 	heard chan struct{} // closed and replaced when this node has heard of an order
@@ -288,9 +288,9 @@ func (s *Duties) leaderAnswered() <-chan struct{} {
 	return s.answered
 }
 
-// Pending returns the event that brings an order into state s. It also returns the function
-// waits, which reports whether a node whose part is in a given state still has something to do
-// or to report.
+// Pending returns the event that brings an order into state s. The second result is a function
+// that takes the state of a node's part. It reports whether the order, in state s, still waits
+// for that node to do or to report something.
 func Pending(s fsm.OrderState) (kind fsm.EventKind, waits func(fsm.PartState) bool) {
 	switch s {
 	case fsm.OrderPreparing:

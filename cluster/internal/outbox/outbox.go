@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// maxWaiting is how many bytes may wait to be written to one peer when another frame is
-	// added. If more bytes wait, the connection is closed, and the peers have to connect again.
-	// One frame alone may be larger: an agent gets a whole lock table in one.
+	// maxWaiting limits the bytes that wait to be written to one peer. If Send finds more bytes
+	// than that in the buffer, it closes the connection, and the peers have to connect again.
+	// The frame that Send is adding does not count, so a single frame may be larger than the
+	// limit. An agent gets a whole lock table in one frame.
 	maxWaiting = 64 << 20
 
 	// KeepBuffer is the largest buffer kept for the next write.

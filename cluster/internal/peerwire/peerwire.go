@@ -73,7 +73,7 @@ type Welcome struct {
 	Removed  bool           `json:"removed,omitempty"` // the reason is that the node was removed from the cluster
 	Leader   Leader         `json:"leader"`
 	Place    liveness.Place `json:"place"`
-	Rests    bool           `json:"rests,omitempty"` // the server allows an idle agent to send fewer pings (to rest): see cluster/pings.go
+	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see cluster/pings.go
 }
 
 // Leader names the leader that a server follows; without one, ID is empty.

@@ -13,8 +13,9 @@ import (
 // Remote asks the pidstatds of other hosts whether processes live. Ask and Receive
 // are called by one goroutine, Lookup by others at the same time.
 type Remote interface {
-	// Lookup finds the addresses of a host. With more than one, the name may stand for several
-	// hosts. It fails if the name has no address, or if addressesToAsk refuses the addresses.
+	// Lookup finds the addresses of a host. If there are several addresses, the name may stand
+	// for several hosts. Lookup fails if the name has no address, or if addressesToAsk refuses
+	// the addresses.
 	Lookup(ctx context.Context, host string) ([]netip.Addr, error)
 	// Ask sends a question, and does not wait for its answer.
 	Ask(ctx context.Context, at netip.Addr, pid int32) error
@@ -56,7 +57,8 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 	return addressesToAsk(found, own, p.watches)
 }
 
-// addressesToAsk checks the addresses of a host's name, and returns those that may be asked.
+// addressesToAsk checks the addresses of a host's name, and returns those that may be asked. If
+// watches is true, this node watches the processes of its own host.
 //
 // A name may resolve to a loopback address, for example localhost, or a host's own name in its
 // /etc/hosts. Such a name means a different host on each host, so this node would ask the wrong
@@ -92,7 +94,7 @@ func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.A
 }
 
 // Ask implements Remote. The question contains the address in place of the host's name.
-// pidstatd sends it back, so Receive can return the address.
+// pidstatd repeats the address in its answer, so Receive can return it.
 func (p *pidstats) Ask(ctx context.Context, at netip.Addr, pid int32) error {
 	err := p.stream.Request(ctx, at.String(), pid, pidprobe.IfDead)
 	if !errors.Is(err, pidprobe.ErrPending) {

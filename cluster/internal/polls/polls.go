@@ -23,14 +23,15 @@ const (
 	Gap      = 10 * time.Millisecond
 
 	// pollFresh is how long after the latest question about a process an answer still counts.
-	// pidstat has no request ids, so an answer cannot be matched to its question. An answer
-	// ends only holds that were known for longer than pollFresh, since the pid may have been
-	// reused. [Polls.fill] has an exception.
+	// pidstat has no request ids, so an answer cannot be matched to its question. The answer
+	// may be about an earlier process whose pid has since been reused. So an answer ends only
+	// the holds that the leader has known for longer than pollFresh. [Polls.fill] has an
+	// exception.
 	pollFresh = 5 * time.Second
 
-	// pollSkip is how many processes one search may pass over until it finds one to ask about.
-	// pollPause is the pause after a search that finds none. In most farms each host has a
-	// node, so there is nothing to ask.
+	// pollSkip is how many processes [Polls.ask] may look at in one search for a process to ask
+	// about. pollPause is the pause after a search that has looked at all processes and found
+	// none. In most farms each host has a node, so there is nothing to ask.
 	pollSkip  = 1024
 	pollPause = 100 * time.Millisecond
 
@@ -64,8 +65,9 @@ type Config struct {
 // for them.
 //
 // Polls also skips the processes that were started on this host since its last boot. If a node
-// runs on this host outside any container, that node already watches them. That node may miss
-// those in containers, but a pidstatd cannot be asked about them either.
+// runs on this host outside any container, that node already watches them. It may miss the
+// processes in containers. Polling would not help there, because a pidstatd cannot be asked
+// about such processes.
 type Polls struct {
 	Config
 	nodeHosts *nodeHosts
@@ -352,12 +354,14 @@ func (p *Polls) fill(list []liveness.Hold) {
 		return
 	}
 	// No question has been sent yet, so no answer can be about an earlier process with the same
-	// pid. These holds and waiters therefore need not be known for pollFresh. If they had to be,
-	// they would never end while leaders change more often than that.
+	// pid. An answer may therefore end these holds and waiters at once, without the usual wait
+	// of pollFresh. If the wait applied here, each new leader would begin it again. The holds
+	// and waiters would then never end while leaders change faster than that.
 	for _, t := range p.ring {
 		if t.process.Boot != "" {
-			// A client that sends a boot id may have an anchor at a node that has not
-			// reconnected yet. Waiting for pollFresh gives that node more time.
+			// A process with a boot id is the exception, and keeps the wait. Its client may
+			// have an anchor at a node that has not reconnected yet. The wait gives that node
+			// more time.
 			continue
 		}
 		for f := range t.fences {

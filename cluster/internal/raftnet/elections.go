@@ -25,7 +25,7 @@ func (e *Elections) NoteLost(leader string) {
 	e.lost, e.lostAt = leader, time.Now()
 }
 
-// LostWithin reports whether a server was the leader until less than d ago.
+// LostWithin reports whether the latest call of NoteLost named this id and was less than d ago.
 func (e *Elections) LostWithin(id string, d time.Duration) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

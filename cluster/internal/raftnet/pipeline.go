@@ -20,17 +20,17 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddr
 // pipeline wraps one of Raft's pipelines so that it cannot hang for ever. Raft sends requests
 // in one goroutine, the sender, and reads the answers in another. The reader ends when a
 // follower rejects a request or has a newer term. The sender may not notice this at once, and
-// send more requests. It then blocks in AppendEntries until an earlier answer is read, which
-// never happens. The leader would send no more entries to that follower, and could not shut
-// down.
+// send more requests. The sender then blocks in AppendEntries until an earlier answer is read,
+// which never happens. Without this wrapper, the leader would send no more entries to that
+// follower, and could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
 	stop func() bool // cancels the automatic Close that runs when the node stops
 }
 
 // AppendEntries implements raft.AppendPipeline. No answer takes longer than Timeout, and a
-// sender waits for at most two answers. After twice Timeout, the pipeline is therefore stuck,
-// and is closed.
+// sender waits for at most two answers. So if a call takes twice Timeout, the pipeline is
+// stuck, and AppendEntries closes it.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	stuck := time.AfterFunc(2*Timeout, func() { _ = p.Close() })
 	defer stuck.Stop()

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// sparesEach is how many connections a new leader opens to each server before its first
-	// grants: for the vote, for heartbeats, and for the pipeline of entries.
+	// sparesEach is how many spare connections are kept to each other server. A new leader
+	// needs that many before it grants its first locks: one for the vote, one for heartbeats,
+	// and one for the pipeline of entries.
 	sparesEach = 3
 
 	// refillEvery is the time between two checks of the spare connections. It also bounds the
@@ -20,7 +21,8 @@ const (
 	refillEvery = time.Second
 )
 
-// spares are open connections that Raft has not used yet, by the targets of [layer.Dial].
+// spares are open connections that Raft has not used yet. The key of the map is the target that
+// [layer.Dial] gets.
 type spares struct {
 	mu sync.Mutex
 	to map[raft.ServerAddress][]net.Conn
@@ -111,9 +113,9 @@ func (l *layer) refill(target raft.ServerAddress, n int) {
 	}
 }
 
-// isOpen reports whether an unused connection is still open. The other side sends nothing on it,
-// so a Read ends only by its deadline. The deadline is 1 ms ahead, because with a past deadline
-// Read would return without asking the kernel.
+// isOpen reports whether an unused connection is still open. The other side sends nothing, so
+// if the connection is open, a Read waits until its deadline. The deadline is 1 ms ahead,
+// because with a past deadline Read would return without asking the kernel.
 func isOpen(c net.Conn) bool {
 	if c.SetReadDeadline(time.Now().Add(time.Millisecond)) != nil {
 		return false

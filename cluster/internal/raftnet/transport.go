@@ -64,7 +64,7 @@ type Config struct {
 	Place func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
 }
 
-// New makes a Transport for Raft, which is to be closed when Raft has ended.
+// New makes a Transport for Raft. Close the Transport when Raft has ended.
 func New(c Config) *Transport {
 	l := newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise))
 	return &Transport{
@@ -134,7 +134,7 @@ func retryBroken(call func() error) error {
 }
 
 // brokenConn reports whether an established connection has failed. It returns false for a
-// failed dial and for a missed deadline. Another attempt would take just as long.
+// failed dial and for a missed deadline, because a retry of those would take just as long.
 func brokenConn(err error) bool {
 	// The codec's errors have Cause and no Unwrap (go-msgpack, codec/helper.go).
 	var coded interface{ Cause() error }
@@ -151,12 +151,12 @@ func brokenConn(err error) bool {
 
 // Confirmations records which servers have confirmed this leader, and when. To check whether
 // this node still leads, Raft itself counts every answer that arrives after the check began.
-// If this process was stopped for a while, such answers may have waited in the socket since
-// before another leader was elected. So Confirmations counts only answers to requests that
-// were sent after the check began.
+// But if this process was stopped for a while, old answers may have waited in the socket, and
+// another leader may have been elected meanwhile. So Confirmations counts only answers to
+// requests that were sent after the check began.
 //
-// Each check is a numbered question: see [Confirmations.Ask]. The field time has the latest
-// number, so clocks do not matter.
+// Each check is a numbered question: see [Confirmations.Ask]. These numbers take the place of a
+// clock. The field named time holds the number of the latest question.
 type Confirmations struct {
 	mu   sync.Mutex
 	time uint64
@@ -194,9 +194,10 @@ func (a *Confirmations) note(id raft.ServerID, term, sent uint64) {
 	a.from[id] = confirmation{term: term, sent: sent}
 }
 
-// Confirmed reports whether a majority of the voters has confirmed the leader of a term. Only
-// answers to requests that were sent after the question count. The parameter own is the id of
-// this server, which always counts as confirmed.
+// Confirmed reports whether a majority of the voters has confirmed the leader of a term. The
+// parameter asked is a question's number, from [Confirmations.Ask]. An answer counts only if
+// its request was sent after that question began. The parameter own is the id of this server,
+// which always counts as confirmed.
 func (a *Confirmations) Confirmed(voters []raft.Server, own raft.ServerID, term, asked uint64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

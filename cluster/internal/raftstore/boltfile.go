@@ -35,8 +35,9 @@ const (
 const boltWait = time.Second
 
 // Spans reads a bbolt file from end to end, and says which log entries it holds. bbolt also
-// does this when it opens the file for writing, but on its own goroutine. There, damage causes
-// a panic that lockerd cannot catch. A panic in Spans can be caught by its caller.
+// reads the whole file when it opens the file for writing, but on its own goroutine. There,
+// damage causes a panic that lockerd cannot catch. A panic in Spans can be caught by its
+// caller.
 func Spans(path string) (logSpans, error) {
 	if err := checkBoltSize(path); err != nil {
 		return nil, err

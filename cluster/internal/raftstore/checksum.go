@@ -18,10 +18,13 @@ const sumSize = 4
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checkedLog stores a checksum with every entry of a log, at the end of its Extensions. After
-// a flipped bit in an entry, this server's lock table would differ from the others. An entry
-// without a checksum is always damaged, and never an entry of an older format. Package datadir
-// refuses a data directory from before the checksums, by the format version in its node.json.
+// checkedLog stores a checksum with every entry of a log, at the end of its Extensions. If a
+// flipped bit in an entry went unnoticed, this server's lock table would differ from the
+// others.
+//
+// An entry without a checksum is always damaged. It cannot have an older format, because
+// package datadir refuses a data directory from before the checksums. datadir recognizes such a
+// directory by the format version in node.json.
 type checkedLog struct {
 	raft.LogStore
 	path string
@@ -102,8 +105,8 @@ func (c *checkedLog) damaged(index uint64, err error) error {
 }
 
 // checkedStable stores a checksum with every value that Raft stores besides its log, at the end
-// of the value. bbolt has none. After a flipped bit in a term or a vote, one term could have two
-// leaders.
+// of the value. bbolt has no checksums for values. If a flipped bit in a term or a vote went
+// unnoticed, one term could have two leaders.
 type checkedStable struct {
 	bolt *raftboltdb.BoltStore
 	path string

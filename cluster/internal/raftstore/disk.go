@@ -34,13 +34,16 @@ type Disk struct {
 	// Wrote, if not nil, is called after each write with the time at which the write began.
 	Wrote func(began time.Time)
 
-	mu      sync.Mutex
-	writes  uint64         // number of writes begun so far; also the id of the latest
-	writing map[uint64]int // for each write in progress, by id: how many calls of Hung it has outlasted; Raft may delete log entries while it appends others
+	mu     sync.Mutex
+	writes uint64 // number of writes begun so far; also the id of the latest
+	// writing maps the id of each write in progress to the number of calls of Hung since the
+	// write began. Writes can overlap: Raft may delete log entries while it appends others.
+	writing map[uint64]int
 }
 
-// NewDisk returns a Disk for the stores of a node. The Disk calls fail for every error of the
-// stores, possibly from several goroutines. So fail must ignore all errors after the first.
+// NewDisk returns a Disk for the stores of a node. For every error of the stores, the Disk
+// calls fail(err), possibly from several goroutines. The function must therefore ignore all
+// errors after the first.
 func NewDisk(s *Stores, fail func(error)) *Disk {
 	return &Disk{log: s.Log, stable: s.Stable, fail: fail, writing: make(map[uint64]int)}
 }

@@ -10,9 +10,10 @@ import (
 // logSpans lists the entries in a log, as ranges of indexes in ascending order.
 //
 // Raft never leaves a gap between what a snapshot covers and the end of the log. But below the
-// index of the newest snapshot, the log may have gaps, or no entries at all. A server that
-// receives a snapshot keeps its older entries, and continues after the snapshot (raft,
-// compactLogs). FollowingLog drops such older entries.
+// index of the newest snapshot, the log may have gaps, or no entries at all. When a server
+// receives a snapshot, Raft keeps the older entries, and continues the log after the snapshot
+// (raft, compactLogs). If the log is wrapped in a FollowingLog, the next append drops the
+// entries before the gap.
 type logSpans []logSpan
 
 type logSpan struct{ First, last uint64 }
@@ -72,8 +73,8 @@ func (s logSpans) checkReadable(log raft.LogStore) error {
 
 // startIndex returns the index of the snapshot that Raft will start from, which is the newest
 // undamaged one. The index is 0 if there are no snapshots. If a newer snapshot is damaged, the
-// result damaged says what is wrong with it. In that case, the log may lack the entries that
-// the newer snapshot covered.
+// second result says what is wrong with it. In that case, the log may lack the entries that the
+// newer snapshot covered.
 func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 	all, err := snaps.List()
 	if err != nil {

@@ -119,7 +119,9 @@ func (o *Options) toSegments(old *checkedLog, spans logSpans, list *segmentMeta)
 	if err != nil {
 		return err
 	}
-	if n := len(spans); n > 0 { // older entries are below the snapshot that Raft starts from: see logSpans
+	// Copy only the last span. The entries of earlier spans are below the snapshot that Raft
+	// starts from: see logSpans.
+	if n := len(spans); n > 0 {
 		err = copyLog(s, old.LogStore, spans[n-1])
 	}
 	if err = errors.Join(err, s.end.f.Sync(), s.Close()); err != nil {

@@ -80,8 +80,9 @@ func openSegmentsOn(files types.VFS, dir string, list *segmentMeta, log hclog.Lo
 	return &segments{w, dir, end, &list.failure}, nil
 }
 
-// GetLog implements raft.LogStore. raft-wal still returns deleted entries while they are in the
-// segment that grows, and its decoder may panic on damaged data.
+// GetLog implements raft.LogStore. It works around two flaws of raft-wal:
+//   - It still returns deleted entries while they are in the segment that grows.
+//   - Its decoder may panic on damaged data.
 func (s *segments) GetLog(index uint64, l *raft.Log) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -137,13 +138,13 @@ func (s *segments) DeleteRange(from, to uint64) error {
 func (s *segments) Close() error { return errors.Join(s.WAL.Close(), s.end.Close()) }
 
 // logEnd is a file with the index of the log's last entry. If the end of the log is damaged,
-// raft-wal assumes that a power failure has interrupted an append, and drops these entries.
-// logEnd shows whether they had been confirmed.
+// raft-wal assumes that a power failure has interrupted an append, and drops the entries of
+// that append. logEnd shows whether the append had in fact been confirmed.
 //
 // A new end is written without fsync, which costs little. If only the process dies, the file
 // still has the latest end. After a power failure, it may have an older value. A value that is
-// too low is harmless, but one that is too high looks like damage. So the lower end must be
-// synced before entries are deleted from the end of the log.
+// too low is harmless, but one that is too high looks like damage. So there is one exception:
+// before entries are deleted from the end of the log, the new, lower end must be synced.
 type logEnd struct {
 	mu sync.Mutex
 	f  *os.File

@@ -16,10 +16,10 @@ import (
 )
 
 // checkedSnapshots are snapshots with a checksum of their metadata. Raft's own checksum covers
-// only the table. It does not cover the index, the term and the list of servers. After a
-// flipped bit in the index, a server would skip or repeat entries and have a different table
-// than the others. After a flipped bit in the id of a server, it would no longer know that
-// server.
+// only the table. It does not cover the index, the term and the list of servers. If a flipped
+// bit in the index went unnoticed, this server would skip or repeat entries and have a
+// different table than the others. If the bit were in the id of a server, this server would no
+// longer know the server with that id.
 //
 // The checksum is stored before the table. It is not sent to other servers, which make their
 // own.
@@ -69,8 +69,8 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 }
 
 // steadySink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs
-// only once, at the end. A write to the log would then wait until the whole snapshot is on the
-// disk.
+// only once, at the end. If Raft's sink were used alone, a write to the log would wait until
+// the whole snapshot is on the disk.
 //
 // steadySink also removes all files of a snapshot that has failed. If the disk is full, Raft's own
 // sink leaves these files behind, and they keep the disk full.
@@ -133,9 +133,12 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // after returns the directories of the snapshots that end after index. It leaves out a snapshot
-// if the log has the snapshot's last entry. logEnd is the last entry of the log, or zero to leave
-// out none. The terms are compared too, because a former leader keeps its uncommitted entries:
-// its log can be longer than a snapshot and still lack the snapshot's entries.
+// if the log has the snapshot's last entry. The parameter logEnd is the last entry of the log.
+// If logEnd is zero, no snapshot is left out.
+//
+// To decide whether the log has a snapshot's last entry, the method compares the terms as well
+// as the indexes. A former leader keeps its uncommitted entries, so its log can be longer than
+// a snapshot and still lack the snapshot's entries.
 //
 // The indexes and terms come from the names of the directories. List cannot give them: it silently
 // leaves out a snapshot with unreadable metadata (getSnapshots in Raft's file_snapshot.go).
