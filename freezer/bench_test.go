@@ -35,9 +35,9 @@ func BenchmarkFreeze(b *testing.B) {
 	if err := raisePriority(); err != nil {
 		b.Fatal(err)
 	}
-	// Before each measurement, all processes that the last thaw has woken must have run, and
-	// must sleep again. A process that has not run since that thaw would be cheaper to freeze
-	// and to thaw.
+	// A thaw wakes all processes. Before each measurement, wait until they have run and sleep
+	// again. A process that has not run since the last thaw is cheaper to freeze and to thaw,
+	// and would distort the result.
 	asleep := func() {
 		await(b, "5,000 processes to sleep", func() bool {
 			return !slices.ContainsFunc(members(dir), func(pid int32) bool {

@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroup freezes and thaws one cgroup. It implements the interface holding. The kernel does the
-// freezing (cgroup.freeze in the kernel's Documentation/admin-guide/cgroup-v2.rst). Neither the
-// cgroup's processes nor their parents notice anything. Processes that join the cgroup
-// meanwhile are frozen as well.
+// cgroup freezes and thaws one cgroup. It implements [holding]. The kernel does the freezing
+// (cgroup.freeze in the kernel's Documentation/admin-guide/cgroup-v2.rst). Neither the cgroup's
+// processes nor their parents notice anything. Processes that join the cgroup meanwhile are
+// frozen as well.
 type cgroup struct {
 	path           string
 	order          *Order
@@ -36,8 +36,9 @@ func cgroupAt(path string) *cgroup {
 }
 
 func (c *cgroup) open(h *host) error {
-	// The kernel freezes every process in a cgroup. So refuse a cgroup that contains a process
-	// that has to keep running: one that a freeze by signals would never stop.
+	// The kernel freezes every process in a cgroup. So refuse the cgroup if one of its
+	// processes has to keep running. These are the same processes that a freeze by signals
+	// never stops.
 	s, err := newScope(&Order{Except: h.order.Except, Ancestors: h.order.Ancestors}, h.requester, h.guards())
 	if err != nil {
 		return err
@@ -217,9 +218,10 @@ func (c *cgroup) shouldRun() (bool, error) {
 }
 
 // detectThaw returns a description of the cgroup if another program has thawed it, else "". It
-// decides by cgroup.freeze, because cgroup.events also says "not frozen" for a moment when a
-// process of the cgroup is killed, or a process is moved in. If another program thaws and
-// freezes the cgroup between two of our checks, we do not notice.
+// decides by the file cgroup.freeze. The file cgroup.events is not reliable for this: it also
+// says "not frozen" for a moment when a process of the cgroup is killed, or a process is moved
+// in. If another program thaws and freezes the cgroup between two of our checks, we do not
+// notice.
 func (c *cgroup) detectThaw() string {
 	// Read cgroup.events before cgroup.freeze. The poll(2) in await reports changes since the
 	// last read of cgroup.events, so it notices a thaw that comes after this check.
@@ -261,8 +263,8 @@ func (c *cgroup) await() string {
 		if _, err := unix.Poll(polls, -1); err != nil && err != unix.EINTR {
 			return "" // thaw calls detectThaw again
 		}
-		// After the cgroup is removed, each new poll returns at once. The loop would use all of
-		// a processor until the thaw.
+		// After the cgroup is removed, each new poll returns at once. So end the loop then.
+		// Otherwise it would keep a processor busy until the thaw.
 		if _, err := isFrozen(c.event); err != nil {
 			return ""
 		}

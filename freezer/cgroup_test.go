@@ -126,7 +126,8 @@ func TestForksInACgroupAreFrozenToo(t *testing.T) {
 		return must(time.ParseDuration(strings.Fields(string(must(os.ReadFile(dir + "/cpu.stat"))))[1] + "us"))
 	}
 	// A process counts as frozen just before it leaves the processor (do_freezer_trap in the
-	// kernel's signal.c). If it is preempted in between, it uses some microseconds later.
+	// kernel's signal.c). If it is preempted in between, it later runs for a few more
+	// microseconds, although it counts as frozen.
 	const lastSteps = time.Millisecond
 	for range 5 {
 		g, _ := mustFreeze(t, Order{Targets: []Target{Cgroup(dir)}, Timeout: time.Minute})
@@ -248,8 +249,8 @@ func TestGuardReportsCgroupThawedByOthers(t *testing.T) {
 	}
 }
 
-// If a frozen cgroup is removed, its guard stops polling it. The poll would return at once, again
-// and again.
+// If a frozen cgroup is removed, its guard stops polling it. Otherwise the guard would spin,
+// because each poll returns at once.
 func TestRemovedCgroupIsNotPolled(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 0")

@@ -11,17 +11,18 @@
 // # Processes
 //
 // The kernel freezes a cgroup of version 2 as a whole, including processes that join it later,
-// and no process notices. Processes of other targets get SIGSTOP, and SIGCONT at the thaw.
-// Parents are stopped before their children and continued after them, so that a frozen parent
-// does not see a child stop (waitpid(2) with WUNTRACED). A parent that is not frozen sees its
-// child stop. A process that waits with WCONTINUED, or catches SIGCONT, notices the thaw. The
-// guard reads the process table again and again, until a pass finds no target process that
-// runs.
+// and no process notices. If the target is not a cgroup, its processes get SIGSTOP at the
+// freeze and SIGCONT at the thaw. Parents are stopped before their children and continued after
+// them, so that a frozen parent does not see a child stop (waitpid(2) with WUNTRACED). A parent
+// that is not frozen sees its child stop. A process that waits with WCONTINUED, or catches
+// SIGCONT, notices the thaw. The guard reads the process table again and again, until a pass
+// finds no target process that runs.
 //
-// Some processes are never stopped: init, kernel threads, guards and the requester, and, unless
-// the order has Ancestors, the processes that the requester descends from. A process that was
+// Some processes are never stopped: init, kernel threads, guards and the requester. The
+// requester's ancestors are stopped only if the order sets Ancestors. A process that was
 // stopped before the freeze stays stopped after the thaw. A process in uninterruptible sleep
-// cannot be stopped: this is an error or, in a partial freeze, is listed in the [Report].
+// cannot be stopped, and the freeze fails. If the order allows a partial freeze, the freeze
+// succeeds, and the [Report] lists the process.
 //
 // # File systems
 //
@@ -53,9 +54,9 @@
 // session. Before it freezes anything, it sets its timer and opens the cgroups and file systems
 // of the order. It thaws when the requester calls [Guard.Thaw], at the deadline, and when the
 // requester has ended, which closes its socket. A requester that is stopped, or hangs, leaves
-// its socket open. So with a Lease the guard thaws, too, when the requester has not called
-// [Guard.Renew] for that long. A detached freeze outlives the requester, up to its deadline;
-// [List] finds it, and [Adopt] connects to it.
+// its socket open. For this case an order can have a Lease: the guard then also thaws when the
+// requester has not called [Guard.Renew] for that long. A detached freeze outlives the
+// requester, up to its deadline; [List] finds it, and [Adopt] connects to it.
 //
 // A guard keeps a journal in memory (tmpfs). It writes each line before it takes the step that
 // the line describes. If the guard is killed, the requester thaws everything in the journal.
@@ -72,13 +73,13 @@
 //
 // # Invariants
 //
-// The thaw sends SIGCONT to exactly the processes that the freeze stopped. A process is signalled
-// by a pidfd that was opened before its start time was read, so that a reused pid is never
-// signalled; recovery does the same. The guard opens a directory on each file system before
-// the freeze, keeps it open, and uses it for the thaw. Recovery opens such a directory anew,
-// and thaws only if the file system's device number, type and source are those in the journal.
-// Each step is in the journal before it is taken. After an error nothing is frozen, unless the
-// error is [ErrNotThawed].
+// The thaw sends SIGCONT to exactly the processes that the freeze stopped. The guard first
+// opens a pidfd for a process, then reads the process's start time, and sends signals only
+// through that pidfd. So it never signals a reused pid. Recovery does the same. The guard opens
+// a directory on each file system before the freeze, keeps it open, and uses it for the thaw.
+// Recovery opens such a directory anew, and thaws only if the file system's device number, type
+// and source are those in the journal. Each step is in the journal before it is taken. After an
+// error nothing is frozen, unless the error is [ErrNotThawed].
 //
 // No two guards freeze the same target: the second one is refused with [ErrHeld], or with
 // [ErrAlreadyFrozen] for a file system.

@@ -51,8 +51,8 @@ type ExecutorConfig struct {
 	// which this process has files open for writing are always protected.
 	Protect []string
 	// Except returns the pids of processes that must not be stopped; their ancestors are not
-	// stopped either. Nil adds none. This process is never stopped. The readers of its output
-	// are not stopped by an order for the whole machine.
+	// stopped either. Except may be nil. The executor's own process is never stopped. An order
+	// for the whole machine also spares the processes that read the executor's output.
 	Except func() []int
 	// Log gets events that no caller waits for: a running freeze was found, something was
 	// thawed from a journal, or something has failed. args are alternating names and values.
@@ -74,9 +74,9 @@ const DefaultHookTimeout = 30 * time.Second
 // argument "thaw", in reverse order. LOCKERD_ORDER has the order's number, LOCKERD_ACTION the
 // action, and LOCKERD_TARGETS the targets, one per line. If a hook fails or takes too long,
 // nothing is frozen. All hooks that were started, including that one, are then run with "thaw".
-// If this process is killed, or closed before everything is thawed, the next Executor runs the
-// hooks with "thaw" after the thaw. It first kills a hook that is still running, with the
-// hook's process group.
+// This process may be killed, or the Executor closed, before everything is thawed. Then the
+// next Executor waits for the thaw, and runs the hooks with "thaw". If an earlier hook is still
+// running, that Executor first kills the hook and its process group.
 type Executor struct {
 	config ExecutorConfig
 	hooks  *hooks // nil for none
@@ -344,10 +344,10 @@ func readSpec(spec []byte, into any) error {
 	return nil
 }
 
-// addExceptions adds to an order what it must not freeze: the file systems that this process
-// writes to, the processes of ExecutorConfig.Except with their ancestors, and, if the target is
-// the whole machine, the readers of our output. It need not add this process, its ancestors and
-// other guards, because a guard never stops these.
+// addExceptions tells an order what it must not freeze. It adds the file systems that this
+// process writes to, and the processes of ExecutorConfig.Except with their ancestors. If the
+// target is the whole machine, it also adds the readers of our output. It need not add this
+// process, its ancestors and other guards, because a guard never stops these.
 func (x *Executor) addExceptions(o *Order) error {
 	if err := checkProc(); err != nil {
 		return err

@@ -268,7 +268,8 @@ func TestExecutorRetriesAFailedThaw(t *testing.T) {
 	v := startTreeOfFour(t)
 	x, l := newExecutor(t, nil)
 	p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(v.pid()), -1)
-	// The guards' directory is not trusted while other users have any access to it.
+	// Make the thaw fail: Recover refuses the guards' directory while other users have any
+	// access to it.
 	if err := os.Chmod(Dir(), 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -132,7 +132,7 @@ func (k *orderKiller) over() bool {
 func (k *orderKiller) killExecutor() { k.executor.kill() }
 
 // killGuard kills the guards, so that the executor has to thaw. If there is no guard yet, it
-// kills the executor instead, which would otherwise start one and freeze.
+// kills the executor instead. Otherwise the executor would start a guard and freeze the target.
 func (k *orderKiller) killGuard() {
 	pids := guardPIDs(k)
 	for _, pid := range pids {

@@ -28,11 +28,11 @@ var (
 	ErrNotFrozen = errors.New("not frozen")
 	// ErrOption is returned for invalid flags and timeouts.
 	ErrOption = errors.New("invalid option")
-	// ErrProtected is returned for file systems that must not be frozen. These are the file
-	// systems of /, /usr, /var, /run and /tmp, those with swap files, those that a lockerd
-	// writes to, and those of the paths in [Order].Protect and in the environment's
-	// FREEZER_PROTECT. The program that thaws must name in Protect what it needs, such as its
-	// log file.
+	// ErrProtected is returned for file systems that must not be frozen. A file system is
+	// protected if it contains /, /usr, /var, /run, /tmp or a swap file, or if a lockerd writes
+	// to it. It is also protected if it contains a path from [Order].Protect or from the
+	// environment variable FREEZER_PROTECT. The program that thaws must add the paths that it
+	// needs, such as its log file, to Protect.
 	ErrProtected = errors.New("this file system must not be frozen")
 	// ErrUnknown is returned when neither the guards nor the kernel know whether a file system
 	// is frozen.
@@ -149,8 +149,9 @@ func ThawFS(ctx context.Context, mount string) error {
 	defer f.close()
 	ours, err := f.endGuards(ctx)
 	if err != nil || ours {
-		// After a guard's thaw, a second FITHAW could end the freeze of a device-mapper
-		// snapshot, which shares a counter with FIFREEZE (fs_bdev_freeze in fs/super.c).
+		// If a guard's freeze was ended, do not send a second FITHAW. A device-mapper snapshot
+		// may have frozen the file system too, and its freeze shares a counter with FIFREEZE
+		// (fs_bdev_freeze in fs/super.c). A second FITHAW could end the snapshot's freeze.
 		return err
 	}
 	err = f.ioctl(fithaw)
@@ -256,18 +257,21 @@ type FSState struct {
 	Type   string `json:"type"`
 	Source string `json:"source"`
 	Frozen bool   `json:"frozen"`
-	// By is the freeze of a guard. If Frozen is true and By is nil, another program has frozen
-	// the file system. If Frozen is false and By is set, another program has thawed it.
+	// By describes the freeze if a guard has frozen the file system. If Frozen is true and By
+	// is nil, another program has frozen the file system. If Frozen is false and By is set,
+	// another program has thawed it.
 	By *State `json:"by,omitempty"`
-	// Lost says that this guard was killed. [Recover] and [ThawFS] thaw what it left frozen.
+	// Lost is true if the guard in By was killed. [Recover] and [ThawFS] thaw what it left
+	// frozen.
 	Lost bool `json:"lost,omitempty"`
 }
 
 // QueryFS says whether the file system mounted at a directory is frozen. It changes nothing,
-// with one exception: it continues a stopped guard to ask it, and that guard thaws if its
-// deadline has passed. For ext2, ext3, ext4, xfs and btrfs, the kernel reveals the state. For
-// other types, the state is known only if a guard has frozen the file system. Otherwise the
-// error is [ErrUnknown], or [ErrNotSupported] if the type cannot be frozen.
+// with one exception: if the guard of the file system is stopped, QueryFS continues the guard
+// in order to ask it. The guard then thaws if its deadline has passed. For ext2, ext3, ext4,
+// xfs and btrfs, the kernel reveals the state. For other types, the state is known only if a
+// guard has frozen the file system. Otherwise the error is [ErrUnknown], or [ErrNotSupported]
+// if the type cannot be frozen.
 func QueryFS(mount string) (FSState, error) {
 	if os.Geteuid() != 0 {
 		return FSState{}, ErrPermission

@@ -523,7 +523,7 @@ func (k *fsKiller) anyFrozen() bool {
 }
 
 // journaled returns how many file systems are in the journals: these are frozen, or about to
-// be. It does not ask the kernel, which would wait for a freeze that has begun.
+// be. It does not ask the kernel, because that question blocks while a freeze is in progress.
 func (k *fsKiller) journaled() (n int) {
 	for _, r := range must(records("/run/freezer")) {
 		n += len(r.entries)

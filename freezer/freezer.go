@@ -28,9 +28,9 @@ var (
 	// ErrHeld is returned when another guard has already frozen a process or a cgroup of the
 	// order, or has kept the directory for journals locked for too long.
 	ErrHeld = errors.New("already frozen by another guard")
-	// ErrGuardLost is returned when the guard has been killed. The plain error means that
-	// everything is thawed. If it is wrapped, something may still be frozen, and the text says
-	// why.
+	// ErrGuardLost is returned when the guard has been killed. If the error is ErrGuardLost
+	// itself, everything is thawed. If the error wraps ErrGuardLost, something may still be
+	// frozen, and the text says why.
 	ErrGuardLost = errors.New("the guard was killed")
 	// ErrDeadline is returned when the guard has thawed because the deadline had passed.
 	ErrDeadline = errors.New("thawed because the timeout has passed")
@@ -94,10 +94,10 @@ const (
 
 // Order says what a guard is to freeze, and for how long.
 type Order struct {
-	// Targets are frozen in the sequence of this list, and thawed in reverse. But all targets
-	// that are processes (the machine, trees, sessions, single processes) are frozen together,
-	// at the place of the first of them. File systems are always frozen last, the youngest
-	// mount first.
+	// Targets are frozen in the sequence of this list, and thawed in reverse. There are two
+	// exceptions. All process targets (the machine, trees, sessions, single processes) are
+	// frozen together, when the first of them has its turn. File systems are always frozen
+	// last, the youngest mount first.
 	Targets []Target `json:"targets"`
 	// Except lists processes that must not be stopped, besides those that a guard never stops.
 	Except []int `json:"except,omitempty"`
@@ -117,9 +117,9 @@ type Order struct {
 	// send messages, as long as it exists.
 	Lease time.Duration `json:"lease,omitempty"`
 	// Patience is how long a process that was told to stop may stay in uninterruptible sleep
-	// before it counts as unstoppable. All other processes have until the end of Within. A
-	// cgroup has to be frozen as a whole within Patience, or within a second if that is
-	// longer. 0 means DefaultPatience.
+	// before it counts as unstoppable. For processes in other states, the time limit is the
+	// field Within. Patience is also the time limit to freeze a whole cgroup, but that limit is
+	// at least a second. 0 means DefaultPatience.
 	Patience time.Duration `json:"patience,omitempty"`
 	// Within limits the time to stop processes by signals. Cgroups are limited by Patience, and
 	// file systems take as long as the disk needs. 0 means DefaultWithin.
@@ -279,7 +279,8 @@ type Report struct {
 	// Running counts the processes that did not stop, and Unstoppable lists up to 100 of them.
 	Running     int       `json:"running,omitempty"`
 	Unstoppable []Process `json:"unstoppable,omitempty"`
-	// Warnings say which protections of the guard itself failed, such as locking its memory.
+	// Warnings lists the steps that the guard could not take to protect itself, such as locking
+	// its memory.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

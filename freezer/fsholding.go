@@ -26,7 +26,7 @@ const (
 type fileSystem struct {
 	*mount
 	path           string      // as the order names it
-	age            int         // how many mounts are older than its first mount: larger means younger
+	age            int         // position of its first mount among all mounts, oldest first: larger means younger
 	fd             int         // of the mount point; while it is open, the file system cannot be unmounted
 	frozen         atomic.Bool // we have frozen it, and have to thaw it
 	thawedByOthers atomic.Bool // another program has thawed it
@@ -134,8 +134,8 @@ func (h *fsHolding) open(at *host) error {
 		twice := slices.ContainsFunc(h.systems, func(s *fileSystem) bool { return s.dev == f.dev })
 		thawed := false
 		if held >= 0 {
-			// A freeze in progress would block the probe. But the other guard has finished its
-			// freeze, because we have locked the directory of the journals.
+			// A freeze in progress would block the probe. But no guard can be in the middle of
+			// a freeze, because we have locked the directory of the journals.
 			frozen, err := f.probe()
 			thawed = err == nil && !frozen
 		}
@@ -159,8 +159,8 @@ func (h *fsHolding) open(at *host) error {
 }
 
 // frozenByGuardError is the error for a file system that another guard has frozen. The
-// parameter thawed is true if a third program has thawed it since. Even then we cannot freeze
-// it before that guard has noticed the thaw, and has ended.
+// parameter thawed is true if a third program has thawed it since. Even then we can freeze the
+// file system only after that guard has noticed the thaw and ended.
 func frozenByGuardError(path string, guard int, thawed bool) error {
 	err := fmt.Errorf("%s: %w by guard %d", OneLine(path), ErrAlreadyFrozen, guard)
 	if thawed {
@@ -260,9 +260,9 @@ func (h *fsHolding) thaw() error {
 
 // frozenByKernel is called after a thaw was answered with EINVAL. It reports whether the file
 // system is still frozen. If so, the kernel itself has frozen it too, for example for a
-// device-mapper snapshot. In this case, kernels from Linux 6.8 until the middle of 2026 end our
-// freeze, but still answer with EINVAL (thaw_super_locked in fs/super.c). The kernel ends its
-// own freeze later.
+// device-mapper snapshot. In this case our thaw has worked, but some kernels still answer with
+// EINVAL (thaw_super_locked in fs/super.c). These are the versions from Linux 6.8 until the
+// middle of 2026. The kernel ends its own freeze later.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
 	return err == nil && frozen
@@ -273,8 +273,8 @@ func (f *fileSystem) frozenByKernel() bool {
 const probePause = time.Second
 
 // await polls, since the kernel does not report a thaw. If another program has thawed a file
-// system, await marks it so that thaw skips it. Otherwise thaw could end a later freeze by
-// another program.
+// system, await marks the file system so that fsHolding.thaw skips it. Otherwise our thaw could
+// end a later freeze by another program.
 func (h *fsHolding) await() string {
 	var known []*fileSystem
 	for _, f := range h.systems {

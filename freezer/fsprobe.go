@@ -37,8 +37,8 @@ func (f *fileSystem) probe() (bool, error) {
 	if f.fstype == "xfs" {
 		// On XFS, an empty change is not a no-op: it would turn inode32 into inode64. So probe
 		// also asks for the option norecovery. A writable file system refuses this option, and
-		// then changes nothing. A read-only file system accepts it, so the change must also
-		// repeat inode32 if that is set.
+		// then changes nothing. But a read-only file system accepts the option and applies the
+		// change. So if inode32 is set, probe asks for inode32 too.
 		err := setFlag(int(pick), norecovery)
 		if err == nil && f.option("inode32") {
 			err = setFlag(int(pick), inode32)

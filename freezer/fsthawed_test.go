@@ -11,7 +11,7 @@ import (
 // function stillFrozen thaws the file system, and reports whether it was frozen until then.
 func freezeByHand(t *testing.T, point string) (stillFrozen func() bool) {
 	t.Helper()
-	tellRescuer(t, "+"+point) // restarts the rescuer's time limit, rescueTime
+	tellRescuer(t, "+"+point) // so that the rescuer (rescue_test.go) waits another rescueTime before it thaws
 	mustRun(t, "fsfreeze", "-f", point)
 	return func() bool {
 		f, err := openFS(must(readMounts()), point)

@@ -30,8 +30,8 @@ const (
 	startedFD = 4
 )
 
-// The watch writes isReady to its pipe, or an error. If the error is a pidprobe.ErrNoHost,
-// noHost comes before it.
+// The watch reports to startWatch through a pipe. It writes either the constant isReady or the
+// text of an error. If the error is a pidprobe.ErrNoHost, the text has the prefix noHost.
 const (
 	isReady = "ready"
 	noHost  = "nohost "

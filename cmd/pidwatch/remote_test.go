@@ -39,7 +39,7 @@ func newRemote(t *testing.T) *remote {
 	t.Cleanup(func() { r.ip("netns", "del", r.netns) })
 	r.ip("link", "add", ourLink, "type", "veth", "peer", "name", itsLink, "netns", r.netns)
 	r.ip("addr", "add", ourAddr+"/30", "dev", ourLink)
-	t.Cleanup(func() { r.ip("link", "del", ourLink) }) // the namespace would delete it too, but later
+	t.Cleanup(func() { r.ip("link", "del", ourLink) }) // deleting the namespace removes the link too, but with a delay
 	r.ip("link", "set", ourLink, "up")
 	r.ip("-n", r.netns, "addr", "add", r.addr+"/30", "dev", itsLink)
 	r.ip("-n", r.netns, "link", "set", itsLink, "up")
@@ -79,8 +79,8 @@ func (r *remote) command(args ...string) *exec.Cmd {
 	return exec.Command("ip", append([]string{"netns", "exec", r.netns}, args...)...)
 }
 
-// start starts a program and waits until its output has a line that contains the given text.
-// The parameter out is this output. start returns a reader of the output after that line.
+// start starts a program and reads its output from the parameter out, until a line contains the
+// given text. It returns a reader of the output after that line.
 func (r *remote) start(cmd *exec.Cmd, out io.Reader, text string) *bufio.Reader {
 	r.t.Helper()
 	if err := cmd.Start(); err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// signalInterval is the pause until a command that still runs gets the signal again.
+	// signalInterval is the pause between two signals to a command that still runs.
 	signalInterval = time.Second
 	// After the command's first process has ended, the remaining processes get the signal
 	// roundsAfterEnd more times.
@@ -53,8 +53,8 @@ type deathSource interface {
 }
 
 // watch is the main function of the background process. It writes isReady or an error to the
-// pipe ready. It then waits for the end of file on the pipe started, which means that the
-// command runs, and begins to watch.
+// pipe "ready". It then waits for the end of file on the pipe "started", which means that the
+// command runs. Only then does it begin to watch.
 func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser, started io.Reader, log *log.Logger) int {
 	fail := func(err error) int {
 		// The prefix tells the process that started us which error this is.
@@ -135,7 +135,7 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 		case errors.Is(err, pidprobe.ErrDead):
 			return 0
 		case err != nil:
-			log.Print(err) // try again: we may get the permission when the process executes another program
+			log.Print(err) // try again: the signal may be permitted after fg executes another program
 		}
 		select {
 		case <-ctx.Done():

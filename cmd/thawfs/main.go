@@ -58,7 +58,7 @@ Exit status (thawfs tries to thaw all that are named, and returns the highest st
    77  only root may thaw
 `
 
-// errNotRoot is the error for other users than root.
+// errNotRoot is the error for users other than root.
 var errNotRoot = fmt.Errorf("%w or see what is frozen", freezing.ErrMayNotThaw)
 
 type options struct {

@@ -111,8 +111,9 @@ func (o *options) exec(command string, stderr io.Writer) int {
 	path, err := lookup(argv[0])
 	if err == nil {
 		if signal.Ignored(syscall.SIGINT) {
-			// Shells ignore SIGINT and SIGQUIT in background commands. The Go runtime keeps
-			// SIG_IGN only for SIGHUP and SIGINT, so set it for SIGQUIT again.
+			// Shells start background commands with SIGINT and SIGQUIT ignored. The Go runtime
+			// keeps an inherited SIG_IGN only for SIGHUP and SIGINT. So if SIGINT is ignored,
+			// assume that SIGQUIT was ignored too, and ignore it again.
 			signal.Ignore(syscall.SIGQUIT)
 		}
 		err = syscall.Exec(path, argv, os.Environ())

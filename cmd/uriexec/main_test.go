@@ -156,7 +156,7 @@ func TestCommandLine(t *testing.T) {
 	} {
 		var out, errs string
 		var code int
-		if c.err != "" { // after an error, the function run returns, so the test can call it directly
+		if c.err != "" { // run() does not replace the process if it fails, so the test can call it directly
 			var stdout, stderr bytes.Buffer
 			code = run(c.args, &stdout, &stderr)
 			out, errs = stdout.String(), stderr.String()
