@@ -171,7 +171,8 @@ func TestEachMeasurementRuns(t *testing.T) {
 	}
 }
 
-// The time is over long before the lock has passed through the queue.
+// The measurement ends after 1 ms, long before all 100 waiters have had the lock. lockbench must
+// still leave the lock free.
 func TestHandoffLeavesTheLockFree(t *testing.T) {
 	f, err := farm.New(t.Context(), farm.Options{Servers: 1, Binary: filepath.Join(bin, "lockerd")})
 	if err != nil {

@@ -147,10 +147,10 @@ func (w window) pairs(o *owner, maxPairs int, ask func(*transport.Request) error
 	return s, nil
 }
 
-// pipelined does the same as pairs, but on one connection and without waiting for each answer:
-// several pairs are under way at a time, each with a lock of its own. The parameter depth is
-// their number. The requests and answers are small enough to fit into the socket buffers, so
-// writing does not block.
+// pipelined does the same as [window.pairs], but on one connection and without waiting for each
+// answer. Several pairs are under way at a time, and the parameter depth says how many. Each of
+// them has a lock of its own. The requests and answers are small enough to fit into the socket
+// buffers, so writing does not block.
 func (w window) pipelined(c *conn, client, depth, maxPairs int) (s samples, err error) {
 	owners := make([]*owner, depth)
 	began := make([]time.Time, depth)

@@ -46,7 +46,8 @@ func (m millis) float() float64 {
 
 func (m millis) MarshalJSON() ([]byte, error) { return json.Marshal(m.float()) }
 
-// rate returns n per second. It rounds to whole numbers from 100 on, and to one decimal below.
+// rate returns n divided by d, per second. It rounds a rate of 100 or more to a whole number, and
+// a lower rate to one decimal place.
 func rate(n int, d time.Duration) float64 {
 	if d <= 0 {
 		return 0

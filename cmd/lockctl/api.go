@@ -114,7 +114,8 @@ func (p *program) where() string {
 	return p.addr
 }
 
-// portHint returns the end of a message, if the address has one of the other ports of lockerd.
+// portHint returns a hint to append to an error message, if the address names a default port of
+// lockerd other than the HTTP port. Otherwise it returns "".
 func (p *program) portHint() string {
 	_, port, _ := net.SplitHostPort(p.where())
 	use := map[string]string{"1751": "clients", "1752": "pidstat", "1753": "other nodes", "1754": "gossip"}[port]

@@ -23,8 +23,8 @@ const (
 	// grace is how long the command may take to end after a thaw that came too early. Then it
 	// is killed.
 	grace = 10 * time.Second
-	// The terminal sends a signal to all processes of a group. signalLag is how much later than
-	// the command's process lockctl may get that signal.
+	// The terminal sends a signal to all processes of a group, but the command's process may get
+	// it before lockctl does. If that process ends, lockctl waits signalLag for its own signal.
 	signalLag = 100 * time.Millisecond
 )
 
@@ -148,8 +148,8 @@ func (p *program) tell(o *order) {
 	}
 }
 
-// waiting has the two events that can end the wait for a freeze early: a signal, or the end of
-// the process that is to run the command.
+// A waiting value holds the two things that can interrupt the wait for a freeze: a signal, or the
+// end of the process that will run the command.
 type waiting struct {
 	signals <-chan os.Signal
 	job     *job.Job // nil without a command
@@ -233,8 +233,9 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 	}
 	defer hold.release(p)
 	req.Fence, req.ReleaseLock = hold.fence(), f.lock != ""
-	// Handle signals only after the node has answered: lockctl needs the order's number to end the
-	// order. An order that nobody ends lasts until its timeout.
+	// Pass an empty waiting value, so that no signal interrupts the wait for the node's answer.
+	// Without the order's number from that answer, lockctl could not end the order, and the order
+	// would last until its timeout.
 	s, err := p.openOrder(ctx, req, &waiting{})
 	if err != nil {
 		if errors.Is(err, errNoAnswer) && !errors.As(err, new(unsent)) {

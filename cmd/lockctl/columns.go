@@ -81,7 +81,8 @@ func (c *columns) Flush() error {
 	return err
 }
 
-// measure returns the width of each column's widest cell. It skips widths that counts rejects.
+// measure returns the width of each column's widest cell. It ignores a cell if the function counts
+// returns false for the cell's width.
 func measure(rows [][]string, counts func(width int) bool) (widths []int) {
 	for _, row := range rows {
 		for i, cell := range row {

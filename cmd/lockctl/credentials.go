@@ -125,10 +125,12 @@ const (
 	sameCluster scope = true
 )
 
-// findAdminSocket switches to an admin socket on this host, if the user may use it. The socket
-// must lead to the node at --addr or, with sameCluster, to any node of its cluster. The candidates
-// are the path that the node at --addr reports, and the default path. If the user gave no address
-// and the default address does not answer, any node at the default path is accepted.
+// findAdminSocket switches to an admin socket on this host, if the user may use it. It tries the
+// path that the node at --addr reports, and then the default path. With sameNode, the socket must
+// lead to the node at --addr. With sameCluster, it may lead to any node of the same cluster.
+//
+// There is one exception: if the user gave no address and the default address does not answer,
+// any node at the default path is accepted.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	if p.socket != "" || p.chosen() {
 		return
@@ -149,9 +151,15 @@ func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	}
 }
 
-// useAdminSocket chooses the node for an order. That is the node at the admin socket, unless the
-// user has given --addr or has chosen a role. Without a socket, a key in the environment is used.
-// It fails if $LOCKERD_HTTP leads to another cluster than the socket.
+// useAdminSocket chooses where to send an order. With --admin, the order goes to that socket.
+// Without --admin, it goes to the default admin socket, except in three cases. The order goes to
+// the HTTP port:
+//   - if the user has given --addr
+//   - if the user has chosen a role with a token or with --key-file
+//   - if the default socket is missing, and the environment names a key or a certificate
+//
+// useAdminSocket fails if it would use the default socket, but that socket and $LOCKERD_HTTP lead
+// to different clusters.
 func (p *program) useAdminSocket(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	switch {
@@ -166,7 +174,7 @@ func (p *program) useAdminSocket(cmd *cobra.Command) error {
 		return nil
 	}
 	if !given("admin") && p.addr != defaultAddr {
-		there, _ := p.statusAt(cmd.Context(), "") // an order must also work while the HTTP port is down
+		there, _ := p.statusAt(cmd.Context(), "") // ignore the error: an order must also work while the HTTP port is down
 		here, _ := p.statusAt(cmd.Context(), p.admin)
 		if there.Cluster != "" && here.Cluster != "" && there.Cluster != here.Cluster {
 			return fmt.Errorf("LOCKERD_HTTP=%s and the admin socket %s lead to different clusters: choose one with --addr or --admin", plain(p.addr), plain(p.admin))

@@ -26,8 +26,8 @@ import (
 //	busy      a process on the node does not stop, which --partial allows
 //	lonely    the node thaws by itself before the request to thaw
 //	dies      the connection breaks when everything is frozen
-//	crashes   the connection breaks while nodes prepare, and again at the next request to thaw;
-//	          only if the order is detached
+//	crashes   if the order is detached, the connection breaks while nodes prepare, and again
+//	          at the next request to thaw
 type fakeFreezer struct {
 	mu      sync.Mutex
 	orders  map[uint64]*fakeOrder

@@ -25,7 +25,8 @@ type heldLock struct {
 
 // If no lock server answers, lockctl gives up soon, after connectTries tries. The pause
 // between two tries is at least connectDelay, and at most twice as long. A longer wait has
-// little use, because the lock server is usually the node that is asked to freeze.
+// little use: the lock server is usually the node that gets the order, so if that server is
+// down, the order would fail too.
 const (
 	connectTries = 3
 	connectDelay = time.Second
@@ -70,7 +71,7 @@ func (p *program) takeLock(ctx context.Context, name string, w *waiting) (*heldL
 	return h, nil
 }
 
-// lockServers returns the client address of the node that is asked to freeze. It returns nil if
+// lockServers returns the client address of the node that gets the order. It returns nil if
 // $IPCLOCKER_HOST names the lock servers, or if the node has no such address.
 func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if os.Getenv("IPCLOCKER_HOST") != "" {

@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockServer grants every lock under a new fence. It refuses the first unlocks, as many as the
-// field refusals says.
+// lockServer grants every lock under a new fence. It refuses the first n requests to unlock, where
+// n is the field refusals.
 type lockServer struct {
 	fence, refusals, unlocks atomic.Int64
 }

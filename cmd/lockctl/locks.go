@@ -17,7 +17,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockctl looks for a similar name only in a table of at most maxCompared holds and waiters.
+// If the user names a lock that is not in use, lockctl suggests a similar name. It skips that
+// search if the table has more than maxCompared holds and waiters.
 const maxCompared = 10_000
 
 func (p *program) locksCommand() *cobra.Command {

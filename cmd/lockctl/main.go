@@ -50,8 +50,8 @@ type exitStatus int
 
 func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
-// interrupted is a signal that has ended lockctl's wait for an answer, or the command that
-// lockctl ran.
+// interrupted is the error for a signal. The signal has either interrupted lockctl while it waited
+// for an answer, or ended the command that lockctl ran.
 type interrupted struct{ syscall.Signal }
 
 func (i interrupted) Error() string { return i.String() }

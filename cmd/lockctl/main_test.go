@@ -324,7 +324,8 @@ func TestDrainRefusesHostsWithoutALiveNode(t *testing.T) {
 	}
 }
 
-// Other commands read the cluster at $LOCKERD_HTTP. An order must not go to another one.
+// Commands such as status read the cluster at $LOCKERD_HTTP, but an order goes to the admin
+// socket. lockctl must refuse the order if that socket belongs to a different cluster.
 func TestOrderIsRefusedIfTheAdminSocketLeadsToAnotherCluster(t *testing.T) {
 	for cluster, refused := range map[string]bool{"a": false, "b": true} {
 		socket := filepath.Join(t.TempDir(), "s")

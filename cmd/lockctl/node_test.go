@@ -91,7 +91,9 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	ask("doctor orders --admin "+admin, 0, `lockerd +orders +ok +n1 \(leader\) at `, `admin +orders +limited +n1 .* start it with --executors`)
 	ask("locks", 0, `a +alice +1 +exclusive .* 1\n`, `\n  waits +bob +- +exclusive .* #1\n`)
 	ask("locks A", 0, `Nothing is held`, `A is not in use; did you mean a\?`)
-	lockctl(t, web, "drain --host n2") // may fail: it waits 3 s for fsm.FormatPauses, and a busy machine may need longer
+	// A new cluster refuses pauses until it uses fsm.FormatPauses. The first drain waits up to 3 s
+	// for that format. On a busy machine this may be too short, so the result is ignored.
+	lockctl(t, web, "drain --host n2")
 	ask("drain n2 --wait", 1, `no live node is called n2 or runs there .*; did you mean n1\?`)
 	ask("drain --host n2", 0, `Paused: host n2\. Still held: 0`)
 	ask("resume --node N2", 0, `Resumed: host n2`)

@@ -18,8 +18,9 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 )
 
-// causeAsked is the cause that a node reports if it thawed because the order had ended.
-// reasonThawed is the reason of an order that a user has ended by a request to thaw.
+// Each node reports a cause for its thaw. The cause is causeAsked if the node thawed because the
+// order had ended. The order as a whole has a reason for its end. The reason is reasonThawed if a
+// user has asked for the thaw.
 const (
 	causeAsked   = "asked"
 	reasonThawed = "thawed"
@@ -91,8 +92,9 @@ func (o *order) nodes() string {
 }
 
 // frozenUntilThaw returns nil if everything was frozen until a thaw was requested. Otherwise
-// the error says what ended the freeze earlier. A node that was disconnected may have thawed
-// before the others heard of it.
+// the error says what ended the freeze earlier. The order's reason alone is not enough: a
+// disconnected node may have thawed by itself before the other nodes noticed. So each node's
+// cause is checked too.
 func (o *order) frozenUntilThaw() error {
 	if o.Reason != reasonThawed {
 		return fmt.Errorf("%w: order %d: %s", errThawed, o.ID, o.why())
@@ -106,9 +108,11 @@ func (o *order) frozenUntilThaw() error {
 }
 
 // frozenUntilRequest checks an order after a request to thaw it. It returns nil if everything
-// was frozen until that request. The parameter before is the order's state just before the
-// request. It is empty if the order was not listed then, because it had ended or did not exist
-// yet. The parameter byID says whether the user named the order by its number.
+// was frozen until that request.
+//
+// The parameter "before" is the state that the order had just before the request. That state is
+// empty if the order was not listed then, because the order had ended or did not exist yet. The
+// parameter byID says whether the user named the order by its number.
 func (o *order) frozenUntilRequest(before string, byID bool) error {
 	switch {
 	case o.Reason != reasonThawed, before == api.OrderThawing, before == api.OrderClosed, before == "" && byID:
@@ -121,10 +125,13 @@ func (o *order) frozenUntilRequest(before string, byID bool) error {
 	return o.frozenUntilThaw()
 }
 
-// adminSocket returns the default path of lockerd's admin socket. If $LOCKERD_ADMIN has a
-// path, this is the default. Otherwise the default is $XDG_RUNTIME_DIR/lockerd/admin.sock. For
-// root, or if $XDG_RUNTIME_DIR is not set, it is /run/lockerd/admin.sock. The system's service
-// has its socket in /run, because its user has no $XDG_RUNTIME_DIR.
+// adminSocket returns the default path of lockerd's admin socket. The first rule that fits decides:
+//   - $LOCKERD_ADMIN, if it has a path
+//   - /run/lockerd/admin.sock for root, or if $XDG_RUNTIME_DIR is not set
+//   - $XDG_RUNTIME_DIR/lockerd/admin.sock
+//
+// When lockerd runs as a system service, its socket is in /run, because the service's user has no
+// $XDG_RUNTIME_DIR.
 func adminSocket(uid int, getenv func(string) string) string {
 	if v := getenv("LOCKERD_ADMIN"); v != "" && v != "off" {
 		return v

@@ -43,7 +43,8 @@ goes on serving. The host stays drained until lockctl resume --node NODE.`,
 	})
 }
 
-// beginsPause adds the flags and the action to the command pause or, if host is true, to drain.
+// beginsPause adds the flags and the action to c. If host is true, c is the command "drain".
+// Otherwise c is the command "pause".
 func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
 	var wait, anyHost bool
@@ -100,7 +101,7 @@ func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
 }
 
 // checkLive returns an error unless a live node has this name, or runs on a host of this name.
-// Otherwise a typing error would drain nothing, and look like success.
+// Without this check, a mistyped name would drain nothing, and look like success.
 func (p *program) checkLive(ctx context.Context, name string) error {
 	var members []api.Member
 	if err := p.get(ctx, "/v1/members", &members); err != nil {
@@ -108,8 +109,8 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// Covering matches the host "n7" with "n7.DOMAIN" for any domain, even a mistyped one.
-		// Comparing the lengths rejects such a match.
+		// If a member's host is just "n7", Covering accepts the name "n7.DOMAIN" with any domain,
+		// even a mistyped one. To rule that out, the name must not be longer than the host.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil
@@ -135,7 +136,9 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		switch {
 		case i < 0:
 			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
-		case all.Pauses[i].Holds == 0 && all.SettleMS == 0: // while it settles, the cluster may not know all jobs
+		case all.Pauses[i].Holds == 0 && all.SettleMS == 0:
+			// SettleMS is above 0 for a while after a restore or a recovery. In that time, jobs
+			// that the cluster does not know may still run.
 			return nil
 		}
 		select {

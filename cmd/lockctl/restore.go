@@ -38,9 +38,9 @@ func (n *newCluster) addFlags(c *cobra.Command, dirHelp string) {
 	}
 }
 
-// becomeOwner makes root switch to the user who owns the directory. Otherwise lockerd, which runs
-// as that user, could not read the new files. Also, that user could trick root into following a
-// symbolic link.
+// becomeOwner switches to the user who owns the directory, if lockctl runs as root. If root wrote
+// the new files, lockerd could not read them, because lockerd runs as the owner. The owner could
+// also trick root into following a symbolic link.
 func (n *newCluster) becomeOwner() error {
 	var st syscall.Stat_t
 	if os.Geteuid() != 0 || syscall.Stat(n.dir, &st) != nil || st.Uid == 0 {
@@ -165,7 +165,7 @@ the same locks.
 func (p *program) confirm(ctx context.Context, in io.Reader) error {
 	fmt.Fprint(p.errs, "Continue with this server alone? Type yes: ")
 	answer := make(chan string, 1)
-	go func() { // it ends with the program if a signal comes first
+	go func() { // if a signal comes before the answer, this goroutine stays until the program ends
 		line, _ := bufio.NewReader(io.LimitReader(in, 1024)).ReadString('\n')
 		answer <- line
 	}()

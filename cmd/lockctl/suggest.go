@@ -19,8 +19,8 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), suggest(args[0], known))
 }
 
-// suggest returns the end of a message, which names the known word that is closest to a typed
-// one. It returns "" if no word is close.
+// suggest returns "; did you mean WORD?", for the end of a message. WORD is the known word that is
+// closest to the typed word. If no word is close, suggest returns "".
 func suggest(typed string, known []string) string {
 	best, least := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
 	for _, word := range known {

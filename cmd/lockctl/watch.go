@@ -73,8 +73,9 @@ func (p *program) watch(ctx context.Context, lock string) error {
 func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc, stream io.Reader, f func(line []byte) error) error {
 	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxEvent)
-	// Silence is counted in ticks, and only during the wait for a line, not while f runs. A stop
-	// of this process adds one tick at most, because a ticker drops the ticks that nobody receives.
+	// Silence is counted in ticks. If this process is stopped for a while, that adds one tick at
+	// most, because a ticker drops the ticks that nobody receives. Only the wait for a line counts
+	// as silence. While f runs, the counter is set to busy, which is far below the limit.
 	const busy = math.MinInt32
 	var checks atomic.Int32 // since the wait for the next line began
 	done := make(chan struct{})

@@ -28,8 +28,8 @@ func (p *program) whyCommand() *cobra.Command {
 		Short: "Say who holds a lock, how long that usually takes, and who waits",
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p.findAdminSocket(cmd, sameNode) // only administrators get the arguments of commands
-			user := "_" + os.Getenv("USER")  // the end of a default owner: see client.DefaultUser
+			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
+			user := "_" + os.Getenv("USER")  // a default owner name ends in _$USER: see client.DefaultUser
 			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args, "user": {user}}, nil, func(why api.Why) {
 				for _, line := range explain.Lines(why, func(owner string) bool { return strings.HasSuffix(owner, user) }) {
 					fmt.Fprintln(p.out, line)

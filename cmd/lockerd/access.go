@@ -117,7 +117,8 @@ func readRules(v any) (rules []cluster.Rule, err error) {
 	return rules, nil
 }
 
-// texts converts a TOML text, or a list of texts. The result is not nil for an empty list.
+// texts converts a TOML string, or a list of strings, to a slice. An empty list gives an empty
+// slice, not nil: in a lock rule, nil means that the list was left out.
 func texts(v any) (list []string, ok bool) {
 	items, ok := v.([]any)
 	if !ok {

@@ -57,9 +57,9 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	return nil, fmt.Errorf("%w (set by %s; off means no admin socket)", err, given)
 }
 
-// abstractAdmin opens an admin socket without a file (unix(7)), if the default path is unknown or
-// cannot be used. Without this socket, an administrator would need a key. lockctl learns the
-// socket's name from the node's status.
+// abstractAdmin opens an abstract admin socket, which has no file (unix(7)). It is the fallback if
+// the default path is unknown or cannot be used. Without this socket, an administrator would need
+// a key. lockctl learns the socket's name from the node's status.
 func abstractAdmin() (*adminPort, error) {
 	ln, err := net.Listen("unix", "@lockerd-admin-"+rand.Text())
 	if err != nil {
@@ -69,7 +69,8 @@ func abstractAdmin() (*adminPort, error) {
 }
 
 // onlyAdmins accepts only root and the user that lockerd runs as. An abstract socket has no file
-// permissions, so without this check any process could escape a freeze by connecting.
+// permissions, so without this check any process could connect. That process would then escape
+// freezes, because connected processes are not frozen.
 type onlyAdmins struct{ net.Listener }
 
 func (l onlyAdmins) Accept() (net.Conn, error) {

@@ -82,8 +82,8 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 	return nil
 }
 
-// kindOf returns the type of an option's value. The result is a key of the map named wants. A
-// port may be a number or a name.
+// kindOf returns the type of an option's value. The result is a key of the map named wants. Ports
+// have a type of their own, because a port may be a number or a name.
 func kindOf(f *pflag.Flag) string {
 	if f.Name == "port" || f.Name == "pidstat-port" {
 		return "port"
@@ -92,7 +92,7 @@ func kindOf(f *pflag.Flag) string {
 }
 
 // tomlValue converts a value to the form that it has on the command line. It returns an error
-// if the value does not have the type that the parameter kind names.
+// if the value has the wrong type. The parameter "kind" is the expected type, from kindOf.
 func tomlValue(v any, kind string) (string, error) {
 	switch v := v.(type) {
 	case string:
