@@ -87,7 +87,7 @@ func (w *processHolding) giveUp(m *member, s *procfs.Stat) bool {
 	case waited > w.order.patience() && s.State == 'D':
 		m.stuck = "is in uninterruptible sleep"
 	case waited > w.order.patience() && s.State != 'R' && inFrozenCgroup(m.pid):
-		m.halted = true // when its cgroup thaws, it stops before it can run
+		m.halted = true // once the cgroup thaws, the pending SIGSTOP stops the process at once
 		return false
 	case waited > w.order.patience() && time.Now().After(w.until):
 		m.stuck = "does not stop"

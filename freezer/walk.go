@@ -17,9 +17,9 @@ import (
 // processHolding has all targets of an order that are processes. It freezes them by SIGSTOP and
 // thaws them by SIGCONT.
 //
-// A process gets SIGSTOP only after its parent has stopped, so that no frozen parent sees a
-// child stop (WUNTRACED, waitpid(2)). A process is continued before its parent. SIGCONT takes
-// effect before kill(2) returns, so the thaw need not wait for the processes.
+// A parent in the target must not notice that its child was stopped (WUNTRACED, waitpid(2)). So a
+// process gets SIGSTOP only after its parent has stopped, and is continued before its parent.
+// SIGCONT takes effect before kill(2) returns, so the thaw need not wait for the processes.
 //
 // Invariant: batches has all processes that were ever signalled, and the journal lists them
 // all.
@@ -84,14 +84,15 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 	return w.checkHeld()
 }
 
-// stopAll stops all processes of the scope. It succeeds only after a pass over the process
-// table that has found no running process, and during which all processes found earlier stayed
-// stopped.
+// stopAll stops all processes of the scope. It makes passes over the process table, and succeeds
+// only if the last pass meets two conditions. The pass has found no running process, and all
+// processes found earlier have stayed stopped during the pass.
 //
 // A process may fork and end during a pass. But pids grow, and the table is read in ascending
 // order, so the pass normally still comes to the child. It can miss the child only in two
 // cases: the parent ended after its pid was listed and before its state was read, or pids have
-// wrapped around. In both cases stopAll makes another pass, if the target keeps orphans.
+// wrapped around. In both cases stopAll makes another pass, if a child still belongs to the
+// target after its parent has ended (see keepsOrphans).
 func (w *processHolding) stopAll(ctx context.Context) error {
 	w.until = time.Now().Add(w.order.within())
 	w.alive = map[int32]*member{}
@@ -335,8 +336,8 @@ func (w *processHolding) stop(ctx context.Context, fresh []*member) error {
 	return w.awaitStopped(ctx, fresh)
 }
 
-// closeNew closes the descriptors of the members that were never signalled. The thaw still needs
-// those of the others.
+// closeNew closes the descriptors of the members that were never signalled. Signalled members
+// keep their descriptors, because the thaw needs them.
 func closeNew(levels [][]*member) {
 	for _, level := range levels {
 		for _, m := range level {
@@ -356,14 +357,14 @@ func generations(fresh []*member) (levels [][]*member) {
 	}
 	depths := make(map[int32]int, len(fresh))
 	for _, m := range fresh {
-		var line []*member // from m up to where the depth is known
+		var line []*member // m and its ancestors, as long as their depth is unknown
 		depth := -1
 		for at := m; at != nil; at = byPID[at.parent] {
 			if d, ok := depths[at.pid]; ok {
 				depth = d
 				break
 			}
-			depths[at.pid] = 0 // stops at a cycle
+			depths[at.pid] = 0 // provisional; ends this loop if the parents form a cycle
 			line = append(line, at)
 		}
 		for _, at := range slices.Backward(line) {
@@ -564,7 +565,7 @@ func (w *processHolding) release() {
 	}
 }
 
-// parallelFrom is the number of system calls from which it pays to use several threads.
+// parallelFrom is the smallest number of system calls that is worth using several threads.
 const parallelFrom = 64
 
 // parts returns how many goroutines inParallel uses for n calls.

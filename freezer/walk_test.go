@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// processCount returns how many processes the big tests start. It is smaller under the race
-// detector, which makes a fork copy many times the memory.
+// processCount returns how many processes the big tests start. The number is smaller under the
+// race detector, because each fork then has to copy many times as much memory.
 func processCount() int {
 	if raceEnabled {
 		return 300
@@ -296,8 +296,8 @@ func TestUnstoppableProcessIsReported(t *testing.T) {
 	if n := countStopped(t); n > 0 {
 		t.Errorf("%d processes are left stopped", n)
 	}
-	// The guard must have taken back its SIGSTOP. Otherwise the process would stop now, as it
-	// can run again after the death of its child.
+	// Once its child is dead, the process can run again. If the guard had not taken back its
+	// SIGSTOP, the process would then stop instead of exiting.
 	_ = syscall.Kill(child, syscall.SIGKILL)
 	if err := v.cmd.Wait(); err == nil || v.cmd.ProcessState.ExitCode() != 1 {
 		t.Errorf("the process ended with %v, want exit status 1", err)

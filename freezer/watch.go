@@ -12,9 +12,9 @@ import (
 )
 
 // If a guard is killed, watch thaws everything that the guard has left frozen. The guard's
-// journal lists these targets. inotify(7) reports new guards, since other programs may use the
-// same directory. Pidfds report when guards end. If a guard was stopped by a signal, watch
-// continues it at its deadline.
+// journal lists these targets. Other programs may start guards that use the same directory, so
+// watch learns of new guards from inotify(7). Pidfds report when guards end. If a guard was
+// stopped by a signal, watch continues it at its deadline.
 type watch struct {
 	dir     string
 	log     func(string, ...any)
@@ -65,7 +65,7 @@ func (w *watch) wake() {
 		w.mu.Lock()
 		none, unseen := len(w.guards) == 0, w.unseen
 		w.mu.Unlock()
-		if unseen { // we get no event when they end
+		if unseen { // we have no pidfd for an unseen guard, so no event reports its end
 			if err := w.scan(); err != nil {
 				w.log("cannot watch the guards of this host", "error", err)
 			}
@@ -135,7 +135,8 @@ func (w *watch) scan() error {
 	return err
 }
 
-// watchGuards opens a pidfd for each new living guard, and waits for its end.
+// watchGuards opens a pidfd for each new living guard, and starts a goroutine that waits for
+// the guard's end.
 func (w *watch) watchGuards() error {
 	found, err := records(w.dir)
 	if err != nil {
@@ -209,8 +210,8 @@ func (w *watch) retry() {
 	}
 }
 
-// recover thaws everything that killed guards have left frozen, and logs it. After an error,
-// retry calls it again.
+// recover thaws everything that killed guards have left frozen, and logs the result. After an
+// error, the method retry calls recover again.
 func (w *watch) recover() {
 	done, err := Recover(w.dir)
 	for _, r := range done {

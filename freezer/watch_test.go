@@ -68,9 +68,9 @@ func TestExecutorThawsForDeadGuards(t *testing.T) {
 	}
 }
 
-// writeStuckJournal writes the journal "lost" of a killed guard. Its thaw fails as long as the
-// path of the device is a regular file. When there is no such path and no such device, the file
-// system counts as gone.
+// writeStuckJournal writes a killed guard's journal, with the ID "lost". The journal lists a
+// frozen file system on a device that does not exist. The device's path is a regular file, which
+// makes every thaw fail. Once the test removes that file, the file system counts as gone.
 func writeStuckJournal(t *testing.T) (dir, device string) {
 	device = filepath.Join(t.TempDir(), "device")
 	text, err := marshalRecord(&record{

@@ -68,7 +68,7 @@ type State struct {
 	Targets   []Target      `json:"targets"`
 	Since     time.Time     `json:"since"`
 	Left      time.Duration `json:"left"`              // until the deadline; less than 0 without one
-	Overdue   time.Duration `json:"overdue,omitempty"` // since the deadline: the guard is stopped, or waits for a disk
+	Overdue   time.Duration `json:"overdue,omitempty"` // time past the deadline; a guard is late if it is stopped, or waits for a disk
 	Lease     time.Duration `json:"lease,omitempty"`   // as in the [Order]
 	Report    Report        `json:"report"`
 }
@@ -192,7 +192,8 @@ func (p *packets) trySend(m message) error {
 	if err != nil {
 		return err
 	}
-	// Write would wait for room, and would fail if the deadline of the last send has passed.
+	// Use Control, not Write. Write waits for room, and it fails if the deadline of the last
+	// send has passed.
 	closed := conn.Control(func(s uintptr) { err = unix.Sendmsg(int(s), text, nil, nil, unix.MSG_NOSIGNAL) })
 	return errors.Join(closed, err)
 }

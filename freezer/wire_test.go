@@ -15,8 +15,8 @@ import (
 )
 
 // The last message of the other end arrives, even if that end has closed its socket without
-// reading all messages. So a guard that ends at its deadline, while it is asked to thaw, does
-// not look killed.
+// reading all messages. For example, a guard may end at its deadline just when it is asked to
+// thaw. If its last message were lost, the guard would seem to have been killed.
 func TestFinalMessageOfAGuardIsReceived(t *testing.T) {
 	ours, theirs := newPacketsPair(t)
 	defer ours.close()

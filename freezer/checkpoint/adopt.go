@@ -20,10 +20,12 @@ import (
 // was a shell, and uses its own session or group instead.
 const outsideID = 1
 
-// editTree makes the processes join our session and group, unless keepSession or keepGroup
-// keeps their own. A session leader whose terminal is in the checkpoint cannot join another
-// session, so its session stays. The eldest process's session is an exception, because CRIU
-// replaces its terminal by ours.
+// editTree edits the images so that the processes join our session and group. If keepSession is
+// true, they keep their own sessions. If keepGroup is true, they keep their own groups.
+//
+// A session is also kept if its leader and its terminal are in the checkpoint, because such a
+// leader cannot join another session. This rule does not apply to the eldest process's session,
+// because CRIU replaces that session's terminal by ours.
 func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 	root := m.process(m.Root)
 	terminals := filepath.Join(dir, "tty-info.img")

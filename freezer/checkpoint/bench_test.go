@@ -30,9 +30,9 @@ const leastRounds = 5
 // directory's fsync, and the end of the shell that runs CRIU.
 const fixedTime = 50 * time.Millisecond
 
-// BenchmarkCheckpoint checkpoints a running process, in turns with CRIU alone and with this
-// package. It also measures the disk and the checksum alone, with the same number of bytes. It
-// reports medians, and their ratios:
+// BenchmarkCheckpoint checkpoints a running process twice in each round: once with CRIU alone,
+// and once with this package. It also measures the disk and the checksum alone, with the same
+// number of bytes. It reports medians, and their ratios:
 //
 //   - pause: the time for which CRIU stopped the process. The limit is 1.2 times that of CRIU
 //     alone.
@@ -40,8 +40,9 @@ const fixedTime = 50 * time.Millisecond
 //     waiting for a processor.
 //   - total: the time of the whole checkpoint. CRIU alone does not wait until its images are on
 //     the disk.
-//   - safe: the time from the complete images to the end, when the file is on the disk. The
-//     limit is twice the disk's time plus fixedTime. Above it, the disk is not the bottleneck.
+//   - safe: the time from when the images are complete until the file is on the disk. The
+//     limit is twice the disk's time plus fixedTime. A longer time means that something other
+//     than the disk is the bottleneck.
 //   - disk: the time to write the file's size to the same disk, with fsync.
 //   - hash: the time of the checksum. The limit is half of the disk's time.
 func BenchmarkCheckpoint(b *testing.B) {

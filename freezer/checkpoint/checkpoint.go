@@ -156,8 +156,8 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 }
 
 // explainFull turns an error about a full disk or quota into one that names the directory and
-// says what to do. An error about another file, such as one of Writer or Safe, stays unchanged.
-// The parameter in is the parent of the private directory.
+// says what to do. It does so only for the images and for File. Other errors, such as those from
+// Writer or Safe, stay unchanged. The parameter in is the parent of the private directory.
 func (o *Order) explainFull(err error, in string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
@@ -406,7 +406,8 @@ func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *pri
 }
 
 // replaceable refuses to replace a directory, a pipe or a device, or a symbolic link to one.
-// For example, a checkpoint to /dev/stdout would replace this link, which all programs use.
+// Without this check, a checkpoint to /dev/stdout, for example, would replace a link that all
+// programs use.
 func replaceable(path string) error {
 	switch st, err := os.Stat(path); {
 	case err != nil: // the file is missing, or creating it will fail later with the same error

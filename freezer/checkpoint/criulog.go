@@ -44,7 +44,7 @@ func (l *criuLog) scan(log io.Reader) {
 	for lines := bufio.NewScanner(log); lines.Scan(); {
 		m := logLine.FindStringSubmatch(lines.Text())
 		switch {
-		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"): // without the right to raise this limit, CRIU goes on
+		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"): // harmless: if CRIU may not raise this limit, it logs that and goes on
 		case m[1] == "Error" && len(l.errors) < maxLog:
 			l.errors = append(l.errors, m[2])
 		case m[1] == "Warn" && len(l.warnings) < maxLog:

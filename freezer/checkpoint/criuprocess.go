@@ -180,8 +180,8 @@ func (k *criuProcess) wait(ctx context.Context) error {
 	}
 }
 
-// release lets CRIU finish: it kills, stops or continues the frozen processes, as its arguments
-// say.
+// release lets CRIU finish. CRIU then kills, stops or continues the frozen processes, as its
+// command line says.
 func (k *criuProcess) release() error {
 	f, err := os.OpenFile(k.private.path("go"), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -199,14 +199,14 @@ func (k *criuProcess) end(early bool) {
 	if early {
 		k.abort()
 	}
-	// The shell ends when CRIU has. If the shell was killed, CRIU may still run in the shell's
-	// process group. The number of this group cannot be reused before we have reaped the
-	// shell.
+	// The shell normally ends after CRIU. But if the shell was killed, CRIU may still run in the
+	// shell's process group. It is safe to signal that group: its number cannot be reused
+	// before we have reaped the shell.
 	if !k.ended() {
 		k.abort()
 	}
 	// CRIU tries some kernel features in a stopped child. If CRIU is killed during such a
-	// test, the child stays.
+	// test, the child stays. So kill all processes that are left in the group.
 	k.eachInGroup(killTime, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
 	_ = k.cmd.Wait()
 	closeAll(k.status, k.frozen)

@@ -13,9 +13,9 @@ import (
 )
 
 // busyCRIU is a fake CRIU that is always busy. Several processes create files in the private
-// directory again and again. Its first argument is the directory. The second one is a file
-// that the fake CRIU creates when it has begun. If the third argument is not empty, the fake
-// CRIU does not give up after a write error.
+// directory again and again. The script's first argument is that directory. The second one is a
+// file that the fake CRIU creates when it has begun. If the third argument is not empty, the
+// fake CRIU does not give up after a write error.
 const busyCRIU = `#!/bin/sh
 work() { while mkdir -p "$1/images"; echo x >"$1/images/x" || [ "$3" ]; do :; done 2>/dev/null; }
 for i in 1 2 3; do work "$1" "$2" "$3" & done

@@ -27,9 +27,11 @@
 // If the processes are to run on, they do so as soon as CRIU has their images; the file is
 // written afterwards. If they are to get a signal other than SIGCONT, they stay frozen until
 // the file is on the disk. CRIU freezes them with ptrace(2), never with SIGSTOP. So the kernel
-// lets them run on if CRIU is killed. But they may die then, because only CRIU can restore
-// their registers. If the calling program ends, CRIU lets them run on: CRIU waits for a file
-// lock of the calling program, and the kernel releases the lock at that program's end (see
+// lets them run on if CRIU is killed. But they may die then: CRIU changes their registers to
+// run code inside them, and only CRIU can restore the registers.
+//
+// While the processes stay frozen, CRIU waits for a file lock that the calling program holds.
+// If that program ends, the kernel releases the lock, and CRIU lets the processes run on (see
 // [Checkpoint] and criuprocess.go).
 //
 // CRIU's parent is a shell in its own session. The shell removes the private directory if the
@@ -41,9 +43,9 @@
 // Every member is read and compared with the manifest before CRIU is started. The eldest
 // process is the one from which all other saved processes descend. By default it is our child,
 // has its old pid, and joins our session and process group. Other settings may need one or more
-// helpers between us and the eldest process: further processes of this program (see stage.go).
-// A helper is the first process of a new pid namespace, or it replaces a session or group
-// leader that was not checkpointed.
+// helper processes between us and the eldest process. The helpers run this program (see
+// stage.go). A helper is the first process of a new pid namespace, or it replaces a session or
+// group leader that was not checkpointed.
 //
 // # Invariants
 //

@@ -457,7 +457,9 @@ func TestCheckpointOptionsAreObeyed(t *testing.T) {
 // On some file systems, such as NFS, renameat2(2) fails with EINVAL. A checkpoint with
 // Exclusive works there too, and replaces no file.
 func TestExclusiveWorksWithoutRenameFlags(t *testing.T) {
-	runtime.LockOSThread() // and never unlock: the filter holds for this thread only
+	// The seccomp filter below applies to this thread only. The thread is never unlocked, so
+	// that no other goroutine runs with the filter.
+	runtime.LockOSThread()
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_RENAMEAT2, Jf: 1},

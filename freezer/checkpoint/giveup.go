@@ -51,7 +51,7 @@ func (o *restoreOrder) giveUp(criu *os.Process) error {
 	return criu.Kill()
 }
 
-// killBelow kills all descendants of CRIU, which was sent SIGSTOP before.
+// killBelow kills all descendants of CRIU. The caller must have sent SIGSTOP to CRIU.
 func (o *restoreOrder) killBelow(criu int) {
 	repeat(killTime, func(all table) (done bool) {
 		for pid := range all {
@@ -80,8 +80,8 @@ func (o *restoreOrder) abandon() {
 	}
 }
 
-// adoptOrphans makes orphans below this process its children (PR_SET_CHILD_SUBREAPER of
-// prctl(2), Linux 3.4), until the function that it returns is called.
+// adoptOrphans makes this process a subreaper (PR_SET_CHILD_SUBREAPER of prctl(2), Linux 3.4):
+// a descendant whose parent ends becomes our child. Calling stop restores the previous setting.
 func adoptOrphans() (stop func()) {
 	var was int32
 	_ = unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&was)), 0, 0, 0)
