@@ -48,8 +48,9 @@ type options struct {
 // off is the value of an option that turns a port or socket off.
 const off = "off"
 
-// flags declares every option. Each option, except those in flagOnly, can also be set by a
-// LOCKERD_* variable and, except config, by a key of the configuration file.
+// flags declares every option. An option that is not in flagOnly can also be set by a LOCKERD_*
+// variable, or by a key of the configuration file. The exception is --config, which has a
+// variable but no key.
 func flags(o *options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("lockerd", pflag.ContinueOnError)
 	fs.SortFlags = false
@@ -211,7 +212,7 @@ var otherVariables = map[string]bool{
 
 // complete fills in the defaults that depend on the host, the user and the environment.
 func (o *options) complete(getenv func(string) string) error {
-	o.host = strings.Trim(o.host, "[]") // of an IPv6 address
+	o.host = strings.Trim(o.host, "[]") // an IPv6 address may be given in brackets
 	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err
@@ -254,9 +255,9 @@ func expandHome(path *string, getenv func(string) string) error {
 	return nil
 }
 
-// adminSocket returns the default path of the admin socket. lockctl tries the same path,
-// unless $RUNTIME_DIRECTORY is another directory than /run/lockerd. Without a runtime
-// directory, the result is off.
+// adminSocket returns the default path of the admin socket, or off if there is no runtime
+// directory. lockctl has the same default, except that lockctl ignores $RUNTIME_DIRECTORY. So
+// the two paths may differ if that variable names a directory other than /run/lockerd.
 func adminSocket(uid int, getenv func(string) string) string {
 	dir, _, _ := strings.Cut(getenv("RUNTIME_DIRECTORY"), ":") // systemd.exec(5)
 	switch {

@@ -11,7 +11,8 @@ import (
 	"github.com/lockerd/lockerd/internal/local"
 )
 
-// checkLocal returns an error if --local has options that it would not obey.
+// checkLocal checks the options that are given together with --local. It refuses those that a
+// local server would ignore.
 func (o *options) checkLocal() error {
 	for _, name := range slices.Sorted(maps.Keys(o.set)) {
 		if name != "local" && name != "idle-exit" && name != "debug" {

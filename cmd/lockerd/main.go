@@ -44,8 +44,8 @@ const (
 	exitInUse    = int(syscall.EADDRINUSE)
 )
 
-// maxWeb is the maximum number of connections to the HTTP port. They and the clients share one
-// limit on open files.
+// maxWeb is the maximum number of connections to the HTTP port. The maximum is needed because
+// these connections and those of the lock clients count against the same limit on open files.
 const maxWeb = 512
 
 func main() {
@@ -205,7 +205,7 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 // than maxWeb/2 connections. Otherwise idle connections could use up the limit maxWeb, and new
 // clients would have to wait.
 type webLimit struct {
-	setKeepAlives func(bool) // a method of the server
+	setKeepAlives func(bool) // http.Server.SetKeepAlivesEnabled
 
 	mu      sync.Mutex
 	open    int

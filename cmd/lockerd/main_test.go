@@ -138,7 +138,8 @@ func TestDaemonStartsServesAndStops(t *testing.T) {
 		t.Errorf("systemd was told %q, want READY=1", s)
 	}
 	d.logged("leading")
-	// If the election was slow, the client port has closed, and opens again a moment after it.
+	// If the election was slow, the node has closed its client port for lack of a leader. The
+	// port opens again a moment after the election.
 	for until := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		resp, err := http.Get("http://" + field(line, "http") + "/readyz")
 		if err != nil {

@@ -38,8 +38,8 @@ const hostNamespace = "/4026531836"
 // returns nil. Most likely a pidstatd uses the port.
 //
 // In a container, listenPidstat opens the port only if the option is given. A container may
-// have the address of its host, but other process ids. A client that asks about a live process
-// of the host would then get the answer that the process is dead.
+// have the address of its host, but other process ids. If the node answered there, it would
+// report live processes of the host as dead.
 func (o *options) listenPidstat(ctx context.Context, port uint16, here string, log hclog.Logger) (*net.UDPConn, error) {
 	given := o.set["pidstat-port"]
 	if given == "" && !strings.HasSuffix(here, hostNamespace) {
@@ -67,8 +67,8 @@ func (o *options) listenPidstat(ctx context.Context, port uint16, here string, l
 	return nil, fmt.Errorf("%w (set by %s; 0 turns pidstat off)", err, given)
 }
 
-// pidstatRate is the largest number of questions that a node answers in one second. At most
-// half of them may come from one host. The answers take up to half of one processor. A
+// pidstatRate is the largest number of questions that a node answers in one second. At most half
+// of them may come from one host. At this rate, answering takes up to half of one processor. A
 // client that gets no answer asks again.
 const pidstatRate = 100_000
 

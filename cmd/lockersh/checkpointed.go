@@ -188,8 +188,8 @@ func (b *batchCommand) startSignals() {
 	}
 }
 
-// status turns the runner's exit status into that of lockersh. If SIGTERM made the runner save
-// and end the command, the status is that of SIGTERM.
+// status turns the runner's exit status into the exit status of lockersh. If lockersh got
+// SIGTERM, and the runner then saved and ended the command, the result is 128+SIGTERM.
 func (b *batchCommand) status(code int) int {
 	if b != nil && b.terminated.Load() && code == 128+int(batch.SaveAndEnd) {
 		return 128 + int(syscall.SIGTERM)
@@ -197,11 +197,14 @@ func (b *batchCommand) status(code int) int {
 	return code
 }
 
-// mark returns the mark that all processes of the job have in their environment. It depends only
-// on the directory and the lock, because restored processes keep the environment of an earlier
-// hold. A lockersh tells its guard this mark only after the grant. Otherwise the guard of a waiter
-// could kill the holder's job. Without --checkpoint the mark is empty, because lockersh never
-// restores such a command.
+// mark returns the mark that all processes of the job have in their environment. The mark depends
+// only on the directory and the lock, because restored processes keep the environment of an
+// earlier hold. Without --checkpoint the mark is empty, because lockersh never restores such a
+// command.
+//
+// The lockersh that holds the lock and those that wait for it all compute the same mark. So a
+// lockersh tells its guard the mark only after the grant. Otherwise the guard of a waiter could
+// kill the holder's job.
 func (b *batchCommand) mark() string {
 	if b == nil || b.Dir == "" {
 		return ""
@@ -210,9 +213,9 @@ func (b *batchCommand) mark() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// tellRunnersOfLoss sends SIGTERM to a runner. If the job runs in a new pid namespace, a second
-// runner is a child of the first one. It gets the signal directly, because the job might exit
-// before the first runner has passed it on.
+// tellRunnersOfLoss sends SIGTERM to the runner with the given pid. If the job runs in a new pid
+// namespace, that runner has a second runner as its child. The second runner gets the signal
+// directly too, because the job might exit before the first runner has passed the signal on.
 func tellRunnersOfLoss(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGTERM)
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)

@@ -174,8 +174,8 @@ func keeperMain(socket string) int {
 		}
 	case loss := <-l.Lost():
 		if loss.Cause == client.CauseProcess && !c.WaitAll {
-			// Without a node on this host, the lock ends with the command's own process. The
-			// processes that it left running do not count.
+			// Without a node on this host, the lock ends with the command's own process. That is
+			// no reason to kill the processes that the command has left running.
 			return 0
 		}
 		var hook sync.WaitGroup

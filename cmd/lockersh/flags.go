@@ -140,7 +140,7 @@ type settings struct {
 	release bool
 
 	local      bool   // --local is in effect
-	mayBeLocal bool   // --local could replace the server
+	mayBeLocal bool   // no --local, and all servers are on this host: see localHint
 	suspect    string // see nameList
 	busyStatus int
 	onLostRun  string

@@ -106,8 +106,9 @@ func (h *lockedCommand) start() (code int, err error) {
 	h.undo = append(h.undo, h.job.Abandon)
 	h.locker.PID = h.job.PID()
 	if h.settings.job.WaitAll || h.locker.Retry {
-		// The hold has to last longer than the command: for its descendants, or until the
-		// cluster has its exit status. So it belongs to the lockersh process, which ends last.
+		// The hold has to outlast the command. With --wait-all, it lasts until the command's
+		// descendants have ended. With --once-retry, it lasts until the cluster has the command's
+		// exit status. So the hold belongs to the lockersh process, which ends last.
 		h.locker.PID = os.Getpid()
 	}
 	if h.lock, err = client.New(h.locker); err != nil {
@@ -157,9 +158,10 @@ func takeAnchor(l *client.Locker) *os.File {
 	return anchor
 }
 
-// withoutAutounlock asks for the same hold again, so that only its lease or a release ends it. A
-// hold with a guard but no anchor needs this. Autounlock would free its lock as soon as the
-// command's process ends, while the guard may still be killing the command's descendants.
+// withoutAutounlock asks for the same hold again, this time without Autounlock. After that, only
+// the lease or a release ends the hold. A hold with a guard but no anchor needs this. If such a
+// hold kept Autounlock, the lock would be free as soon as the command's process ends, while the
+// guard may still be killing the command's descendants.
 func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 	o := s.locker
 	o.Autounlock, o.Try = false, true
@@ -214,9 +216,10 @@ func (h *lockedCommand) watch() {
 	}
 }
 
-// endCommand ends the command after a loss. The runner of --checkpoint first gets SIGTERM, whatever
-// --on-lost says. Otherwise it would take the command's exit for the end of the job, and remove
-// the checkpoints.
+// endCommand ends the command after a loss. With --checkpoint, the runner first gets SIGTERM,
+// whatever --on-lost says. This signal tells the runner that the lock is lost. Without it, the
+// runner would conclude from the command's exit that the job is finished, and would remove the
+// checkpoints.
 func (h *lockedCommand) endCommand() {
 	if h.batch.mark() != "" && h.settings.job.LostSignal != syscall.SIGTERM {
 		select {
@@ -229,9 +232,10 @@ func (h *lockedCommand) endCommand() {
 }
 
 // reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
-// It does neither for a job that was saved to disk: that job continues from its checkpoint, and
-// only this copy ends. The program that made the checkpoint also ends this copy, unless that
-// program was killed first.
+//
+// It does neither if the job was saved to disk, because such a job continues from its checkpoint.
+// Only the copy of the job that runs here has to end. Normally the program that made the
+// checkpoint ends this copy, but that program may have been killed first.
 func (h *lockedCommand) reportLoss(loss client.Loss) {
 	if loss.Cause != client.CauseSuspended {
 		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
@@ -239,9 +243,9 @@ func (h *lockedCommand) reportLoss(loss client.Loss) {
 	}
 }
 
-// finish releases the lock after the command. If a signal killed the command and left some of
-// its processes running, finish first kills them or waits for them, or leaves the lock to
-// them.
+// finish releases the lock after the command. A signal may have killed the command and left some
+// of its processes running. With a guard, finish kills these processes first. Without a guard, it
+// waits for them or leaves the lock to them: see awaitRemaining.
 func (h *lockedCommand) finish(exit job.Exit) int {
 	suspended, status := false, exit.Code
 	if exit.Lost {
@@ -277,10 +281,10 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 	return exit.Code
 }
 
-// awaitRemaining keeps the lock for the processes that a killed command has left running. If
-// all of them have the anchor, the lock ends with them, and awaitRemaining returns. Otherwise
-// it waits until they have ended, a signal comes, or the lock is lost. After a loss, the result
-// says whether the caller must end these processes.
+// awaitRemaining keeps the lock for the processes that a killed command has left running. If all
+// of them have the anchor, it returns without waiting for them, because the anchor keeps the lock
+// until they end. Otherwise it waits until they have ended, a signal comes, or the lock is lost.
+// After a loss, the result says whether the caller must end these processes.
 func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 	for until := time.Now().Add(dyingTime); time.Now().Before(until); time.Sleep(time.Millisecond) {
 		if remain, _ = job.Remaining(h.anchor); remain == 0 {
@@ -319,9 +323,10 @@ func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 	}
 }
 
-// endsRemaining reports whether a loss ends the processes that a killed command has left running.
-// Without an anchor, the lock lasts only as long as the command's own process. That end is no
-// reason to kill the others, so endsRemaining only tells the user.
+// endsRemaining reports whether lockersh, after a loss, must end the processes that a killed
+// command has left running. It must, with one exception. Without an anchor, the lock ends with
+// the command's own process (CauseProcess). That is no reason to kill the other processes, so
+// endsRemaining only tells the user.
 func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
 	if loss.Cause == client.CauseProcess {
 		fmt.Fprintf(os.Stderr, "lockersh: the lock %s has ended with the command's own process, and the processes that it started run without it; --wait-all keeps the lock for them\n", h.shownNames())
@@ -422,7 +427,7 @@ func endRun(l *client.Locker, status int) (suspended bool) {
 }
 
 // releaseBy calls the function unlock. A failed release does not change the exit status. The
-// cluster then ends the hold: with the command, with this process, or with the lease.
+// cluster then ends the hold later, when the command, this process or the lease has ended.
 func releaseBy(l *client.Locker, unlock func(context.Context) error) (suspended bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 	defer cancel()
@@ -460,8 +465,8 @@ func (s *settings) environment(l *client.Locker, id string, pid int) []string {
 	return append(changes, job.Mark(id))
 }
 
-// lockVariables returns LOCKER_LOCK and LOCKER_FENCE. Without a fence, the second one has no =,
-// which unsets it.
+// lockVariables returns LOCKER_LOCK and LOCKER_FENCE as changes to the environment. If there is
+// no fence, the second change is the name without "=". Such a change unsets the variable.
 func lockVariables(locks []string, fence uint64) []string {
 	changes := []string{"LOCKER_LOCK=" + strings.Join(locks, ":"), "LOCKER_FENCE"}
 	if fence != 0 {
@@ -471,7 +476,7 @@ func lockVariables(locks []string, fence uint64) []string {
 }
 
 // writeFence writes the fence to a descriptor that the command inherits. It uses no os.File,
-// since that would close the descriptor.
+// because an os.File closes its descriptor when it is garbage collected.
 func writeFence(fd int, fence uint64) error {
 	if fd < 0 {
 		return nil

@@ -117,9 +117,11 @@ func reenter(s *settings) (code int, err error) {
 // proofPause is the time between two checks whether an outer command waits for this lockersh.
 const proofPause = 100 * time.Millisecond
 
-// watchDeadlock warns if the request is part of a cycle. The wait goes on, because the outer command
-// may have started this lockersh in the background, and may end first. watchDeadlock returns an
-// error only without --timeout, if the command that has the lock certainly waits for this lockersh.
+// watchDeadlock warns if the request is part of a cycle of holds and waiters. The wait goes on,
+// because the outer command may have started this lockersh in the background, and may end first.
+//
+// The exception is a wait that cannot end: there is no --timeout, and the command that has the
+// lock certainly waits for this lockersh. Then watchDeadlock returns an error.
 func (s *settings) watchDeadlock(ctx context.Context) error {
 	var cycle string
 	select {
@@ -129,7 +131,7 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 	}
 	var held []string
 	i := slices.IndexFunc(s.outer, func(h outerHold) bool {
-		held, _ = s.heldBy(ctx, h) // after an error, the warning is a general one
+		held, _ = s.heldBy(ctx, h) // if this fails, the hold counts as having none of the locks
 		return len(held) == len(s.locker.Locks) || len(held) > 0 && s.locker.All
 	})
 	if i < 0 {

@@ -88,6 +88,7 @@ func aware() {
 //	lockerd kill             kills the node
 //	eventually CMD [ARG]...  repeats a command until it succeeds
 //	ended FILE               waits until the process whose pid is in FILE has ended
+//	breaklock NAME           breaks a lock
 func TestScripts(t *testing.T) {
 	testsig.Default()
 	server := buildServer(t)

@@ -13,7 +13,7 @@ type nameList struct {
 	suspect string // the first value of --lock that looks like one name with colons
 }
 
-// lockFlag is --lock, or --name if it is literal.
+// lockFlag is the option --lock. If literal is true, it is the option --name.
 type lockFlag struct {
 	names   *nameList
 	literal bool

@@ -51,8 +51,9 @@ func lockForProcess(s *settings) (code int, err error) {
 			_ = l.Close() // the process keeps the lock
 		}
 	}()
-	// Ask for an anchor, to test that a node on this host watches the process. A node on another
-	// host does not see the process end, so the lock would never be released.
+	// Test that a node on this host watches the process: only such a node gives an anchor (see
+	// takeAnchor). A node on another host does not see the process end. So without a node here,
+	// the lock would never be released.
 	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 	defer cancel()
 	anchor, anchorErr := l.Anchor(ctx)
@@ -94,7 +95,8 @@ func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Sign
 	}
 }
 
-// releaseNew releases the lock, unless the fence of its hold is among the earlier ones.
+// releaseNew releases the lock, unless the process already had this hold before. The parameter
+// earlier has the fences of such holds.
 func releaseNew(l *client.Locker, earlier []uint64) {
 	if slices.Contains(earlier, l.Fence()) {
 		_ = l.Close() // this does not end the hold

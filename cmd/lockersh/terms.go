@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// The local server is started on demand, so lockersh has no reason to pause for long. It needs
-// several attempts to connect, because an attempt fails if the server is just ending.
+// The local server is started on demand, so lockersh has no reason to pause for long. lockersh
+// may need several attempts to connect, because an attempt fails if the server is just ending.
 const (
 	localTries = 4
 	localDelay = 50 * time.Millisecond
@@ -52,9 +52,9 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
 	return nil
 }
 
-// localHint returns the end of a message that says that there is no server. There is no hint if
-// the list of servers names another host: during an outage of a cluster, --local would let every
-// host hold the lock.
+// localHint returns a hint about --local, which the caller appends to a message that no server
+// answers. There is no hint if the list of servers names another host. If users followed the hint
+// during an outage of their cluster, every host could hold the lock.
 func (s *settings) localHint() string {
 	if !s.mayBeLocal {
 		return ""

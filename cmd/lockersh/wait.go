@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// busy is the error if lockersh has given up because others have the lock. If no server has
-// answered, the error is another one: --quiet and --busy-status must not hide a dead cluster.
+// busy is the error if lockersh has given up because others have the lock. It is not used if no
+// server has answered, because --quiet and --busy-status must not hide a dead cluster.
 type busy struct{ error }
 
 // setHooks lets the client tell lockersh what happens during the wait.
@@ -121,8 +121,8 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 // ownerTime is the timeout for asking who holds the lock, after lockersh has given up waiting.
 const ownerTime = 500 * time.Millisecond
 
-// namingHolder adds the owner of the lock to the error of a wait that took too long. The lock may
-// have changed hands during the wait, so it asks again.
+// namingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
+// server for the current owner, because the lock may have changed hands during the wait.
 func namingHolder(l *client.Locker, err error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ownerTime)
 	defer cancel()
@@ -155,7 +155,9 @@ func (s *settings) explainWait(ctx context.Context, l *client.Locker) {
 	for _, name := range s.locker.Locks {
 		why, err := l.Why(ctx, name)
 		if err != nil {
-			return // an older server cannot tell, and the wait reports all other errors
+			// An older server does not support Why. Any other error is reported by the wait for
+			// the lock.
+			return
 		}
 		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
 			fmt.Fprintln(os.Stderr, "lockersh:", line)

@@ -141,7 +141,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 	c := &pidprobe.Client{Port: port}
 	if slices.ContainsFunc(all, func(p process) bool { return !c.Local(p.host) && net.ParseIP(p.host) == nil }) {
-		c.Names = []string{client.FQDN()} // may take a second to find out
+		c.Names = []string{client.FQDN()} // only if needed, because FQDN may take a second
 	}
 	return o.exists(ctx, c, all, stdout, stderr)
 }
