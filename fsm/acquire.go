@@ -10,7 +10,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if m.turns.late(me, a.Turn) {
 		return Result{Code: Superseded}
 	}
-	if a.Turn > 1 { // request 1 is the first, so no earlier request can arrive late
+	if a.Turn > 1 { // turn 1 needs no record: there is no earlier request that could arrive late
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}
 	a.Process = m.intern(a.Process)

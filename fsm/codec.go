@@ -75,9 +75,9 @@ func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
 	return binary.AppendUvarint(dst, uint64(proposals))
 }
 
-// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [ErrNewer] if only a later
-// release knows the entry's version, or a format, command kind or order flag in it. For any other
-// bad input it returns [ErrCorrupt].
+// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [ErrNewer] if the entry has
+// something that only a later release knows: a version, a format, a command kind or an order flag.
+// For any other bad input it returns [ErrCorrupt].
 func DecodeEntry(b []byte) (Entry, error) {
 	if len(b) > MaxEntry {
 		return Entry{}, fmt.Errorf("reading a log entry: %w: %d bytes long", ErrCorrupt, len(b))

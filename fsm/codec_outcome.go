@@ -91,7 +91,7 @@ func (r *reader) result() Result {
 //
 //	version, kind, uvarint length, fields
 //
-// The event's order must have the part of one node only (see [Order.For]). Otherwise the
+// If e.Order is set, it must contain only one node's part (see [Order.For]). Otherwise the
 // encoding may be too long to decode.
 func AppendEvent(dst []byte, e Event) []byte {
 	dst = append(dst, version, byte(e.Kind))

@@ -10,9 +10,10 @@ import (
 // not reached count as able to end. So a huge deadlock may be missed, but none is invented.
 const maxSearch = 8192
 
-// step is a node in the graph of a search for a deadlock. A step is stuck if the statement at its
-// stepKind is true. That is the case if enough of the steps that it depends on are stuck. A step
-// that is not stuck is free.
+// step is a node in the graph of a search for a deadlock. Each step stands for a statement, such as
+// "this hold cannot end"; the stepKind constants list the statements. A step is called stuck if its
+// statement is true, and free otherwise. A step is stuck if enough of the steps that it depends on
+// are stuck.
 type step struct {
 	stepKey
 	need     int     // how many of the steps in on must be stuck for this step to be stuck
@@ -98,8 +99,8 @@ func (m *Machine) explore(c *claim) []*step {
 	return steps
 }
 
-// causes calls add for each step that s depends on; long lists stop when add returns false. It
-// returns how many of these steps must be stuck for s to be stuck.
+// causes calls add for each step that s depends on. If add returns false, causes skips the rest of
+// a list that may be long. The result says how many of these steps must be stuck for s to be stuck.
 func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:

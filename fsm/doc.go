@@ -11,10 +11,10 @@
 // Different claimants exclude each other, even if they have the same owner.
 //
 // A client may make a new ID for each attempt to get a lock, and number the requests with this
-// ID ([Acquire].Turn). Then only the latest of these requests counts. A request that arrives
-// after a later one, or after a [Release] by ID, is Superseded, even if the claim has ended
-// meanwhile. The table remembers these numbers for an hour, and only for the latest 16,384
-// claimants that have asked more than once or have released by ID.
+// ID ([Acquire].Turn). Then only the latest of these requests counts. A request is Superseded if it
+// arrives after one with a higher number, or after a [Release] by ID. That is so even if the claim
+// has ended meanwhile. The table remembers these numbers for an hour, and only for the latest
+// 16,384 claimants that have asked more than once or have released by ID.
 //
 // Any other [Acquire] is answered by the first of these rules that fits:
 //
@@ -58,8 +58,8 @@
 //
 // A command is carried out in three steps. First, the command ends holds and waiters. Second,
 // all waiters that can be granted are granted. Third, the command's result is made. So
-// Result.Owner is the owner after the grants. Holds whose deadline has passed end before that,
-// at the start of the log entry (see Time). Waiters are granted in the order of the queues.
+// Result.Owner is the owner after the grants. Expired holds end before all three steps, at the
+// start of the log entry (see Time). Waiters are granted in the order of the queues.
 //
 // # Priorities
 //
@@ -71,28 +71,31 @@
 //
 // A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
 // ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
-// released with ExitNotRun, leaves no run. Of the locks never requested with Once, at most 2,048
-// keep their runs: those that ran last.
+// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, those that
+// ran last. Locks that were requested with Once are not counted: they have their own limit, below.
 //
 // Once is a window of time before the request. The request is Skipped if a run with Once began in
-// that window, or after it. With Retry, only a run that has ended with status 0 counts. A client
-// may still undo a new grant, so a request with Block is not skipped for it at once. The request
-// waits until that run has ended, or until a [Renew] has shown that its command runs
-// ([SureAfter]). A request with a Turn above 1 is never skipped for its own earlier grant: that
-// hold ended, by its lease or limit, before the client heard of it.
+// that window, or after it. With Retry, only a run that has ended with status 0 counts. There are
+// two exceptions. First, a run that has just been granted does not yet skip a request with Block,
+// because the run's client may still undo the grant. The request waits until that run has ended, or
+// until a [Renew] has shown that the run's command is running ([SureAfter]). Second, a request with
+// a Turn above 1 is never skipped because of a run of its own claimant. The client is still asking,
+// so it never heard of that hold: the hold ended first, by its lease or limit.
 //
-// The table's clock (see Time) loses the idle time before an election. So the age of a run is also
-// measured in Unix time, which the leader writes into each entry. The larger of the two ages
-// counts. The table forgets a lock's runs with Once only when their window has passed. It refuses
-// Once for a new lock if it would have to remember more than 16,384 such locks.
+// The table's clock (see Time) falls behind at each election: the new leader continues from the
+// time of the last entry, however long ago that was. So the age of a run is also measured in Unix
+// time, which the leader writes into each entry. The larger of the two ages counts. The table
+// forgets a lock's runs with Once only when their window has passed. It refuses Once for a new lock
+// if it would have to remember more than 16,384 such locks.
 //
 // # Deadlocks
 //
-// A request names the holds under which its client runs ([Extras].Inside). The table assumes that
-// such a hold lasts until the request is granted. When the request is queued, the table looks for
-// a cycle of holds and waiters through the request, in which no hold can end and no waiter can be
-// granted. It considers modes, slots, choices and the order of the queues, but no time limits. The
-// result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
+// A client may run inside a command that already holds locks. Its request then names those holds
+// ([Extras].Inside). The table assumes that such a hold lasts until the request is granted. When
+// the request is queued, the table looks for a deadlock that includes the request. A deadlock is a
+// cycle of holds and waiters in which no hold can end and no waiter can be granted. The search
+// considers modes, slots, choices and the order of the queues, but no time limits. The result
+// describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
 // # Disconnected nodes
 //
@@ -111,8 +114,8 @@
 // hold is suspended ([Suspend]): it keeps its locks and its fence, and does not end with its
 // process, lease or connection. The owner cannot use it. A release by owner skips it, and a
 // release by owner and fence gets NotHeld. If the same claimant asks for its locks, it is
-// refused, so that a saved job cannot run twice. A [Break], a Release by the fence alone, a
-// limit or an order ends it.
+// refused, so that a saved job cannot run twice. The hold can still be ended by a [Break], by a
+// Release that names only the fence, by its limit, or by an order with ReleaseLock.
 //
 // The hold is suspended first, and the job is ended after that, so that the job can go on running
 // if the Suspend fails. The program that ends the job may die between these steps. So a second
@@ -138,13 +141,14 @@
 //
 // # Repeated requests
 //
-// A node numbers its requests within an incarnation. The table remembers every answer until
-// the node's Floor passes its number, and a repeated number gets that answer without any
-// effect or event. The remembered answer follows the state of the claim. The answer to an
-// Acquire changes from Queued to Granted, and to Done when the claim has ended or was taken
-// over. So it never reports a hold that is over. In the same way, the answer to a Renew with
-// Attach changes to NotHeld. If a [Withdraw] comes before the Acquire that it names, the table
-// remembers Done as the answer to that Acquire. So the Acquire has no effect when it arrives.
+// A node numbers its requests within an [Incarnation]. With each request it sends a Floor, which
+// says that it has the answers to all lower numbers. The table remembers each answer until the
+// Floor is above the request's number. A repeated request gets the remembered answer, and has no
+// effect and no event. The remembered answer follows the state of the claim. The answer to an
+// Acquire changes from Queued to Granted, and to Done when the claim has ended or was taken over.
+// So it never reports a hold that is over. In the same way, the answer to a Renew with Attach
+// changes to NotHeld. If a [Withdraw] comes before the Acquire that it names, the table remembers
+// Done as the answer to that Acquire. So the Acquire has no effect when it arrives.
 //
 // # Orders
 //
@@ -207,8 +211,9 @@
 //	     (Waiters that are set aside are in no queue.)
 //	I4   No waiter that can be granted is left waiting.
 //	I5   A claimant has at most one claim, hold or wait, on any one lock.
-//	I6   A claim has one seat in each of its locks, and every seat belongs to a claim
-//	     that is in the table. Claims satisfy the rules for requests.
+//	I6   A claim has one seat (a place among the holders or waiters) in each of its
+//	     locks. Every seat belongs to a claim that is in the table. Claims satisfy the
+//	     rules for requests.
 //	I7   The deadline of every hold that has one is in the heap, once, and none is
 //	     at or before Now. Nothing begins after Now.
 //	I8   Every index has all the entries that it should have, and no others.
@@ -235,12 +240,13 @@
 //	     had ended before.
 //	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
 //	     A table with a format below 3 has none.
-//	I20  Pauses are sorted and unique, and there are not too many. The time to settle
-//	     has not come yet. No counter is below the floor of the last Recover. A table
-//	     with a format below 4 has none of this.
-//	I21  There are not too many runs, and none is in the future. Every hold and every
-//	     waiter with Once has a place for its run. No waiter that should be skipped is
-//	     left waiting.
+//	I20  Pauses are sorted and unique, and there are not too many. If the table is still
+//	     settling after a Recover, the settling ends after Now. The counters of fences,
+//	     tickets and incarnations are not below the value that the last Recover gave
+//	     them. A table with a format below 4 has no pauses and no effects of a Recover.
+//	I21  There are not too many runs, and none is in the future. If a hold or a waiter
+//	     has Once, its lock is among those whose runs with Once the table remembers. No
+//	     waiter that should be skipped is left waiting.
 //
 // # Cost
 //
@@ -252,6 +258,7 @@
 // almost nothing to take a [Snapshot]. After that, the first change to each page copies one
 // page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
 // most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
-// with a priority walks past the waiters that it overtakes. The confirmation and the end of a run
-// with Once walk through its lock's queue. The search for a deadlock takes at most 8,192 steps.
+// with a priority walks past the waiters that it overtakes. A run with Once costs a walk through
+// its lock's queue when a Renew shows that its command runs, and when it ends. The search for a
+// deadlock takes at most 8,192 steps.
 package fsm

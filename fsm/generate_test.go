@@ -11,7 +11,7 @@ type script struct {
 
 	orders int      // number of orders opened so far
 	table  *Machine // if set, commands refer to holds and orders of this table
-	extras bool     // many commands have the parts of FormatRuns, instead of a few; needs table
+	extras bool     // if true, many commands (not just a few) use FormatRuns; table must then be set
 }
 
 func (s *script) done() bool { return len(s.b) == 0 }
@@ -102,7 +102,8 @@ func (s *script) addExtras(a Acquire) Acquire {
 	return a
 }
 
-// addExit mostly makes c the release of a hold of the table, or of a run that has ended.
+// addExit sets c.Exit. In most cases it also changes c to name a hold of the table, or a run
+// that has ended.
 func (s *script) addExit(c Release) Release {
 	if h := s.hold(); h != nil && s.next(4) != 0 {
 		c = Release{Owner: h.Owner, Locks: h.Locks, Fence: h.Fence}

@@ -190,8 +190,9 @@ func countProcesses(n int) string {
 	return strconv.Itoa(n) + " processes"
 }
 
-// findHold returns the hold of the lock, or of the process if its lock is to be suspended. It
-// returns nil if the order names a process, and does not suspend its lock.
+// findHold returns the hold that a checkpoint is about. If the order names a lock, that is the
+// lock's hold. If the order names a process and has Suspend, it is a hold of the process or of a
+// descendant. For a process without Suspend, findHold returns nil.
 func findHold(ctx context.Context, s CheckpointSpec, locks Locks) (*Hold, error) {
 	if s.Lock == "" && !s.Suspend {
 		return nil, nil
@@ -229,7 +230,7 @@ func findHold(ctx context.Context, s CheckpointSpec, locks Locks) (*Hold, error)
 	}
 }
 
-// holdsOf returns the holds of processes of this host.
+// holdsOf returns the holds of the given processes, which run on this host.
 func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err error) {
 	holds, err := locks.Holds(ctx, "")
 	for _, h := range holds {
@@ -241,8 +242,9 @@ func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err err
 }
 
 // jobOf returns the eldest process to save. If the process pid is a lockersh, jobOf returns its
-// command, because the connection of lockersh cannot be saved. A lockersh has the hold itself
-// if it waits for all processes that its command has started (lockersh --wait-all).
+// command, because the connection of lockersh cannot be saved. A hold usually names the
+// command's process. It names lockersh itself if the hold must outlast the command, as with
+// lockersh --wait-all.
 func jobOf(pid int, hold *Hold) (int, error) {
 	start, err := startOf(pid)
 	if err != nil {
@@ -269,8 +271,8 @@ func isLockersh(pid int) bool {
 	return err == nil && (name == "lockersh" || name == batch.Program)
 }
 
-// lockershAbove returns the nested lockersh processes that run a process as their command. They
-// end when it ends.
+// lockershAbove returns the parent of the process pid, the grandparent, and so on, as long as
+// each is a lockersh. These nested lockersh processes end when the process pid ends.
 func lockershAbove(pid int) (all []int) {
 	for p, err := parentOf(pid); err == nil && isLockersh(p); p, err = parentOf(p) {
 		all = append(all, p)

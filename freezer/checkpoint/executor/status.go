@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
 
-// statusEnd is the end of the name of the file with the exit status of a restarted job.
+// statusEnd is the suffix of the file that gets a restarted job's exit status.
 const statusEnd = ".status"
 
 // forgetStatus removes the exit status file of an earlier run of the job.
@@ -21,8 +21,8 @@ func forgetStatus(file string) error {
 	return fmt.Errorf("remove the exit status of the job's last run: %w", err)
 }
 
-// writeStatus puts the exit status of a job beside its context file, as a shell has it in $?.
-// The file appears complete, or not at all.
+// writeStatus writes a job's exit status to a file beside the context file. The number is the
+// one that a shell would show in $?. The file appears complete, or not at all.
 func writeStatus(file string, status syscall.WaitStatus) error {
 	code := status.ExitStatus()
 	if status.Signaled() {

@@ -77,8 +77,9 @@ func MakeDir(dir string) error {
 	return err
 }
 
-// Place creates a fence file if it is missing, for a job that had it open. The new file has
-// fence 0, which no hold has.
+// Place makes sure that a fence file exists, so that a job that had it open can be restored. If
+// the file is missing or has the wrong size, Place writes a new one with fence 0. No hold has
+// that fence.
 func Place(path string) error {
 	if info, err := os.Lstat(path); err == nil && info.Size() == int64(len(text(0))) {
 		return nil

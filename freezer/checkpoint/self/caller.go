@@ -50,7 +50,7 @@ func (c *caller) identify(root func(int) int) error {
 			return
 		}
 		if c.pid, c.uid = int(cred.Pid), int(cred.Uid); c.pid <= 0 {
-			return // older kernels cannot open its pidfd
+			return // the caller is in another pid namespace: older kernels cannot open its pidfd
 		}
 		if groups, inner = peerGroups(int(fd)); inner != nil {
 			return
@@ -207,7 +207,7 @@ func (c *caller) awaitClose() error {
 // checkWaiting returns an error if the caller no longer waits for a checkpoint.
 func (c *caller) checkWaiting() error {
 	n, err := unix.Poll([]unix.PollFd{{Fd: int32(c.pidfd), Events: unix.POLLIN}}, 0)
-	if err != nil && err != unix.EINTR || n > 0 { // after EINTR, the process had not ended
+	if err != nil && err != unix.EINTR || n > 0 { // EINTR means that poll found the process still running
 		return fmt.Errorf("process %d, which asked for the checkpoint, has ended: %w", c.pid, syscall.ESRCH)
 	}
 	if inode, err := c.pipeInode(); err != nil || inode != c.pipe {

@@ -105,7 +105,7 @@ func await(ctx context.Context, read, write *os.File) (Outcome, error) {
 		err error
 	}
 	got := make(chan answer, 1)
-	go func() { // until the answer comes, even if ctx ends before
+	go func() { // runs until the answer comes, even if ctx ends first
 		var a answer
 		line, err := readLine(lineReader(read))
 		if a.err = err; err == nil {

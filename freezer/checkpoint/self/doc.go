@@ -9,9 +9,9 @@
 //	}
 //
 // The file is a context file of package checkpoint. cr_restart(1) starts the program from it.
-// The program continues in the same call, which returns a second time. If the file is
-// restarted several times, the call returns in each of these programs. [Ask] returns a
-// different word in each of them.
+// The program continues in the same call, which returns a second time. The program can be
+// restarted from the same file several times, and the call returns in each copy. To tell the
+// copies apart, use [Ask]: it returns a different word in each.
 //
 // # Protocol
 //
@@ -42,8 +42,8 @@
 //
 // # Permissions
 //
-// The server checkpoints the whole process tree of the job, of which the caller has to be
-// part. It knows the caller by the socket (SO_PEERCRED in unix(7)). Root may checkpoint any
+// The server checkpoints the whole process tree of the job. The caller must be in that tree. The
+// server identifies the caller by the socket (SO_PEERCRED in unix(7)). Root may checkpoint any
 // job. Another user may checkpoint a job if all its processes belong to this user, have no
 // capabilities, and can be traced. The file is written with the user's rights.
 //
@@ -56,6 +56,6 @@
 // # Invariants
 //
 // The server drops a caller that does not send its request and close the connection within
-// [Options.Patience]. A server makes one checkpoint at a time. The server opens no file, and
-// writes into no pipe, for a caller that may not ask for a checkpoint.
+// [Options.Patience]. A server makes one checkpoint at a time. If a caller is not allowed to ask
+// for a checkpoint, the server opens no file for it, and writes into no pipe.
 package self

@@ -72,7 +72,7 @@ func Listen(path string) (*net.UnixListener, error) {
 type server struct {
 	Options
 	busy   chan struct{} // full while a checkpoint is made
-	doneMu sync.Mutex    // of Done
+	doneMu sync.Mutex    // held while Done is called
 }
 
 // Serve answers requests until ctx ends, and closes the listener. Checkpoints that are not

@@ -20,8 +20,8 @@ const (
 	SIGCKPTEXIT = batch.SaveAndEnd // the program ends afterwards
 )
 
-// markName is the name of a file in memory. A Go program that handles the signals keeps it
-// open. It is checkpointed with the program.
+// markName is the name of a file in memory. A Go program that handles the signals keeps this
+// file open, as a mark for [Catches]. The file is checkpointed with the program.
 const markName = "lockerd looks at SIGCKPT"
 
 // Notify passes [SIGCKPT] and [SIGCKPTEXIT] on to the channel c (see [signal.Notify]). It also
