@@ -17,8 +17,9 @@ const (
 )
 
 // portsFree returns an error if another process already receives at a port that the job needs.
-// CRIU would not notice it: while it restores a socket, it sets SO_REUSEPORT. So a second copy of
-// a server could share the port with the first, and take half of its clients.
+// CRIU does not notice such a conflict, because it sets SO_REUSEPORT while it restores a
+// socket. Without this check, a second copy of a server could share the port with the first,
+// and take half of its clients.
 func portsFree(images string) error {
 	files, err := readFiles(images)
 	if err != nil {
@@ -44,8 +45,8 @@ func portsFree(images string) error {
 	return nil
 }
 
-// tryBind binds a new socket to the address of a saved one, and closes it. So the kernel decides
-// which addresses and IP versions overlap.
+// tryBind binds a new socket to the address of a saved socket, and then closes the new socket.
+// This lets the kernel decide which addresses and IP versions overlap.
 func tryBind(s *sk_inet.InetSkEntry) error {
 	fd, err := unix.Socket(int(s.GetFamily()), int(s.GetType())|unix.SOCK_CLOEXEC, int(s.GetProto()))
 	if err != nil {

@@ -145,8 +145,8 @@ func (j *job) kill() {
 	}
 }
 
-// reapAll waits for killed processes. Their parents must be dead too, so that they are our
-// children.
+// reapAll waits for killed processes. Their parents must be dead too, because only orphans
+// become our children (see TestMain).
 func reapAll(pids []int) {
 	for _, pid := range pids {
 		_, _ = waitFor(pid)
@@ -187,14 +187,15 @@ func (j *job) number() int {
 	return n
 }
 
-// await calls the function await. If that fails, it also logs the job's output.
+// await waits until the condition is true. After a timeout, it fails the test and logs the
+// job's output.
 func (j *job) await(tb testing.TB, what string, condition func() bool) {
 	tb.Helper()
 	await(tb, what, condition, func() string { return strings.Join(j.lines(), "\n") })
 }
 
-// await waits until the condition is true. If that takes more than 30 s, it calls the
-// functions in the parameter show, logs their results, and fails the test.
+// await waits until the condition is true. If that takes more than 30 s, it logs the result of
+// each show function, and fails the test.
 func await(tb testing.TB, what string, condition func() bool, show ...func() string) {
 	tb.Helper()
 	for until := time.Now().Add(30 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
@@ -214,8 +215,8 @@ func (j *job) awaitProgress(tb testing.TB) {
 	j.await(tb, "the job to count further", func() bool { return j.number() > n+1 })
 }
 
-// save checkpoints the job and, by default, kills it. The functions in the parameter change can
-// edit the order first, for example to set another signal.
+// save checkpoints the job and, by default, kills it. The caller can pass functions that edit
+// the order first, for example to set another signal.
 func (j *job) save(tb testing.TB, change ...func(*Order)) (file string, r *Report) {
 	tb.Helper()
 	o := Order{Target: Tree(j.pid()), File: j.path("job.ckpt"), Signal: syscall.SIGKILL, CRIU: needCRIU(tb)}

@@ -59,8 +59,8 @@ type Process struct {
 // Terminal is a terminal that a process had open, but whose other end is not in the
 // checkpoint. A restart replaces it by the terminal of the process that restarts the job.
 type Terminal struct {
-	Session int `json:"session"` // 0 if it is the controlling terminal of no session
-	Group   int `json:"group"`   // in the foreground
+	Session int `json:"session"` // the session that has it as its controlling terminal; 0 if none
+	Group   int `json:"group"`   // the foreground process group
 	Index   int `json:"index"`   // N of /dev/pts/N
 }
 
@@ -91,7 +91,7 @@ type Part struct {
 // size returns the size of all parts together, in bytes.
 func (m *Manifest) size() (n uint64) {
 	for _, p := range m.Parts {
-		n += min(uint64(p.Size), math.MaxUint64-n) // no size is negative, see the method check
+		n += min(uint64(p.Size), math.MaxUint64-n) // Manifest.check refuses negative sizes
 	}
 	return n
 }
@@ -134,8 +134,8 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	return m, m.check()
 }
 
-// check returns an error if the contents of a manifest are impossible. The checksum of a forged
-// manifest can be correct.
+// check returns an error if the contents of a manifest are impossible. The checksum alone is
+// not enough, because a forged manifest can have a correct one.
 func (m *Manifest) check() error {
 	seen := map[string]bool{manifestName: true}
 	for _, p := range m.Parts {
@@ -203,9 +203,10 @@ func (m *Manifest) describeHost() {
 	m.Features = cpuFeatures()
 }
 
-// instructions are prefixes of the amd64 flags in /proc/cpuinfo that a restart compares. These
-// flags stand for processor instructions that a program may have detected, and will go on
-// using. Other flags depend on the version of the kernel.
+// On amd64, a restart compares only the flags in /proc/cpuinfo that begin with one of these
+// prefixes. These flags stand for processor instructions that a program may have detected, and
+// will go on using. The other flags are ignored, because they depend on the version of the
+// kernel.
 var instructions = []string{
 	"sse", "ssse", "avx", "amx", "aes", "vaes", "pclmulqdq", "vpclmulqdq", "fma", "f16c", "bmi", "abm", "adx", "sha", "gfni",
 	"movbe", "popcnt", "xsave", "rdrand", "rdseed", "erms", "fsrm", "cx16", "rtm", "clflushopt", "clwb", "movdir", "lahf_lm",

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Omit says whether a later checkpoint is to leave out the process that restarted the job and
-// is now the parent of the job.
+// Omit says whether later checkpoints leave out the process that restarted a job. That process
+// stays as the job's parent.
 type Omit string
 
 const (
@@ -88,9 +88,10 @@ func mark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save. Normally this is the process in the parameter
-// root. But if that process only waits for a restarted job, and is to be left out, rootToSave
-// returns the eldest process of the job. It fails if any other process must always be left out.
+// rootToSave returns the eldest process to save. Normally it returns its argument root. But
+// that process may only be waiting for a restarted job, and be marked to be left out (see
+// [Job.Mark]). Then rootToSave returns the job's eldest process. It fails if any other process
+// to save is marked with OmitAlways.
 func rootToSave(all table, root int) (int, error) {
 	for pid, p := range all {
 		if pid != os.Getpid() && p.lives() && all.descends(pid, root) && isRestoring(pid) {

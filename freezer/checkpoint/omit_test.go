@@ -29,8 +29,9 @@ func startMarked(t *testing.T, omit Omit, job int) (pid int) {
 	return cmd.Process.Pid
 }
 
-// The target is a cr_restart that is left out itself. Another cr_restart, with --omit-always,
-// runs in its job, or has replaced the job's eldest process by exec.
+// The target is a cr_restart, which the checkpoint leaves out. Its job contains a second
+// cr_restart, with --omit-always, so the checkpoint must be refused. The second cr_restart runs
+// below a shell, or has replaced the job's eldest process by exec.
 func TestOmitAlwaysIsCheckedInARestartedJob(t *testing.T) {
 	const shell, innerJob = 1 << 30, 1<<30 + 1 // no process has these pids
 	inner := startMarked(t, OmitAlways, innerJob)

@@ -45,7 +45,7 @@ func TestPreflightIgnoresInheritedFiles(t *testing.T) {
 	defer null.Close()
 	cmd := exec.CommandContext(t.Context(), "unshare", "--pid", "--fork", "--kill-child", "--mount-proc", program, "-test.run=^TestPreflight$")
 	cmd.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0")
-	cmd.ExtraFiles = []*os.File{null, null} // of a mount that is not in the new namespace
+	cmd.ExtraFiles = []*os.File{null, null} // these files are open on a mount outside the new namespace
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("Preflight with inherited files failed: %v\n%s", err, out)
 	}

@@ -36,7 +36,7 @@ func pipeEnds(pid int) map[pipeEnd]int {
 		if unix.Stat(dir+"/fd/"+n.Name(), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFIFO {
 			continue
 		}
-		// The permissions of the link are those of the descriptor (proc_pid_fd(5)).
+		// The link's permissions show whether the descriptor can read or write (proc_pid_fd(5)).
 		var link unix.Stat_t
 		if unix.Lstat(dir+"/fd/"+n.Name(), &link) != nil {
 			continue
@@ -57,9 +57,9 @@ func pipeEnds(pid int) map[pipeEnd]int {
 	return ends
 }
 
-// outerPipes looks at the standard streams of the members, and lists the pipes from or to
-// processes outside the checkpoint. It returns an error for the first such stream, unless the
-// parameter reconnect is set and the stream can be reconnected.
+// outerPipes lists the members' standard streams that are pipes from or to processes outside
+// the checkpoint. If reconnect is false, any such stream is an error. If it is true, such a
+// stream is an error only if the job itself has both ends of the pipe open.
 func outerPipes(all table, members []process, reconnect bool) ([]Stream, error) {
 	inside := make(map[int]bool, len(members))
 	type user struct{ pid, fd int }

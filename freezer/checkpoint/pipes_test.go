@@ -63,7 +63,8 @@ func TestRestartingJobIsNotCheckpointed(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	// Before the job is restored, cr_restart is recognised only by its name.
+	// A process named cr_restart counts as restoring until it has called Job.Mark. So a copy of
+	// sleep with that name is enough for this test.
 	if out, err := exec.Command("cp", sleep, dir+"/cr_restart").CombinedOutput(); err != nil {
 		t.Fatalf("%s, %v", out, err)
 	}

@@ -58,7 +58,8 @@ func (c *CRIU) Preflight(ctx context.Context) (err error) {
 	return conn.Close()
 }
 
-// startProbe starts the process, and returns the address that it listens at.
+// startProbe starts the process that Preflight checkpoints, and returns the address that the
+// process listens at.
 func startProbe() (cmd *exec.Cmd, address string, err error) {
 	port, theirs, err := os.Pipe()
 	if err != nil {

@@ -37,7 +37,7 @@ const (
 // path of that outer directory. newPrivateDir also removes the private directories that killed
 // processes left behind there.
 func newPrivateDir(in string) (*privateDir, error) {
-	in, err := filepath.Abs(in) // CRIU changes its directory
+	in, err := filepath.Abs(in) // because CRIU changes its working directory
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func openPrivateDir(dir string) (*privateDir, error) {
 		if d.lock != nil {
 			_ = os.Remove(d.path(privateDirLock))
 		}
-		closeAll(d.handle, d.lock) // before Rmdir, see remove
+		closeAll(d.handle, d.lock) // before Rmdir: on NFS, a removed file stays until it is closed
 		_ = unix.Rmdir(dir)
 		return nil, err
 	}
@@ -155,10 +155,10 @@ func (d *privateDir) remove() {
 // errors: a private directory that cannot be removed stays visible there.
 func Sweep(in string) { sweep(in, uint32(os.Geteuid())) }
 
-// sweep empties a directory only if the directory and its lock file belong to the user in the
-// parameter owner, and no other user has rights on them. This protects other users'
-// directories. It also protects a directory that belongs to this user, but that another user
-// renamed to look like a private directory.
+// sweep is like Sweep, for the user with the given uid. It empties a directory only if the
+// directory and its lock file belong to that user, and no other user has rights on them. This
+// rule protects other users' directories. It also protects the user's own ordinary directories:
+// another user could rename one of them to look like a private directory.
 func sweep(in string, owner uint32) {
 	left, _ := fs.Glob(os.DirFS(in), privateDirPattern)
 	for _, name := range left {

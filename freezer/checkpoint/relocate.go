@@ -14,8 +14,9 @@ import (
 // BLCR.
 const MaxRelocations = 16
 
-// Relocation gives files and directories of a checkpoint other names. Old is a canonical path.
-// It stands for the file or directory of that name, and for everything below it.
+// Relocation makes a restarted job use other paths for its files and directories. Old is a
+// canonical path. It stands for the file or directory of that name, and for everything below
+// it.
 type Relocation struct{ Old, New string }
 
 // ParseRelocation reads OLDPATH=NEWPATH, where \= and \\ stand for = and \.

@@ -23,8 +23,8 @@ type Plan struct {
 	Reader io.Reader // instead of File
 	// Trusted says that the file is to be restarted even if others could have written it.
 	Trusted bool
-	// Suspended says that the caller takes care of the locks that are kept for the file, if
-	// there are any.
+	// Suspended says that the caller gives the job its suspended locks back. If it is false,
+	// Restart refuses a file for which the cluster keeps locks (see [ErrSuspended]).
 	Suspended   bool
 	Relocations []Relocation
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
@@ -39,8 +39,8 @@ type Plan struct {
 	// already run, and continues those that were stopped when checkpointed.
 	Signal syscall.Signal
 	// OurTime leaves the job in our time namespace, so that CRIU can checkpoint this process
-	// and the job together. The job then has the monotonic clock of this host. That clock may
-	// be behind the job's old clock, because it starts again at each boot. See
+	// and the job together. The job then has the monotonic clock of this host. That clock
+	// starts again at each boot, so it may be behind the job's old clock. See
 	// time_namespaces(7).
 	OurTime bool
 	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
@@ -53,9 +53,9 @@ type Job struct {
 	Manifest *Manifest
 	Warnings []string // of CRIU
 	order    *restoreOrder
-	root     *os.Process // nil with a stage
+	root     *os.Process // the job's eldest process; nil if there is a stage
 	mark     *os.File    // see [Job.Mark]
-	stage    *stage      // our child, the first of the helpers between us and the job's eldest process; nil if the eldest process itself is our child
+	stage    *stage      // the first helper between us and the eldest process; nil if the eldest process is our child
 	wait     func() (syscall.WaitStatus, error)
 }
 
@@ -323,7 +323,7 @@ func (o *restoreOrder) restore(ctx context.Context, input *os.File) error {
 	defer adoptOrphans()()
 	err = cmd.Run()
 	switch {
-	case ctx.Err() != nil: // even if CRIU had finished before it was killed
+	case ctx.Err() != nil: // give the job up, even if CRIU finished before it could be killed
 		o.abandon()
 		return fail(Temp, syscall.EINTR, "the restart was cancelled: %w", context.Cause(ctx))
 	case err != nil:

@@ -20,8 +20,8 @@ import (
 // StageName is the name of the process that restores a job and is its parent.
 const StageName = "checkpoint-stage"
 
-// Names of the other helper processes. This package starts them from the file of the program
-// that uses it.
+// Names of the other helper processes. Each helper runs the same executable as the program that
+// uses this package.
 const (
 	probeName  = "checkpoint-probe"
 	probeAlone = "checkpoint-probe-alone" // the probe, without inherited descriptors
@@ -32,8 +32,8 @@ const (
 const stageSocket = 3
 
 // AtStage must be called at the beginning of main in a program that uses this package. Only
-// functions of the same kind may be called before it. AtStage does not return in the helper
-// processes that this package starts.
+// similar entry points of helper processes, such as executor.AtParent, may be called before it.
+// AtStage does not return in the helper processes that this package starts.
 func AtStage() {
 	if len(os.Args) != 1 {
 		return
@@ -52,7 +52,8 @@ func AtStage() {
 
 // stage is the first helper process between us and the job's eldest process. With a new pid
 // namespace, it is the first process there. For each missing leader (see missingLeader), one
-// more helper follows, which has the leader's pid. The last helper restores the job.
+// more helper follows, which has the leader's pid. These helpers are called stages too. The
+// last stage restores the job.
 type stage struct {
 	cmd     *exec.Cmd
 	socket  *os.File
@@ -66,7 +67,7 @@ type report struct {
 	Failed string              // why the job was not restored
 	CRIU   bool                // CRIU failed, and has a log
 	Class  Class               // of the failure
-	Errno  syscall.Errno       //
+	Errno  syscall.Errno       // of the failure
 	Status *syscall.WaitStatus // how the job has ended
 }
 
@@ -112,7 +113,7 @@ func startStage(ctx context.Context, o *restoreOrder, input *os.File) (s *stage,
 		err = fail(r.Class, r.Errno, "%s", r.Failed)
 	}
 	if err != nil {
-		s.giveUp() // the stage may have restored the job, and not have been told to give up yet
+		s.giveUp() // the stage may have restored the job already, and must then end it
 		_ = ours.Close()
 		_ = s.cmd.Wait()
 		return nil, err
@@ -245,8 +246,8 @@ func (o *restoreOrder) startNext() (pid int, err error) {
 	return startAs(first, StageName, append(os.Environ(), orderVariable+"="+string(text)))
 }
 
-// reap waits for all children. When the child with the given pid has ended, reap calls the
-// function ended with the child's status.
+// reap waits for all children. When the child with the given pid has ended, reap passes that
+// child's status to the callback.
 func reap(pid int, ended func(syscall.WaitStatus)) int {
 	for {
 		var status syscall.WaitStatus

@@ -41,7 +41,7 @@ func (s Stream) name() string { return fmt.Sprintf("/lockerd-stream-%d", s.FD) }
 // inherited is a descriptor that CRIU gives to the job.
 type inherited struct {
 	file *os.File
-	name string // as CRIU has it: without the slash
+	name string // for --inherit-fd: Stream.name without the leading slash
 	ours bool   // to be closed when the job is restored
 }
 
@@ -94,7 +94,7 @@ func replacePipe(dir string, s Stream) error {
 	if err != nil {
 		return err
 	}
-	paths := make(map[uint32]*regfile.RegFileEntry) // by id; the entry of a FIFO refers by such an id to the entry with its path
+	paths := make(map[uint32]*regfile.RegFileEntry) // by id; a FIFO's path is in a separate entry, whose id is the FIFO's RegfId
 	for _, e := range files {
 		paths[e.GetId()] = e.GetReg()
 	}

@@ -96,8 +96,9 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 }
 
 // namespaces lists the namespaces that a process has to share with us, or with the eldest
-// process. CRIU would save some processes of other namespaces, with the pids that they have
-// there. In our namespace these pids may be in use, and then the restart fails.
+// process. Without this check, CRIU would save some processes of other namespaces, with the
+// pids that they have there. The restart would then fail if these pids were in use in our
+// namespace.
 var namespaces = []struct {
 	name   string
 	eldest bool   // compare with the eldest process, and not with us

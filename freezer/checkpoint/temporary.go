@@ -19,7 +19,7 @@ const adviceNames = 3
 func (m *Manifest) Advice() string {
 	var names []string
 	for _, f := range m.Files {
-		if f.Modified.IsZero() { // it is deleted on this host, and its content is in the checkpoint
+		if f.Modified.IsZero() { // the file was already deleted, so the checkpoint has its content
 			continue
 		}
 		if slices.ContainsFunc(temporary, func(dir string) bool { return strings.HasPrefix(f.Path, dir) }) {

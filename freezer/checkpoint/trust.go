@@ -27,8 +27,8 @@ const maxLinks = 40
 // Trust returns [ErrUntrusted] if a user other than root and our own can write, replace or
 // rename the file at a path. Each directory and symbolic link on the way, and the file itself,
 // must belong to root or our user. Group and others must not be able to write to the
-// directories or the file. Others may write to a directory that is sticky, because they cannot
-// replace or rename files there that are not theirs.
+// directories or the file. A sticky directory is an exception: others may write to it, because
+// they can replace or rename only their own files there.
 func Trust(path string) error {
 	fd, _, err := walkTrusted(path)
 	if err == nil {

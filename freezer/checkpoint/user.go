@@ -125,8 +125,9 @@ func (u *User) become() error {
 // partEnd is the suffix of the name of an unfinished file.
 const partEnd = ".part"
 
-// userFile is a file that is made for a user. Its name ends in partEnd until it is complete.
-// Its directory is held open, so it stays the same whatever the user renames.
+// userFile is a file that is made for a user. Its name ends in partEnd until it is complete. We
+// keep its directory open, so we use the same directory even if the user renames a part of the
+// path.
 type userFile struct {
 	*os.File
 	user *User

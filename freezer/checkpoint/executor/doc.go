@@ -18,20 +18,21 @@
 // A job with a second hold is refused, because it would lose that hold. If the job runs under
 // two nested lockersh, the hold of the outer lockersh counts as a second hold.
 //
-// Every checkpoint file lists all locks that the job held, even if the order names a process
-// or suspends no lock. If a file lists locks, the executor restarts it only while the table has
-// the job's hold suspended for this very file. So a restart order never runs a second copy of
-// the job without its locks.
+// Every checkpoint file lists all locks that the job held, even if the order names a process or
+// suspends no lock. If a file lists locks, the executor restarts it only if the job's hold is
+// suspended, and the table keeps the hold for this very file. So a restart order never runs a
+// second copy of the job without its locks.
 //
 // # A restart
 //
-// The job is restored, but stays stopped. Then the executor asks for the lock for the job's
-// eldest process, with the fence and the file id of the suspension. The job runs only if the
-// lock is granted. So if two nodes restart one file, only one of the two jobs runs. When the
-// job runs, the executor tells the table. If this program is killed or the order ends while the
-// job is still stopped, the job is killed. If a job ends before the table is told that it runs,
-// the table suspends the hold again, and keeps it for the file. If this program is killed after
-// it has let the job run, but before it has told the table, its next start tells the table.
+// The job is restored, but stays stopped. Then the executor asks the table to give the lock to
+// the job's eldest process. The request names the fence of the suspended hold, and the id of
+// the file. The job runs only if the lock is granted. So if two nodes restart one file, only
+// one of the two jobs runs. When the job runs, the executor tells the table. A job that is
+// still stopped is killed if the order ends, or if this program is killed. If a job ends before
+// the table is told that it runs, the table suspends the hold again, and keeps it for the file.
+// If this program is killed after it has let the job run, but before it has told the table, its
+// next start tells the table.
 //
 // The job's parent is a separate process of this program, in its own session ([AtParent]). It
 // outlives the process that started it. The hold does not depend on this parent: the hold ends

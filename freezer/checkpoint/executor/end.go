@@ -125,9 +125,9 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 			resumed = append(resumed, h)
 		}
 	}
-	// Wait until each restarted job runs or has ended. Most do so at once. A job may still be
-	// stopped for a moment after its stage was told to let it run. (The stage is the helper
-	// process that restores the job and is its parent.)
+	// Wait until each restarted job runs or has ended. Most do so at once. But a job may stay
+	// stopped for a moment after the earlier executor told the job's parent (see AtParent) to
+	// let it run.
 	for len(resumed) > 0 && ctx.Err() == nil {
 		resumed = slices.DeleteFunc(resumed, func(h Hold) bool { return x.reportIfRunning(ctx, locks, h) })
 		select {

@@ -25,7 +25,7 @@ const (
 // CheckpointSpec says which job to checkpoint. Either PID or Lock is set.
 type CheckpointSpec struct {
 	PID  int    `json:"pid,omitempty"`  // with all its descendants
-	Lock string `json:"lock,omitempty"` // saves the job that holds this lock; it must have one holder
+	Lock string `json:"lock,omitempty"` // saves the job that holds this lock; the lock must have one holder
 	File string `json:"file"`
 	// After says what becomes of the processes: "run", the default, "stop" or "kill".
 	After string `json:"after,omitempty"`
@@ -80,8 +80,8 @@ type Locks interface {
 	// hold until then. h must come from Holds, unless the caller is the one that suspended
 	// the hold.
 	Ended(ctx context.Context, h Hold) error
-	// Resume gives a suspended hold to a process of this host that was restored from the file
-	// with this id. It returns the new fence.
+	// Resume gives a suspended hold to a restored process of this host. id identifies the file
+	// from which the process was restored. Resume returns the new fence.
 	Resume(ctx context.Context, fence uint64, id string, pid int) (uint64, error)
 	// Runs tells the table that the restored process may run now. If the process ends before
 	// this call, the hold is suspended again.
@@ -102,10 +102,9 @@ type Executor struct {
 }
 
 // New returns an Executor. The Executor writes records of its unfinished work, for the next
-// executor. The parameter records is the path of the directory for these records. The
-// directory is created when it is needed. If the path is "", the Executor keeps no records.
-// The function log gets messages that no caller waits for. Its args alternate between names
-// and values.
+// executor. The first argument is the directory for these records, which is created when it is
+// needed. If that path is "", the Executor keeps no records. The second argument is a function
+// that logs the messages that no caller waits for. Its args alternate between names and values.
 func New(records string, log func(text string, args ...any)) *Executor {
 	if log == nil {
 		log = func(string, ...any) {}

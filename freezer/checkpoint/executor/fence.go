@@ -57,8 +57,8 @@ func placeFences(m *checkpoint.Manifest) error {
 
 // placeFenceOf returns the file in which a restored job looks for the fence of its lock, or ""
 // if there is none. It creates the file if it is missing, so that the fence can be written
-// there. The job's environment names the file, which counts only if it belongs to one of the
-// job's locks. newPIDs says that the job is in a new pid namespace.
+// there. The path comes from the job's environment. It is ignored unless it names the fence
+// file of one of the job's locks. newPIDs says that the job is in a new pid namespace.
 func placeFenceOf(job *checkpoint.Job, newPIDs bool) (path string, err error) {
 	pid := job.PID()
 	if newPIDs { // the pid belongs to a helper process (see checkpoint.Job.PID), whose only child is the job's eldest process

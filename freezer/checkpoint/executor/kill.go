@@ -60,8 +60,8 @@ func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 }
 
 // add opens a pidfd of a process. Then it calls isMeant, to find out whether the pid still
-// belongs to the process that is to be killed. If so, it adds the process. The pidfd is opened
-// first, so a reused pid is noticed.
+// belongs to the process that is to be killed. If so, it adds the process. The order matters:
+// if the check came first, the pid could be reused before the pidfd is opened.
 func (v *victims) add(pid int, isMeant func() bool) (added bool, err error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	switch {
@@ -93,7 +93,9 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 }
 
 // leftInSession looks at the living processes that are in a session, or descend from a process
-// in it. It returns those that belong to the job. If none does, it returns the others.
+// in it. If any of them belong to the job, it returns only these. Otherwise it returns them
+// all. This lets the caller kill the job first, and CRIU in a later round. If CRIU ended first,
+// the job would start to run.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {

@@ -24,8 +24,9 @@ const parentName = "lockerd-job"
 // parentSocket is the descriptor of the parent's socket to the executor.
 const parentSocket = 3
 
-// restored is the parent's answer to the [RestartSpec]. The answer to the verdict has this type
-// too, and uses only Failed.
+// restored is an answer of the parent. The executor sends the parent two messages: a
+// [RestartSpec], and then a verdict. The parent answers both with this type, but the second
+// answer uses only Failed.
 type restored struct {
 	Failed string
 	PID    int    // of the job's eldest process, or of the helper process above it if there is one: see checkpoint.Job.PID
@@ -41,7 +42,7 @@ type verdict struct {
 // ended is the parent's last message: the job has ended.
 type ended struct {
 	Status uint32
-	Failed string // why the status is not in a file
+	Failed string // why the job's status file could not be written, or ""
 }
 
 // AtParent must be called at the beginning of main. Only functions of the same kind, such as
