@@ -1,8 +1,8 @@
 package fsm
 
-// candidate is a lock whose queue may have a head that can be granted now. The field rank
-// is that of the waiter that was the queue's head when markDirty added the lock. Until the lock
-// is checked, the head can only change to a later waiter.
+// candidate is a lock whose first waiter may be granted now. markDirty copies the field rank
+// from that waiter. The head of the queue may change before grantWaiters checks the lock, but
+// only to a waiter with a later rank.
 type candidate struct {
 	rank rank
 	lock *lock

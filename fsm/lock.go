@@ -45,8 +45,9 @@ func (r *row) push(s *seat) {
 	r.n++
 }
 
-// insert puts a waiting seat in its place by rank. The parameter near is a seat of this row that
-// belongs before it. The search starts after that seat, or at the tail if near is nil.
+// insert puts the waiter's seat s in its place by rank. If near is nil, the search starts at the
+// tail. Otherwise near must be a seat of this row that belongs before s, and the search starts
+// after near.
 func (r *row) insert(s, near *seat) {
 	if r.tail == nil || byRank(r.tail.claim, s.claim) < 0 {
 		r.push(s)

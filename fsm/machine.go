@@ -65,10 +65,10 @@ type Machine struct {
 	orders    orders
 	pauses    Pauses
 	histories histories
-	inner     map[Outer][]*claim // for each inherited hold: the waiters that name it, by ticket
+	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 
 	// Recover sets these fields.
-	floor   uint64 // fences, tickets and incarnations have continued from this number
+	floor   uint64 // new fences, tickets and incarnations are above this number
 	settled Millis // nothing is granted before this time; 0 once it has come
 
 	// These fields belong to the entry that is being applied.

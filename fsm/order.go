@@ -26,8 +26,13 @@ const (
 	maxOpenParts   = 16_384 // of all open orders
 	maxClosedParts = 8_192  // of all remembered closed orders; the latest order is kept even if it alone has more parts
 
-	orderPrepare = Millis(60_000) // for all nodes to get ready; longer than the timeout of a hook (package freezer), so that a node can report a slow hook
-	orderFreeze  = Millis(60_000) // for all nodes to freeze after that, unless OrderOpen.Within is set
+	// orderPrepare is how long the nodes may take to get ready. It is longer than the timeout of a
+	// hook (package freezer), so that a node has time to report a slow hook.
+	orderPrepare = Millis(60_000)
+
+	// orderFreeze is how long the nodes may take to freeze once all are ready, unless
+	// OrderOpen.Within is set.
+	orderFreeze = Millis(60_000)
 )
 
 // OrderState is the state of an order. It only moves forward.
@@ -195,17 +200,17 @@ func (o *Order) within() Millis {
 }
 
 // OrderOpen asks nodes to do something. Either all of them do it, or none. Result.Order is the
-// id of the order. A repeated Nonce gets the same order. A name means the latest incarnation
-// with that name. It must be connected, or the request is refused.
+// id of the order. A repeated Nonce gets the same order. Each name in Nodes means the latest
+// incarnation with that name. If that incarnation is not connected, the request is refused.
 type OrderOpen struct {
 	Nonce       [16]byte
 	By          string // who asks
 	Action      string
 	Spec        []byte   // what exactly to do; only the nodes read it
 	Nodes       []string // by name
-	AllNodes    bool     // all nodes in the table; refused if one is disconnected. Nodes given up do not count
+	AllNodes    bool     // all nodes in the table; refused if one is disconnected. Nodes that were given up do not count
 	Timeout     Millis   // counted from when all are ready; at most MaxOrderTimeout; 0 = none
-	Within      Millis   // for all to freeze, once all are ready; at most MaxOrderTimeout; 0 = 60 s
+	Within      Millis   // time for the nodes to freeze, once all are ready; at most MaxOrderTimeout; 0 = 60 s
 	Attached    bool     // the order ends when the requester's node is disconnected or gone
 	Fence       Fence    // the order ends when this hold ends; 0 = none
 	ReleaseLock bool     // release the hold with this fence when the order is closed
@@ -221,9 +226,11 @@ type OrderReport struct {
 	Cause ThawCause // with PartThawed: why the node has thawed
 }
 
-// OrderEnd ends an order, so that its nodes thaw. Reason is one of three values. OrderThawed: the
-// user By has asked for the thaw. OrderRequester: the requester of the order has gone.
-// OrderNodeAway: the node By has stopped asking the leader about the order.
+// OrderEnd ends an order, so that its nodes thaw. Reason is one of three values:
+//
+//   - OrderThawed: a user has asked for the thaw. By names the user.
+//   - OrderRequester: the requester of the order has gone.
+//   - OrderNodeAway: a node has stopped asking the leader about the order. By names the node.
 type OrderEnd struct {
 	Order  OrderID
 	By     string

@@ -67,8 +67,8 @@ func (m *Machine) advance(o *Order, p *OrderPart) {
 	}
 }
 
-// reason is for a node that has thawed before its order ended. It returns the reason why the
-// order ends now, and a text for people.
+// reason returns why an order ends if one of its nodes thaws too early, with the cause c. It also
+// returns a text for people.
 func (c ThawCause) reason() (OrderReason, string) {
 	switch c {
 	case ThawDeadline:
@@ -142,7 +142,7 @@ func (l *orders) remember(o *Order) {
 	}
 }
 
-// eachOrder calls f, in the order of the ids, for each open order for which concerns returns true.
+// eachOrder calls f(o) for each open order o where concerns(o) is true, lowest id first.
 // f may end other orders.
 func (m *Machine) eachOrder(concerns func(*Order) bool, f func(*Order)) {
 	if !slices.ContainsFunc(m.orders.open, concerns) {

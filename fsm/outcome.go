@@ -1,19 +1,19 @@
 package fsm
 
-// Code says how a command ended.
+// Code says how a command ended. The comments on the codes refer to fields of [Result].
 type Code uint8
 
 const (
-	Done       Code = iota // done, or there was nothing to do; a repeated Acquire: its hold or waiter has ended
+	Done       Code = iota // done, or there was nothing to do. For a repeated Acquire: its hold or waiter has ended
 	Granted                // Fence and Locks say what is held
 	Queued                 // Ticket and Place give the place in the queue
 	Busy                   // not granted and not queued; Owner says who is in the way
-	NotHeld                // a command with a Fence: that hold has ended, or is suspended (then Reason says so); Unpause: no such pause
+	NotHeld                // the hold with the command's Fence has ended, or is suspended (then Reason says so). For Unpause: no such pause
 	Refused                // Reason says why, in words for the user
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
 	Stale                  // Ask.Seq was answered and forgotten: a late duplicate
 	Superseded             // Acquire: a later request or a Release of its claimant came first
-	Skipped                // Acquire with Once: a run of Owner has done the work, or is doing it
+	Skipped                // Acquire with Once: another run has done the work, or is doing it; Owner is the owner of that run
 	Deadlocked             // Acquire with NoDeadlock: not queued; Reason has the cycle
 )
 
@@ -21,15 +21,25 @@ func (c Code) String() string {
 	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked")
 }
 
-// Result answers one command.
+// Result answers one command. The comments on the fields name the codes and the commands for which
+// a field is set.
 type Result struct {
-	Code   Code
-	Fence  Fence    // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0
-	Locks  []string // Granted, Renew, Suspend: held locks; Queued, Deadlocked: those in Reason; Release, Break: released locks, at most 1024 names and 64 KiB together
-	Owner  string   // after the command: holder or first waiter of the first busy lock named, or empty; but see Skipped and OwnerPaused
+	Code  Code
+	Fence Fence // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0
+
+	// Granted, Renew, Suspend: the locks that are held.
+	// Queued, Deadlocked: the locks that Reason names.
+	// Release, Break: the released locks, at most 1024 names and 64 KiB together.
+	Locks []string
+
+	// Owner is about the first of the named locks that is busy after the command. It names the
+	// lock's holder or, if there is none, its first waiter. It is empty if no named lock is busy.
+	// There are two exceptions: see Skipped and OwnerPaused.
+	Owner string
+
 	Ticket Ticket   // Queued
 	Place  int      // Queued: 1 is next; 0 is not known (a repeated request)
-	Broken []string // Break: the owners of the ended holds, each once, up to the same limits
+	Broken []string // Break: the owners of the ended holds, each once, with the same limits as Locks
 	Checks []Check  // Acquire with autounlock: the oldest holder of each busy lock, if it has autounlock too
 	Node   Incarnation
 	Order  OrderID // OrderOpen, OrderEnd
@@ -131,7 +141,7 @@ type Event struct {
 	Context    string // EventSuspended
 }
 
-// OfOrder reports whether the event is of an order.
+// OfOrder reports whether the event is about an order.
 func (e Event) OfOrder() bool { return e.Kind >= EventOrderOpened && e.Kind <= EventOrderClosed }
 
 // Outcome is the result of applying an entry: one Result for each proposal, and the events.

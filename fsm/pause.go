@@ -26,7 +26,7 @@ const (
 type Scope uint8
 
 const (
-	ScopePrefix Scope = iota // all locks whose names begin with it; "" means all locks
+	ScopePrefix Scope = iota // all locks whose names begin with this name; "" means all locks
 	ScopeLock                // one lock
 	ScopeHost                // all requests of processes on this host; the name has no upper-case ASCII letters
 )
@@ -50,7 +50,7 @@ const (
 type Pause struct {
 	Scope  Scope
 	Name   string
-	By     string // for people to read, like Reason
+	By     string // By and Reason are only for people to read
 	Reason string
 }
 
@@ -91,7 +91,8 @@ func (c Unpause) validate() error {
 }
 
 // LowerHost returns a host's name in lower case. It changes only ASCII letters, as DNS does (RFC
-// 4343). strings.ToLower depends on the Unicode version, which may differ between replicas.
+// 4343). It avoids strings.ToLower, whose result depends on the Unicode version. That version may
+// differ between replicas.
 func LowerHost(host string) string {
 	b := []byte(host)
 	for i, c := range b {
@@ -114,7 +115,7 @@ func (p Pauses) find(scope Scope, name string) (int, bool) {
 
 // Covering returns the indexes of all pauses that cover one of the locks, or the host. Clients
 // name their host with or without its domain, so "n1" and "n1.example.com" count as the same
-// host. The same name in two different domains does not.
+// host. But "n1.a.example" and "n1.b.example" are different hosts.
 func (p Pauses) Covering(locks []string, host string) (found []int) {
 	if len(p) == 0 {
 		return nil

@@ -30,8 +30,8 @@ func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
 func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 
 // place returns the position of a waiter's seat among the waiters of its lock, counted from 1. All
-// waiters that are set aside count as earlier ones. It counts the seats behind s, because a new
-// waiter without a priority has few or none.
+// waiters that are set aside count as earlier ones. The loop walks the seats behind s, not those
+// before it, because a new waiter without a priority has few or no seats behind it.
 func (s *seat) place() int {
 	n := s.lock.waiting()
 	if !s.claim.away {

@@ -11,7 +11,8 @@ import (
 )
 
 // mapRanges are the functions that may range over a map. They sort what they collect, or only
-// check it. The exception is unsorted: its callers sort the result if the order matters.
+// check it. The function histories.unsorted is an exception: its callers sort the result if the
+// order matters.
 var mapRanges = map[string]bool{"OnHost": true, "claims": true, "checkIndexes": true, "unsorted": true}
 
 // TestPackageIsDeterministic searches the source for things that would make replicas differ,

@@ -8,11 +8,14 @@ const fencesPerSecond = 1 << 20
 // command, since the new cluster has no log yet. unix is the present Unix time, in seconds.
 //
 // The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their
-// waiters and orders end; an order with ReleaseLock releases its hold. New fences, tickets and
-// incarnations are above unix × 2^20, and new order ids are above unix. So they differ from all
-// that the lost cluster has given out, even if that cluster began with a Recover, too. Nothing is
-// granted until the span settle has passed. In this time, the holders that the table lacks can
-// learn of their loss, and end.
+// waiters and orders end; an order with ReleaseLock releases its hold.
+//
+// New fences, tickets and incarnations are above unix × 2^20, and new order ids are above unix.
+// So they differ from all that the lost cluster has given out, even if that cluster began with a
+// Recover, too. This assumes that the lost cluster's counters rose more slowly than these bounds.
+//
+// The parameter settle is how long the table grants nothing. Some holders may be missing from an
+// old table. This delay gives them time to learn that they have lost their locks, and to end.
 func (m *Machine) Recover(unix uint32, settle Millis) {
 	m.format = max(m.format, FormatPauses)
 	for _, c := range m.waiters(func(*claim) bool { return true }) {

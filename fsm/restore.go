@@ -198,8 +198,8 @@ func (r *reader) turns(m *Machine) {
 	}
 }
 
-// away reads the list of disconnected nodes. The list may be missing: then the snapshot ends
-// here, or the next part begins, whose first byte is zero.
+// away reads the list of disconnected nodes. The list is missing if the snapshot ends here, or if
+// the next byte is zero. A zero byte begins one of the later parts.
 func (r *reader) away(m *Machine) {
 	if r.err != nil || len(r.b) == 0 || r.b[0] == 0 {
 		return
@@ -224,8 +224,8 @@ func (r *reader) away(m *Machine) {
 }
 
 // add adds a claim to the table. It fails if the claim names no lock, or if another claim has
-// the same request. In the second case, the new claim has replaced the other one in the index,
-// and the check at the end of restore would not notice that.
+// the same request. The check at the end of restore cannot find the second error, because the new
+// claim replaces the other one in the index m.asks.
 func (r *reader) add(m *Machine, locks []string, ask Ask, add func()) {
 	if r.err == nil && len(locks) == 0 {
 		r.fail("a hold or a waiter without a lock")

@@ -10,7 +10,8 @@ const (
 	// MaxRuns is the number of runs that the table remembers for a lock.
 	MaxRuns = 10
 
-	maxHistories = 2048   // locks with runs, not counting the schedules
+	// The table remembers runs for at most this many locks.
+	maxHistories = 2048   // locks that were never requested with Once
 	maxSchedules = 16_384 // locks that were requested with Once
 )
 
@@ -20,8 +21,9 @@ type Moment struct {
 	Unix  Millis // on the leader's wall clock, since 1970; 0 if the entry had no such time
 }
 
-// Until returns the time from a to b, or 0 if b is not later. It returns the longer span of the
-// two clocks, because the table's clock loses time, and a wall clock may be set back.
+// Until returns the time from a to b, or 0 if b is not later. It measures on both clocks, and
+// returns the longer span. Either span may be too short: the table's clock loses time, and a wall
+// clock may be set back.
 func (a Moment) Until(b Moment) Millis {
 	span := b.Table - min(a.Table, b.Table)
 	if a.Unix != 0 && b.Unix > a.Unix {
@@ -30,7 +32,7 @@ func (a Moment) Until(b Moment) Millis {
 	return span
 }
 
-// ago returns the moment that was a span before the present entry.
+// ago returns the time of the present entry minus span, on both clocks.
 func (m *Machine) ago(span Millis) Moment {
 	return Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
 }
@@ -71,11 +73,12 @@ type Start struct {
 }
 
 // SureAfter is how long a hold with Once must have lasted before a [Renew] shows that its command
-// runs. Until then, the client may still undo the grant. Another request must then get the lock,
-// and not be skipped.
+// runs. Until then, the client may still undo the grant. If it does, another request must get the
+// lock, and not be skipped.
 const SureAfter = Millis(500)
 
-// confirm returns the start of a hold's run after a Renew.
+// confirm returns the Start that a hold has after a Renew. If the run has Once, and has lasted for
+// SureAfter, the result has Sure set. Otherwise the result is run itself.
 func (m *Machine) confirm(run *Start) *Start {
 	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < SureAfter {
 		return run
@@ -180,8 +183,8 @@ func (m *Machine) schedule(a Acquire) (refusal string) {
 	return ""
 }
 
-// ranFor reports whether a request with Once must be skipped, and returns the owner of the run
-// that is the reason. The request was made at the moment asked.
+// ranFor reports whether a request with Once must be skipped because of a run. If so, it also
+// returns the owner of that run. The parameter asked is the moment when the client began to ask.
 func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 	if a.Once == 0 {
 		return "", false
@@ -197,7 +200,9 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		run = h.good
 	}
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
-		return "", false // its own grant: the client still asks, so it never heard of that hold
+		// The run was an earlier grant to this same claimant. The client still asks, so it never
+		// heard of that grant.
+		return "", false
 	}
 	if run != nil && run.At.Until(asked) < a.Once {
 		return run.Owner, true
@@ -230,8 +235,9 @@ func (m *Machine) record(h *Hold, cause Cause, exit Exit) {
 	m.histories.trim()
 }
 
-// recordLate adds the exit status to a run whose hold has ended before the release came. The
-// node of a host often reports the end of a command sooner than the command's wrapper does.
+// recordLate adds the exit status to a run whose hold has ended before the release came. This
+// happens often: the host's node reports the end of the command's process before the command's
+// wrapper sends the release.
 func (m *Machine) recordLate(c Release) {
 	if _, known := c.Exit.Status(); !known {
 		return

@@ -21,11 +21,11 @@ var errNoServer = errors.New("no server is named")
 
 // RemoveServer records the removal of a server from the cluster. It is a command of the lock
 // table only because it must be replicated, and kept in snapshots. It also ends the orders
-// that need this server. Without Out, the removal is decided, and the next leader completes it
-// if necessary. With Out, the server is no longer in Raft's configuration.
+// that need this server. If Out is false, the removal is only decided, and the next leader
+// completes it if necessary. If Out is true, the server is no longer in Raft's configuration.
 type RemoveServer struct {
 	ID   string
-	Name string // for people to read, like Addr
+	Name string // Name and Addr are for people to read
 	Addr string
 	Out  bool
 }

@@ -50,9 +50,10 @@ type sessionCopy struct {
 	answers []answer
 }
 
-// Snapshot copies the lists of pages of the holds and of the waits, and the lists of
-// remembered answers, turns, orders and histories. This takes well under a millisecond for a million
-// holds. After a snapshot, the first change to a page copies that page.
+// Snapshot returns the table as it is now. It copies the lists of remembered answers, turns, orders
+// and histories. The holds and waits are in pages, and Snapshot copies only the pointers to these
+// pages. This takes well under a millisecond for a million holds. After a snapshot, the first
+// change to a page copies that page.
 func (m *Machine) Snapshot() *Snapshot {
 	s := &Snapshot{
 		now:         m.now,
@@ -118,7 +119,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //
 //	magic
 //	version: 3 from format 2 on; else 2 if a hold is suspended, or was resumed and not
-//	renewed since; else 1
+//	    renewed since; else 1
 //	uvarint format; only with version 3
 //	uvarint count, uvarint ids of revoked tokens, rising; only from format 3 on
 //	uvarints: floor and end of the settling after a Recover, or zeros; only from format 4 on
@@ -132,8 +133,8 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
 //	zero, zero, uvarint last order, uvarint count, the number of ended orders for each
-//	reason, uvarint count, open orders by id, uvarint count, closed orders by time;
-//	nothing if there never was an order
+//	    reason, uvarint count, open orders by id, uvarint count, closed orders by time;
+//	    nothing if there never was an order
 //	CRC-32C of all before it, 4 bytes, little-endian
 //
 // Encode stops at the first error that the function write returns, and returns this error.
@@ -301,7 +302,7 @@ func appendHold(b []byte, h *Hold) []byte {
 }
 
 // HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while
-// time passes and nodes join, and after [Machine.Recover].
+// time passes and nodes join, and after [Machine.Recover], unless a hold ends in these steps.
 func (s *Snapshot) HoldsDigest() uint64 {
 	var sum uint64 // a sum does not depend on the order of the holds
 	var b []byte

@@ -14,7 +14,7 @@ type Suspension struct {
 	Context string // where the job is; for people
 	// ContextID is the id of the context file that Context names. A job may have been saved to
 	// several files under one fence. If it were restarted from an older file, it would repeat
-	// work that it has already done.
+	// work that it has already done. So a Resume must name this id.
 	ContextID string
 	Job       Fence // the hold's fence when the job was saved; a restart of the job finds the hold by this fence
 	Ended     bool  // no process of the job runs any more, so it may be restarted elsewhere

@@ -40,7 +40,7 @@ func TestRestoredTableKeepsRevokedTokens(t *testing.T) {
 
 func TestRevokingLeavesEarlierSnapshotsUnchanged(t *testing.T) {
 	m := tableWithRevokedTokens(t)
-	m.revoked = slices.Grow(m.revoked, 8) // leaves room for a wrong insertion in place
+	m.revoked = slices.Grow(m.revoked, 8) // with spare capacity, a buggy insertion would change the shared list
 	s, want := m.Snapshot(), encode(t, m)
 	done := make(chan struct{})
 	go func() { // for the race detector
