@@ -20,7 +20,7 @@ type guard struct {
 	dir           string
 	requester     *packets
 	requesterGone bool    // the requester has ended or closed the connection
-	peer          process // the requester's
+	peer          process // the process of the requester
 	adopters      map[*packets]bool
 	timer         int // timerfd
 	order         *Order
@@ -469,8 +469,8 @@ func (g *guard) answer(p *packets, m message) {
 	}
 }
 
-// lockDir locks the directory of the journals. Other guards can neither open their targets nor
-// freeze before unlock.
+// lockDir locks the directory of the journals. Until the caller calls unlock, other guards can
+// neither open their targets nor freeze.
 func lockDir(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {

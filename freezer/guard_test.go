@@ -17,7 +17,8 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// killCount returns how often the tests kill requesters. They kill guards a fifth as often.
+// killCount returns how often the tests kill a requester. Tests that kill a guard do so a fifth
+// as often.
 func killCount(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv("FREEZER_TEST_KILLS")
@@ -64,7 +65,7 @@ func TestThawAfterRequesterKilled(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
 	delays := thawDelays{}
-	freezeTime := time.Duration(0) // how long a freeze takes now
+	freezeTime := time.Duration(0) // how long the last measured freeze took
 	for i := range killCount(t) {
 		r := startRole(t, fmt.Sprintf("requester %d 10m false", v.pid()))
 		began := time.Now()
@@ -117,7 +118,7 @@ func TestThawAfterGuardKilledWhileFreezing(t *testing.T) {
 	needIsolation(t)
 	v := startRole(t, "sleepers "+strconv.Itoa(processCount()/10))
 	halfway, freezeTime := 0, 20*time.Millisecond
-	// A fast guard may need many rounds until it is killed halfway.
+	// If the guard is fast, it may take many rounds until a kill comes in the middle of a freeze.
 	until := time.Now().Add(time.Minute)
 	for i := 0; i < killCount(t)/5 || halfway == 0 && time.Now().Before(until); i++ {
 		g := mustStart(t)
@@ -342,7 +343,7 @@ func TestDetachAndAdopt(t *testing.T) {
 	awaitThaw(t)
 }
 
-// The guard is killed, and Recover cannot thaw in its place, because it refuses the directory.
+// The guard is killed. Recover refuses the directory of the journals, so the targets stay frozen.
 // A program that has adopted the freeze must get an error when it asks for the thaw.
 func TestAdoptedFreezeThatStaysFrozenIsAnError(t *testing.T) {
 	needIsolation(t)
@@ -378,7 +379,7 @@ func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Without a channel for the answers, Freeze receives none.
+	// This Guard has no channel for answers, so Freeze never gets its answer.
 	g := &Guard{dir: Dir(), sock: sock, pidfd: pidfd, done: make(chan struct{})}
 	go g.listen()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -398,7 +399,7 @@ func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 			return false
 		}
 		defer other.Close()
-		_, err = other.State() // an error before everything is frozen
+		_, err = other.State() // State fails until everything is frozen
 		return err == nil
 	})
 	cancel()

@@ -15,8 +15,8 @@ import (
 // To add a new kind of target, add a Kind, a case in holdings, a kind of journal entry with
 // its case in undo, and a field in the Report. Some system calls may block for long, for
 // example when they wait for a disk. If such a call can be abandoned, freeze makes it in a
-// goroutine, and does not wait for the goroutine after ctx has ended. thaw must then also undo
-// what that goroutine does late.
+// goroutine, and does not wait for the goroutine after ctx has ended. The goroutine may then
+// make a change after freeze has returned, and thaw must undo that change too.
 type holding interface {
 	// open opens everything that the freeze and the thaw will need, and changes nothing. From
 	// then until release, no file on a disk may be opened: its file system may be frozen.
@@ -42,8 +42,8 @@ type holding interface {
 	// await.
 	await() string
 	// finish is called after the thaw. It closes what other programs may wait for, such as
-	// mount points. It returns a description of what another program had thawed before; empty
-	// if nothing.
+	// mount points. If another program had thawed a part before our thaw, finish returns a
+	// description of that part. Otherwise it returns "".
 	finish() string
 	// release closes what open has opened.
 	release()
@@ -54,11 +54,12 @@ type host struct {
 	dir       string
 	order     *Order
 	requester int
-	others    []record         // of other guards that hold a freeze now
-	named     map[int32]uint64 // start times of the processes that the order names, by pid; nil at first
+	others    []record         // the journals of living guards; ours too, if an earlier open has started it
+	named     map[int32]uint64 // start times of the processes that the order names, by pid; nil before the first open
 }
 
-// guards returns the other guards in our pid namespace, which must not be frozen.
+// guards returns the guards of h.others that have a pid in our namespace. These guards must not
+// be frozen.
 func (h *host) guards() (all []process) {
 	for i := range h.others {
 		if !h.others[i].unseen { // an unseen guard has no pid in our namespace

@@ -40,12 +40,13 @@ type hooks struct {
 
 const (
 	hooksSuffix = ".hooks"
-	maxHooks    = 100 // of a directory
+	maxHooks    = 100 // the largest number of hooks in the directory
 	// maxHookOutput is how many bytes of a hook's output are kept.
 	maxHookOutput = 4 << 10
 	// hookDelay is how long we wait for more output after a hook has ended.
 	hookDelay = time.Second
-	// hookPause is the time between two checks whether the killed processes have ended.
+	// hookPause is how long killRunningHook waits before it checks again whether the processes
+	// of the hook have ended.
 	hookPause = 10 * time.Millisecond
 )
 
@@ -59,8 +60,8 @@ func newHooks(c ExecutorConfig, state string) (*hooks, error) {
 		return nil, fmt.Errorf("%w: the timeout %v is negative", ErrHook, h.limit)
 	}
 	if signal.Ignored(syscall.SIGPIPE) {
-		// Hooks would ignore it too, and a program that writes to a closed pipe might never end.
-		// If we catch the signal instead, hooks start with its default action.
+		// If we kept ignoring SIGPIPE, hooks would ignore it too. A hook that writes to a closed
+		// pipe might then never end. So catch the signal: hooks then start with its default action.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	}
 	_, err = h.list()
@@ -101,11 +102,11 @@ func (h *hooks) list() (paths []string, err error) {
 const maxLinks = 40
 
 // checkTrusted refuses a path that a user other than root could have changed. It follows the
-// path as the kernel does, and checks each directory and each symbolic link on the way. Other
-// users may write to a directory on the way if it has the sticky bit (inode(7)), because that
-// bit protects the entries of root.
+// path as the kernel does, and checks each directory and each symbolic link on the way. There is
+// one exception: other users may write to a directory on the way if it has the sticky bit
+// (inode(7)). That bit keeps them from removing or renaming the entries that root owns.
 func checkTrusted(path string) error {
-	at, names, links := "/", strings.Split(path, "/"), 0 // at has no symbolic links
+	at, names, links := "/", strings.Split(path, "/"), 0 // the path in at never has a symbolic link
 	for len(names) > 0 {
 		next := filepath.Join(at, names[0])
 		names = names[1:]
@@ -156,14 +157,14 @@ type hookRun struct {
 // process group is 0 after that hook has ended.
 type hookRecord struct {
 	Boot    string   `json:"boot"`
-	Freeze  string   `json:"freeze"` // its ID, which is also the name of its journal
+	Freeze  string   `json:"freeze"` // the ID of the freeze, which is also the name of its journal
 	Order   uint64   `json:"order"`
 	Action  string   `json:"action"`
 	Targets []string `json:"targets"`
 }
 
-// freeze runs the hooks before a freeze. If any hook has begun, the caller must call thaw,
-// even after an error.
+// freeze runs the hooks before a freeze. If the returned hookRun is not nil, the caller must
+// call its method thaw, even after an error.
 func (h *hooks) freeze(ctx context.Context, id string, order uint64, action string, targets []Target) (*hookRun, error) {
 	select {
 	case h.turn <- struct{}{}:
@@ -268,8 +269,8 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 // mark is an environment variable of this run's hooks, and of all processes that they start.
 func (r *hookRun) mark() string { return "LOCKERD_HOOK_RUN=" + filepath.Base(r.path) }
 
-// noteGroup records the process group of the running hook, or 0 after its end. If this fails,
-// recover cannot kill a hook that continues after our death.
+// noteGroup records the process group of the running hook, or 0 after its end. If the write
+// fails and this process dies, recover cannot kill the processes that the hook has started.
 func (r *hookRun) noteGroup(group int) {
 	if _, err := fmt.Fprintf(r.file, "group %d\n", group); err != nil {
 		r.hooks.log("cannot record the process group of a hook", "order", r.rec.Order, "error", err)
@@ -316,8 +317,8 @@ func (r *hookRun) members() (pids []int, err error) {
 
 // recover finds the hooks that killed or closed executors had run with "freeze". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
-// thaw anything itself: the guards do that. recover stops waiting for the guards when the
-// context closing ends, which happens in Executor.Close.
+// thaw anything itself: the guards do that. The parameter closing is a context that
+// Executor.Close cancels. recover then stops waiting for the guards.
 func (h *hooks) recover(closing context.Context) {
 	for !h.recoverThawed() {
 		select {

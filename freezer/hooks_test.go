@@ -246,7 +246,7 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 }
 
 // If an executor is killed while a freeze hook runs, that hook is killed before the thaw hooks
-// are called. Otherwise it could stop a service after the thaw hook has started it again.
+// are called. Otherwise the freeze hook could stop a service that a thaw hook has restarted.
 func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)

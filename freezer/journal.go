@@ -19,17 +19,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A journal lists what a guard has frozen, so that another process can thaw it. Its guard
-// writes it to a directory in memory, and writes each line before it takes the step that the
-// line describes. The guard keeps a lock on the journal (flock(2)) as long as it lives. If
+// A journal lists what a guard has frozen, so that another process can thaw it. The journal is
+// a file in a directory in memory. The guard writes each line before taking the step that the
+// line describes. As long as the guard lives, it keeps a lock on the journal (flock(2)). If
 // another process gets the lock, the guard is dead, and that process must thaw. The first line
 // is the record, in JSON. Each other line has one of these forms. The text on the right says
 // how to thaw, or what the line means:
 //
-//	pid NUMBER START        SIGCONT to this process
-//	cgroup INODE "PATH"     0 to its cgroup.freeze
-//	fs DEVICE "TYPE SOURCE" "PATH"  FITHAW to the file system
-//	since NANOS             the freeze has begun, at this time since 1970
+//	pid NUMBER START        send SIGCONT to this process
+//	cgroup INODE "PATH"     write 0 to the cgroup.freeze of this cgroup
+//	fs DEVICE "TYPE SOURCE" "PATH"  thaw this file system (FITHAW)
+//	since NANOS             the freeze began at this time, counted from 1970
 //	until NANOS             the deadline has become this time on CLOCK_BOOTTIME, 0 for never
 //
 // The lines are undone from the last to the first. An incomplete last line is ignored: its
@@ -104,7 +104,7 @@ const (
 	journalSuffix  = ".journal"
 	socketSuffix   = ".sock"
 
-	maxJournal     = 64 << 20 // a million processes
+	maxJournal     = 64 << 20 // bytes: enough for a million processes
 	maxJournalLine = 256 << 10
 )
 
@@ -195,8 +195,8 @@ func marshalRecord(r *record) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// heldError returns the error for a second guard that is asked to freeze what the guard of
-// this record has frozen.
+// heldError returns the error with which a second guard refuses a target. r is the record of
+// the guard that has already frozen that target.
 func (r *record) heldError() error {
 	text := "without a deadline"
 	if r.Until > 0 {
@@ -274,8 +274,8 @@ func hasJournal(dir, id string) bool {
 }
 
 // openDir makes sure that the directory for journals exists, is ours alone, and is in memory.
-// On a disk, the guard could block on a file system that it has frozen itself, and nothing
-// would ever be thawed.
+// If the directory were on a disk, the guard could freeze that file system and then block on a
+// write to its own journal. Nothing would ever be thawed.
 func openDir(dir string) (_ string, err error) {
 	if !filepath.IsAbs(dir) {
 		return "", fmt.Errorf("%w: the directory for journals must be an absolute path, and is %q", ErrOrder, dir)
@@ -308,7 +308,7 @@ func openDir(dir string) (_ string, err error) {
 const dirVariable = "FREEZER_RUN"
 
 // Dir is the directory for journals. It is the environment's FREEZER_RUN if that is set.
-// Otherwise it is "freezer" in the first of /run and /dev/shm that is in memory.
+// Otherwise it is /run/freezer, or /dev/shm/freezer if /dev/shm is in memory and /run is not.
 func Dir() string {
 	if dir := os.Getenv(dirVariable); dir != "" {
 		return dir

@@ -95,7 +95,7 @@ func TestSilentRequesterLosesItsLease(t *testing.T) {
 	const lease = time.Minute
 	for _, c := range []struct {
 		name          string
-		silent, until time.Duration // since the last renewal, and to the deadline (0 for none)
+		silent, until time.Duration // silent: time since the last renewal; until: time to the deadline, 0 for none
 		before        []event
 		want          error
 		armed         time.Duration // the longest time that the timer may have left

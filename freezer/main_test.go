@@ -22,9 +22,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Most tests here freeze every process that they see. So the test program runs them in a new
-// pid namespace, where it starts itself again. If the first program ends, the kernel kills the
-// init of that namespace, and with it all processes of the tests.
+// Most tests here freeze every process that they see. So the test program starts itself again
+// in a new pid namespace, and runs the tests there. If the original process ends, the kernel
+// kills the init of that namespace, and with it all processes of the tests.
 const (
 	stageVariable = "FREEZER_TEST_STAGE" // the word init or inside, and the inode number of the outer pid namespace
 	roleVariable  = "FREEZER_TEST_ROLE"  // a key of roles, and its arguments
@@ -60,8 +60,8 @@ func TestMain(m *testing.M) {
 	os.Exit(enterNamespace())
 }
 
-// isolated is true in the pid namespace of the tests, where tests have started every process
-// but init.
+// isolated is true in the pid namespace of the tests. Every process there, except init, belongs
+// to the tests.
 var isolated bool
 
 func enterNamespace() int {
@@ -79,7 +79,7 @@ func enterNamespace() int {
 		Pdeathsig:  syscall.SIGKILL,
 	}
 	err = cmd.Start()
-	_ = rescue.Close() // the rescuer acts when all copies are closed
+	_ = rescue.Close() // the rescuer does its final thaw when all copies of this socket are closed
 	if err == nil {
 		err = cmd.Wait()
 	}
@@ -291,9 +291,10 @@ func startRole(tb testing.TB, role string) *roleProcess {
 
 // startFamily starts a role whose children fork too, and waits until it has the given number
 // of processes. No other process may run meanwhile, because startFamily counts all running
-// processes. If some are still missing after 15 seconds, it starts the role again: a forked
-// child has only the thread that forked, so it hangs if it needs a lock that another thread
-// held (fork(2)). The race detector has such locks.
+// processes. If some are still missing after 15 seconds, startFamily starts the role again,
+// because a forked child can hang. The child has only the thread that forked (fork(2)). So a
+// lock that another thread held at the fork is never released in the child. The race detector
+// has such locks.
 func startFamily(tb testing.TB, role string, processes int) *roleProcess {
 	tb.Helper()
 	for range 5 {

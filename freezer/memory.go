@@ -31,8 +31,8 @@ func protectGuard() (warnings []string, err error) {
 	warn("the kernel may kill the guard when memory runs out", os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0))
 	warn("the guard may have to wait for a processor", raisePriority())
 	warn("the guard can freeze only a limited number of processes", raiseFileLimit())
-	// Most mapped memory is never used. Without MCL_ONFAULT, the reserves of Go's runtime
-	// would take 40 MB.
+	// MCL_ONFAULT locks a page only when it is first used. Most mapped memory is never used.
+	// Without this flag, the memory that Go's runtime has reserved would take 40 MB.
 	warn("the guard's memory can be swapped out", unix.Mlockall(unix.MCL_CURRENT|unix.MCL_FUTURE|unix.MCL_ONFAULT))
 	if err := loadProgram(); err != nil {
 		return nil, err

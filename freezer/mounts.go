@@ -17,8 +17,8 @@ import (
 // mount is a line of proc_pid_mountinfo(5).
 type mount struct {
 	id int
-	// dev is the device number of the file system, the same for all its mounts. The number
-	// from stat(2) differs for each btrfs subvolume.
+	// dev is the device number of the file system, the same for all its mounts. It is not
+	// always the number from stat(2), which differs for each btrfs subvolume.
 	dev           uint64
 	root, point   string // root is the directory in the file system that is mounted at point
 	fstype        string
@@ -186,7 +186,7 @@ func protectMount(set map[uint64]string, mounts []mount, m *mount, fd int, why s
 	dev := m.dev
 	var st unix.Stat_t
 	if unix.Major(dev) == 0 && unix.Stat(m.source, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK {
-		dev = st.Rdev // a btrfs has major number 0, not its device's number
+		dev = st.Rdev // for a btrfs, m.dev has major number 0 and is not the number of the block device
 	}
 	image, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/backing_file", unix.Major(dev), unix.Minor(dev)))
 	if inside := strings.TrimSuffix(string(image), "\n"); err == nil && filepath.IsAbs(inside) {
@@ -196,10 +196,12 @@ func protectMount(set map[uint64]string, mounts []mount, m *mount, fd int, why s
 }
 
 // protectUpper adds the file system that an overlay writes to. The overlay only reads its
-// lower file systems, and reading still works while they are frozen. The name of the upper
-// directory may belong to another mount namespace, or be relative to an unknown directory. But
-// statfs(2) shows an overlay with the size of its upper file system. So if the name does not
-// help, protectUpper adds every file system of that size.
+// lower file systems, and reading still works while they are frozen.
+//
+// The option upperdir has the path of the upper directory. That path may be useless here: it may
+// belong to another mount namespace, or be relative to an unknown directory. But for an overlay,
+// statfs(2) reports the size of the upper file system. So if the path does not lead to a file
+// system of that size, protectUpper adds every file system of that size.
 func protectUpper(set map[uint64]string, mounts []mount, m *mount, fd int, why string, depth int) error {
 	upper := ""
 	for o := range strings.SplitSeq(m.super, ",") {

@@ -14,10 +14,10 @@ import (
 )
 
 // Guards in other pid namespaces, for example in containers, may keep their journals in the
-// same directory as ours. They die with their namespace. The lock on a journal shows that its
-// guard is alive, because the kernel drops the lock when the guard dies, in any namespace. The
-// lock also identifies the guard: /proc/locks (proc_locks(5)) lists the pid that the guard has
-// in our namespace.
+// same directory as ours. Such a guard dies with its namespace. The lock on a journal shows that
+// its guard is alive, because the kernel drops the lock when the guard dies, in any namespace.
+// The lock also identifies the guard: /proc/locks (proc_locks(5)) lists the pid that the guard
+// has in our namespace.
 
 // foreign reports whether the pids in a journal belong to another pid namespace.
 func (r *record) foreign() bool { return r.PIDNS != pidNamespace() }

@@ -18,8 +18,8 @@ import (
 )
 
 // playContainer is the init of a pid namespace, as in a container. It makes a detached freeze
-// of a file system. When it ends, the namespace ends, and with it the guard. Arguments: the
-// mount, the timeout and the directory for journals.
+// of a file system. When this process ends, the namespace ends, and with it the guard.
+// Arguments: the mount, the timeout and the directory for journals.
 func playContainer(args []string) {
 	timeout, err := time.ParseDuration(args[1])
 	if err == nil {

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that has to thaw must not block when it writes to its log. So the log must not be
-// on a frozen file system, and the processes that read the log must not be stopped.
+// A process that is responsible for a thaw must not block when it writes to its log. So the log
+// must not be on a frozen file system, and the processes that read the log must not be stopped.
 
 // openForWriting lists regular files that this process has open for writing, one for each file
 // system.
@@ -87,7 +87,7 @@ func socketPeer(inode uint32) (uint32, error) {
 		return 0, err
 	}
 	buf := make([]byte, 4096)
-	n, _, err := unix.Recvfrom(fd, buf, 0) // the kernel has answered before Sendto returned
+	n, _, err := unix.Recvfrom(fd, buf, 0) // this does not block: the kernel has answered during Sendto
 	if err != nil {
 		return 0, err
 	}

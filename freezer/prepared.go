@@ -14,7 +14,7 @@ const (
 	CauseDeadline = "deadline" // the timeout has passed
 	CauseQuorum   = "quorum"   // the lease has run out: the requester was disconnected and could not renew it
 	CauseGuard    = "guard"    // the guard was killed, or received SIGTERM
-	CauseLocal    = "local"    // another program on this host has thawed all or a part, for example thawfs
+	CauseLocal    = "local"    // another program on this host, such as thawfs, has thawed all or a part
 	CauseFailed   = "failed"   // Freeze has failed, or the guard could not thaw
 )
 
@@ -33,9 +33,9 @@ type Prepared struct {
 	cause string // of the thaw
 }
 
-// Freeze carries out the freeze. text says briefly what is frozen, and which processes did not
-// stop. After an error nothing is frozen, unless the error is also [ErrNotThawed]. The errors are
-// those of [Guard.Freeze].
+// Freeze carries out the freeze. The returned text says briefly what is frozen, and which
+// processes did not stop. After an error nothing is frozen, unless the error is also
+// [ErrNotThawed]. The errors are those of [Guard.Freeze].
 func (p *Prepared) Freeze(ctx context.Context) (text string, err error) {
 	r, err := p.guard.Freeze(ctx, p.order)
 	if err != nil {
@@ -55,7 +55,8 @@ func (p *Prepared) Renew() { p.guard.Renew() }
 // Thaw thaws, and waits for it. An error means that something may still be frozen: the guard
 // could not thaw it ([ErrNotThawed]), or the guard was killed and recovery has failed so far
 // ([ErrGuardLost]). The Executor keeps trying until Done is closed. After that, the only
-// possible error is ErrNotThawed. A killed guard is no error once everything is thawed.
+// possible error is ErrNotThawed. Once everything is thawed, Thaw returns nil, even if the
+// guard was killed.
 func (p *Prepared) Thaw() error { return p.thaw(thawPatience) }
 
 func (p *Prepared) thaw(patience time.Duration) error {
@@ -103,7 +104,7 @@ func (p *Prepared) Cause() string {
 }
 
 // awaitEnd waits for the thaw, and runs the hooks after it. If something is still frozen when
-// the Executor is closed, it leaves the hooks to the next Executor.
+// the Executor is closed, awaitEnd leaves the hooks to the next Executor.
 func (p *Prepared) awaitEnd() {
 	select {
 	case <-p.guard.Done():
@@ -154,7 +155,8 @@ func (p *Prepared) String() string {
 
 // thawFromJournal thaws what the guard's journal lists. It tries again until the journal is
 // removed, or until the Executor is closed. It reports whether everything of this order is thawed.
-// It does not wait for other journals: their failure must not keep this order's applications paused.
+// It does not wait for the journals of other freezes. If it did, a failure to thaw one of those
+// would delay this order's "thaw" hooks, and its applications would stay paused.
 func (p *Prepared) thawFromJournal() (thawed bool) {
 	x := p.executor
 	for {

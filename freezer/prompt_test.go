@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Limits for thaws with the same cause. At least half of them must take at most medianLimit.
-// The others may take up to longestLimit, since the machine itself may hang for a while.
+// These limits apply to each group of thaws with the same cause. At least half of the thaws must
+// end within medianLimit. The others may take up to longestLimit, since the machine itself may
+// hang for a while.
 const (
 	medianLimit  = time.Second
 	longestLimit = 10 * time.Second
@@ -16,15 +17,15 @@ const (
 // thawDelays are the times that thaws have taken, by the cause of the thaw.
 type thawDelays map[string][]time.Duration
 
-// measure is called right after the cause of a thaw. It waits until a condition holds, and
-// records under the cause how long that took, minus the stalls of the machine.
+// measure is called right after the event that causes a thaw. It waits until a condition holds,
+// and appends the length of the wait to p[cause]. Time in which the machine hung does not count.
 func (p thawDelays) measure(tb testing.TB, cause, what string, is func() bool) {
 	tb.Helper()
 	p.measureFrom(tb, cause, what, time.Now(), measureStalls(), is)
 }
 
-// measureFrom is like measure, but the cause may have happened earlier: the parameter began is
-// its time. The parameter stalled is the result of measureStalls, called at that time.
+// measureFrom is like measure, but the event may have happened earlier. Pass the time of the
+// event as began. Call measureStalls at that time, and pass its result as stalled.
 func (p thawDelays) measureFrom(tb testing.TB, cause, what string, began time.Time, stalled func() time.Duration, is func() bool) {
 	tb.Helper()
 	await(tb, what, is)

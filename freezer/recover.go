@@ -99,7 +99,7 @@ func recoverOne(path string) (*Recovered, error) {
 		}
 		if time.Now().After(until) {
 			// A guard in another pid namespace may be of an older version, without the lock
-			// that hasLiveGuard checks.
+			// that hasLiveGuard checks. Such a guard may be alive, so leave its journal alone.
 			if rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal)); err == nil && rec.foreign() {
 				return nil, nil
 			}
@@ -150,12 +150,12 @@ func hasLiveGuard(f *os.File) bool {
 	if err != nil || rec.Boot != bootID() || rec.foreign() {
 		return false
 	}
-	return checkProc() != nil || rec.Guard.alive() // a guard of an older version takes no such lock
+	return checkProc() != nil || rec.Guard.alive() // a guard of an older version may be alive without the lock
 }
 
-// undo undoes the entries of a journal in reverse order. The result left has the entries that
-// are still to be undone. Some could not be undone: their errors are in failed. The others are
-// processes of another pid namespace, which are no error.
+// undo undoes the entries of a journal in reverse order. It returns the entries that remain. An
+// entry remains if it could not be undone: the returned error then includes the reason. An entry
+// also remains if its process is in another pid namespace, but that is not an error.
 func undo(rec *record, r *Recovered) (left []entry, failed error) {
 	if err := checkProc(); err != nil {
 		return rec.entries, err

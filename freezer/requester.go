@@ -21,7 +21,7 @@ type Guard struct {
 	dir         string
 	sock        *packets
 	pidfdMu     sync.Mutex  // protects pidfd
-	pidfd       int         // of the guard; -1 after it is closed, and for a guard in a pid namespace that we cannot see
+	pidfd       int         // of the guard; -1 if the pidfd is closed, or if the guard has no pid in our namespace
 	id          string      // of the freeze, known after Prepare
 	staysFrozen atomic.Bool // the freeze continues when we close the socket
 	closed      atomic.Bool
@@ -31,7 +31,7 @@ type Guard struct {
 	err         error // set before done is closed
 }
 
-// newGuard takes over a connection to a guard. id is that of the freeze, or "" if Prepare will
+// newGuard takes over a connection to a guard. id is the ID of the freeze, or "" if Prepare will
 // set it.
 func newGuard(dir, id string, sock *packets, pidfd int) *Guard {
 	// The channel has room for a few answers that no caller waits for any more.
@@ -58,8 +58,8 @@ func (g *Guard) wake() {
 	}
 }
 
-// awaitEnd waits until the guard reports the thaw or ends. Meanwhile it continues the guard if
-// a signal stops it.
+// awaitEnd waits until the guard reports the thaw or ends. If a signal stops the guard
+// meanwhile, awaitEnd sends it SIGCONT.
 func (g *Guard) awaitEnd(patience time.Duration) error {
 	g.wake()
 	tick := time.NewTicker(wakePause)
@@ -237,7 +237,9 @@ func (r *record) state() State {
 			s.Overdue = late
 		}
 	}
-	s.Detached = r.Detach // used for a requester in another pid namespace, because we cannot check whether it has ended
+	// A freeze is detached if its requester has ended. We cannot check that for a requester in
+	// another pid namespace, so then we use the order's Detach instead.
+	s.Detached = r.Detach
 	if !r.foreign() && checkProc() == nil {
 		s.Detached = !r.Requester.alive()
 	}
@@ -400,8 +402,8 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 		return *m.Report, nil
 	}
 	if o.Detach && !g.staysFrozen.Load() {
-		// The guard may have frozen just before the context ended. It would then keep the
-		// detached freeze after Close.
+		// The guard may have frozen just before the context ended. Without this message, it
+		// would then keep the detached freeze after Close.
 		_ = g.sock.trySend(message{Op: opThaw})
 	}
 	g.Close()

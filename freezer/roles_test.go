@@ -21,10 +21,10 @@ import (
 // roles are the programs that tests start and freeze, by name.
 //
 // Where a role needs many processes, it forks without exec. The child has none of the other
-// threads of the Go runtime, so it must only make system calls. Even the check of the stack at
-// the beginning of a function can hang: if the scheduler wanted the processor back at the time
-// of the fork, that check calls the scheduler, which never returns. So functions that run for
-// long in a child are nosplit.
+// threads of the Go runtime, so it must only make system calls. Even the stack check at the
+// start of a function can hang. If the scheduler had asked to preempt the goroutine at the time
+// of the fork, the check calls the scheduler, and in the child that call never returns. So
+// functions that run for long in a child are nosplit, which leaves out the check.
 var roles = map[string]func([]string){
 	"sleepers":   playSleepers,
 	"forkbomb":   playForkBomb,
@@ -146,9 +146,9 @@ func playForkChain([]string) {
 	os.Exit(0)
 }
 
-// forkAndExit counts without package atomic, which is safe: only one process counts at a time.
-// Under the race detector, an atomic operation could wait for a lock that another thread held
-// at the fork.
+// forkAndExit avoids package atomic. Under the race detector, an atomic operation could wait for
+// a lock that another thread held at the fork. A plain increment is safe here, because only one
+// process counts at a time.
 //
 //go:norace
 //go:nosplit

@@ -18,7 +18,7 @@ type scope struct {
 	roots    []int32 // the roots of trees
 	sessions []int32
 	listed   []int32          // processes that the order lists by pid
-	named    map[int32]uint64 // the processes in the fields listed and roots: pid to start time
+	named    map[int32]uint64 // the processes in s.listed and s.roots: pid to start time
 	excluded map[int32]uint64 // processes that must not be stopped: pid to start time
 }
 
@@ -113,8 +113,9 @@ func (s *scope) sessionExists(sid int) bool {
 func (s *scope) isListed(pid int32) bool { return slices.Contains(s.listed, pid) }
 
 // keepsOrphans reports whether a child still belongs to the target when its parent has ended.
-// That is true if the target is the machine or a session. If a parent has ended during a pass
-// over the process table, only another pass can find such a child.
+// That is true if the target is the machine or a session. For these targets, a pass over the
+// process table may miss the children of a process that ends during the pass. Only another pass
+// can find them.
 func (s *scope) keepsOrphans() bool { return s.machine || len(s.sessions) > 0 }
 
 // tableEntry is a process that a pass over the process table has found.

@@ -35,7 +35,7 @@ func protectServers(set map[uint64]string, mounts []mount) error {
 
 // protectFiles adds the file systems of the files that a process may write to. It only looks
 // at the descriptors and does not open the files for reading. So a frozen file system, or one
-// that does not answer, cannot block it.
+// that does not answer, cannot block protectFiles.
 func protectFiles(set map[uint64]string, mounts []mount, pid int32) error {
 	dir := "/proc/" + strconv.Itoa(int(pid))
 	theirs, err := mountsOf(dir) // it may be in another mount namespace
