@@ -211,7 +211,7 @@ func TestFailedStartIsExplainedInOneLine(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			node := exec.CommandContext(ctx, lockerd, c.args...)
-			// In a container, the default of --pidstat-port adds a warning.
+			// Turn pidstat off. Otherwise a node in a container prints a warning as a second line.
 			node.Env = append(environment(a, filepath.Join(t.TempDir(), "data")), "LOCKERD_PIDSTAT_PORT=off")
 			var out, errs bytes.Buffer
 			node.Stdout, node.Stderr = &out, &errs

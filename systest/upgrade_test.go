@@ -21,7 +21,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// released is the first commit with which all later ones are compatible: they work with its
+// released is the oldest commit that we stay compatible with. All later commits work with its
 // programs and its data.
 const released = "6821563"
 
@@ -203,11 +203,13 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 }
 
 // TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly upgrades a released cluster that has a suspended
-// job and a frozen process. The cluster gets its first key in the same round.
+// job and a frozen process. The cluster has no key at first. Each node gets one with its upgrade.
 func TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly(t *testing.T) {
 	needCRIU(t)
 	if os.Getenv(insideEnv) == "" {
-		releasedPrograms(t) // the run inside finds them beside today's programs
+		// Build the released programs now. The test runs again inside new namespaces, and then
+		// finds them beside today's programs.
+		releasedPrograms(t)
 	}
 	if !inside(t, syscall.CLONE_NEWPID|syscall.CLONE_NEWNS|syscall.CLONE_NEWNET|syscall.CLONE_NEWUTS) {
 		return
@@ -225,7 +227,7 @@ func TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly(t *testing.T) {
 	victim := sleeper(t, agent).Process.Pid
 
 	// agree waits until the table and the kernel say the same about the freeze. An election may
-	// end it early, but the process must never stay frozen without an order.
+	// end the freeze early, but the process must never stay frozen without an order.
 	agree := func(n *farm.Node) (frozen bool) {
 		await(t, time.Minute, "the table and the kernel to agree", func() error {
 			var list api.OrderList

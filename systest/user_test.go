@@ -113,8 +113,8 @@ func matches(text, pattern string) error {
 	return nil
 }
 
-// hold runs lockersh with these options, and returns when it has the lock. The function end ends
-// the command, and waits for lockersh.
+// hold runs lockersh with these options, and returns when lockersh has the lock. The returned
+// function ends the command, and waits for lockersh.
 func (u *user) hold(at *farm.Node, options string) (s *shellRun, end func()) {
 	u.t.Helper()
 	s = u.prepare(at, "exec lockersh "+options+` -- sh -c 'echo held; exec cat'`)

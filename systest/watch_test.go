@@ -24,7 +24,8 @@ import (
 
 const (
 	// mostWatched is the number of processes to watch. filesFor is the number of open files
-	// that the node needs for them, since it keeps a quarter for other uses.
+	// that the node must be allowed: one for each process, and a third more, because the node
+	// keeps a quarter of its limit for other uses.
 	mostWatched = 10_000
 	filesFor    = mostWatched/3*4 + 100
 
@@ -180,8 +181,8 @@ func pidfds(t *testing.T, node *farm.Node) int {
 	must(t, err)
 	n := 0
 	for _, e := range list {
-		// A pidfd is an anonymous inode. Since Linux 6.9 it is a file of its own file system,
-		// pidfs.
+		// Before Linux 6.9, a pidfd is an anonymous inode. Since 6.9, it is a file in the file
+		// system pidfs.
 		if to, err := os.Readlink(dir + e.Name()); err == nil && (strings.Contains(to, "[pidfd]") || strings.HasPrefix(to, "pidfd:")) {
 			n++
 		}

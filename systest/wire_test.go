@@ -118,7 +118,7 @@ func (w *wire) status(within time.Duration) (b block, err error) {
 	}
 }
 
-// waiting reads the message that a LOCK was queued. The result place is 0 for an old client.
+// waiting reads the message that a LOCK was queued. If proto is below 2, place is 0.
 func (w *wire) waiting(proto int, within time.Duration) (owner string, place int, err error) {
 	n := 1
 	if proto >= 2 {

@@ -29,9 +29,9 @@ const (
 	// heard from that node. The additional 6 s are a margin for a busy machine.
 	PlaceKept = ServerSilence + returnTime + 6*time.Second
 
-	// ClientSilence is how long a server keeps the connection of a silent client. When the
-	// connection ends, a client of IPC::Locker runs its command without the lock. So this time
-	// is much longer than a usual network failure.
+	// ClientSilence is how long a server keeps the connection of a silent client. If a client
+	// of IPC::Locker loses its connection while it waits, it runs its command without the lock.
+	// So this time is much longer than a usual network failure.
 	ClientSilence = 2 * PlaceKept
 )
 
@@ -52,8 +52,8 @@ func keepAlive(idle, limit time.Duration) net.KeepAliveConfig {
 // connections that are not TCP, SetSilence does nothing.
 //
 // TCP_USER_TIMEOUT and keepalive have to be set together: TCP_USER_TIMEOUT overrides the number
-// of keepalive probes (tcp(7)). If it is shorter than the idle time, the first probe that is
-// lost ends the connection (tcp_keepalive_timer in the kernel's net/ipv4/tcp_timer.c).
+// of keepalive probes (tcp(7)). If TCP_USER_TIMEOUT is shorter than the idle time, the first
+// lost probe ends the connection (tcp_keepalive_timer in the kernel's net/ipv4/tcp_timer.c).
 func SetSilence(c net.Conn, idle, limit time.Duration) error {
 	tcp, ok := Find[*net.TCPConn](c)
 	if !ok {
@@ -69,8 +69,9 @@ func SetSilence(c net.Conn, idle, limit time.Duration) error {
 	return setUserTimeout(rc, limit)
 }
 
-// Find returns the outermost layer of a connection that has the type T. A layer, such as TLS or
-// a stream, returns the next one from its method NetConn.
+// Find returns the outermost layer of c that has the type T. A layer is a connection, such as
+// TLS or a stream, that may wrap another one. Find calls a layer's method NetConn to get the
+// layer below it.
 func Find[T any](c net.Conn) (layer T, ok bool) {
 	for {
 		if layer, ok = c.(T); ok {

@@ -42,11 +42,12 @@
 //
 // TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered
 // with "superseded" if one of these has arrived before it: a LOCK of the same request with a
-// higher turn, or an UNLOCK that names this request and no fence. This is so even if the hold
-// of the LOCK with the higher turn has ended meanwhile. The cluster remembers turns for an
-// hour, and only for the latest 16,384 requests that were sent more than once, or named by an
-// UNLOCK without a fence. A client that numbers its turns must use a new request id for its
-// next lock. With the old id, the new LOCK could be answered with "superseded".
+// higher turn, or an UNLOCK that names this request and no fence. This is so even if the higher
+// turn got a hold that has ended meanwhile. The cluster remembers the turn of a request only if
+// the request was sent more than once, or if an UNLOCK without a fence named it. The cluster
+// keeps each such turn for an hour, and keeps at most the latest 16,384. A client that numbers
+// its turns must use a new request id for its next lock. With the old id, the new LOCK could be
+// answered with "superseded".
 //
 // CANCEL is the one verb that is read while a LOCK waits. Its answer is a status block with
 // the error cancelled. This block is also the answer to the LOCK that CANCEL ends. If the LOCK
@@ -55,8 +56,8 @@
 //
 // ANCHOR is sent on a connection of its own. The connection becomes an anchor of the hold with
 // this fence. The settings pid, hostname, start and boot name the process of the hold, as in
-// its LOCK. If the hold has autounlock, it then lasts until its process has ended and no
-// process has an anchor of the hold open any more. Descendants inherit the connection, so the
+// its LOCK. A hold with autounlock then lasts as long as its process runs, or any process has
+// an anchor of the hold open. Descendants of the process inherit the connection, so the
 // lock lasts until the last of them has ended. After the answer, neither side sends anything.
 // The server closes the connection when the hold has ended, or when the server stops. If the
 // process runs on another host, the node cannot watch it, and answers with the error
@@ -64,9 +65,9 @@
 //
 // With "streams", one connection carries the requests of many clients. The server answers the next
 // VERSION with the line "streams" only. From then on, both sides send frames with the number of
-// a stream: see package internal/streams. Each stream is a connection of its own for all verbs
-// but ANCHOR, and begins like a new one. A server that does not know "streams" answers VERSION
-// as usual, and the connection stays an ordinary one.
+// a stream: see package internal/streams. Each stream acts like a new connection, except that
+// it cannot be used for ANCHOR. A server that does not know "streams" answers VERSION as usual,
+// and the connection stays an ordinary one.
 //
 // In proto 2, a status block has the names of all locks, and then "fence N". An error line has
 // a text after its error word. If the waiter's place in the queue is known, "place N" follows
@@ -82,7 +83,7 @@
 //
 // # Bounds and faults
 //
-// Both readers:
+// [Reader] follows all of these rules. [ReplyReader] follows those that apply to replies.
 //
 //   - Input is bounded: [MaxLine], [MaxPending], [MaxReplyLine], [MaxNames], [MaxName]. Input
 //     beyond one of the first three limits ends the connection. If a request exceeds

@@ -25,10 +25,13 @@ const (
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
-	Record bool          // the cluster remembers the hold as a run
-	Once   time.Duration // skip the LOCK if a run with Once began within this time before the request, or begins after it
-	Retry  bool          // with Once: only a run that has succeeded counts
-	Age    time.Duration // with Once: how long ago the client began to ask
+	Record bool // the cluster remembers the hold as a run
+
+	// Once, if not 0, makes the cluster skip the LOCK when there is a recent run with Once. A run
+	// is recent if it began within this time before the request, or if it begins after the request.
+	Once  time.Duration
+	Retry bool          // with Once: only a run that has succeeded counts
+	Age   time.Duration // with Once: how long ago the client began to ask
 
 	Inside     []Outer // the holds under which the client runs
 	NoDeadlock bool    // fail if waiting would cause a deadlock

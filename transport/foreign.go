@@ -6,8 +6,8 @@ import (
 )
 
 // Foreign is the error of a [Reader] whose client uses another protocol. A web page can make a
-// browser send requests to any port, and can choose the lines in the body. So after the first
-// line of another protocol, the Reader accepts nothing more.
+// browser send requests to any port, and can put lines of our protocol into their body. So after
+// the first line of another protocol, the Reader accepts nothing more.
 type Foreign struct {
 	Protocol string // HTTP/1.1, RTSP/1.0, SIP/2.0, TLS, or "" for binary data of any kind
 }
@@ -60,7 +60,7 @@ func foreignLine(line []byte) *Foreign {
 	n := len(line)
 	key, rest := word(line)
 	if bytes.EqualFold(key, []byte("get")) || n >= 5 && bytes.EqualFold(line[:5], []byte("host:")) {
-		return &Foreign{Protocol: "HTTP/1.1"} // GET alone is HTTP/0.9
+		return &Foreign{Protocol: "HTTP/1.1"} // in HTTP/0.9, a GET line has no version
 	}
 	if n < 4 || line[n-2] != '.' || line[n-4] != '/' {
 		return nil

@@ -19,7 +19,7 @@ type Status struct {
 
 // Append writes the block for a client. The parameter proto is the version of the protocol
 // that the client speaks. An IPC::Locker client gets only one lock name, because it reads no
-// more. Of an error, it gets only the error word.
+// more. It also gets only the word of an error, without the text.
 func (s Status) Append(dst []byte, proto int) []byte {
 	if s.Obtained {
 		dst = append(dst, "print_obtained\n"...)

@@ -289,7 +289,8 @@ func (r *Reader) request(verb Verb) Request {
 }
 
 // errNoUser is the answer to a LOCK without an owner. IPC::Locker treats all clients without a
-// user as one owner, so several of them can get the lock at the same time.
+// user as one owner, so several of them can get the lock at the same time. To prevent that, we
+// refuse such a LOCK.
 var errNoUser = Faultf(WordNoUser, "LOCK needs a line \"user NAME\" that names the lock's owner")
 
 func (r *Reader) fault(of []int) *Fault {

@@ -22,8 +22,8 @@ func Printable(s string) string {
 // maxExcerpt is the number of bytes that [Excerpt] shows of a text.
 const maxExcerpt = 100
 
-// Excerpt is like [Printable], for logs and errors. Of a long text it returns only the
-// beginning and the length.
+// Excerpt is like [Printable], for logs and errors. If the text is long, Excerpt returns only
+// its beginning and its length.
 func Excerpt(s string) string {
 	if len(s) <= maxExcerpt {
 		return Printable(s)

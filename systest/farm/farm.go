@@ -19,9 +19,9 @@ type Options struct {
 	// Hosts gives each node a network namespace. The program itself must run in a new network
 	// namespace of its own, in which no interface is up but loopback.
 	Hosts bool
-	// Named gives each node a host name of its own, although all share a kernel. Only the node
-	// with the host name of a process then watches that process. This needs root: see
-	// [CanName]. Hosts implies it.
+	// Named gives each node a host name of its own, although all share a kernel. A process is
+	// then watched only by the node that has the same host name. Named needs root: see
+	// [CanName]. Hosts implies Named.
 	Named bool
 	Args  []string // further arguments of every node
 	// Key is the path of a key file for all nodes. If it is empty, they have no key. If

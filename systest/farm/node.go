@@ -82,7 +82,8 @@ func (n *Node) Start() error {
 }
 
 // Within calls f on the node's host: in its network and under its name. Processes that f starts
-// run there too. This applies only to the calling goroutine, so f must do its work itself.
+// run there too. Only the calling goroutine moves to that host, so f must not pass its work to
+// other goroutines.
 func (n *Node) Within(f func() error) error {
 	if !n.named {
 		return f()

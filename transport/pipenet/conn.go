@@ -33,7 +33,7 @@ type Conn struct {
 
 	in     bytes.Buffer // arrived, not read yet
 	held   bytes.Buffer // sent while the link was cut
-	eof    bool         // the peer has closed the connection; in has the remaining bytes
+	eof    bool         // the peer has closed the connection; Read returns the unread bytes, then io.EOF
 	rerr   error        // the error that Read returns
 	werr   error        // the error that Write returns
 	closed bool

@@ -30,8 +30,8 @@ const Window = 64 << 10
 // backlog is how many connections a listener queues. When the queue is full, a dial waits.
 const backlog = 128
 
-// Net is the network. An address can be any string. It stands for a host, and the methods that
-// cause faults take it too.
+// Net is the network. An address can be any string, and stands for a whole host. The methods
+// that cause faults name hosts by the same addresses.
 type Net struct {
 	// UserTimeout is how long a connection can stay cut before it breaks at both ends. 0 means
 	// never.
@@ -116,8 +116,8 @@ func (n *Net) Dial(ctx context.Context, from, addr string) (net.Conn, error) {
 	}
 }
 
-// Dialer returns a function that dials from one host. Pass this function to code that accepts
-// its own function for dialling.
+// Dialer returns a function that dials from one host. It is for code that lets its caller
+// supply the dial function.
 func (n *Net) Dialer(from string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) { return n.Dial(ctx, from, addr) }
 }
