@@ -10,14 +10,15 @@ import (
 )
 
 // A birth is a text that distinguishes a process from others with the same pid. Servers send it
-// to clients. It has the start time in clock ticks, and a hash of the boot id, the pid
-// namespace and the time namespace. The ticks and the pid are valid only within these three.
+// to clients. A birth has two parts: the start time in clock ticks, and a hash. The hash covers
+// the boot id, the pid namespace and the time namespace, because a start time and a pid are
+// valid only within one boot and these namespaces.
 //
 //	1195000.9f3c21aa
 //
-// The client sends it back unchanged. A server compares the start times only if the hash is its
-// own, because the same process has another start time in another time namespace
-// (time_namespaces(7)).
+// The client sends the birth back unchanged. A server compares the start times only if the hash
+// in the birth equals the server's own hash. The reason is that the same process has another
+// start time in another time namespace (time_namespaces(7)).
 
 // maxBirth is the length of the longest birth, in bytes.
 const maxBirth = 20 + 1 + 8

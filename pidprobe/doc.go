@@ -39,9 +39,10 @@
 // that was restarted, or has forgotten the subscription, can still check the birth.
 //
 // Each question renews the subscription. The server drops a subscription that is not renewed
-// for five seconds. So the loss of one datagram does little harm. If a notice is lost, the
-// client learns of the death up to a second later, as by polling. The same is true if the
-// server was restarted, has too many subscriptions, or is IPC::Locker's own.
+// for five seconds. The client keeps asking once a second, so the loss of one datagram does
+// little harm. If a notice is lost, the client learns of the death from its next question, up
+// to a second later. The same is true if the server was restarted, has too many subscriptions,
+// or is IPC::Locker's own.
 //
 // # macOS and FreeBSD
 //
@@ -51,9 +52,12 @@
 // # Invariants
 //
 // A process is reported dead at most once for each [Watcher.Watch], and never while it lives.
-// [Signal] reaches the intended process or none. The server sends at most one answer for each
-// question, to the address that the question came from. An answer is longer than its question
-// by at most the server's host name, a birth, and a few bytes. If the question asks for a
-// notice of the death, the server may later send one more datagram, which is about as long as
-// an answer.
+//
+// [Signal] reaches the intended process or none. The exception is a kernel without pidfds:
+// there, a process that reuses the pid just before kill(2) may get the signal.
+//
+// The server sends at most one answer for each question, to the address that the question came
+// from. An answer is longer than its question by at most the server's host name, a birth, and a
+// few bytes. If the question asks for a notice of the death, the server may later send one more
+// datagram, which is about as long as an answer.
 package pidprobe

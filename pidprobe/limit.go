@@ -13,10 +13,12 @@ const (
 )
 
 // limiter limits the questions per second, in total and from each source address. It uses token
-// buckets that hold a tenth of a second's answers, and at least 64. It remembers a fixed
-// number of sources. A new source replaces the one in its hash set that has been silent
-// longest, and a replaced source starts again with a full bucket. (Source addresses can be
-// forged, so only the total limit is reliable.)
+// buckets. A full bucket has the tokens for a tenth of a second, and at least 64.
+//
+// The limiter remembers a fixed number of sources. The hash of an address selects a set of
+// limitWays slots. A new source takes the slot in that set that has been unused longest. If the
+// replaced source asks again, it starts with a full bucket. (Source addresses can be forged, so
+// only the total limit is reliable.)
 type limiter struct {
 	rate, sourceRate float64 // answers a second; 0 means no limit
 
@@ -45,8 +47,9 @@ func sourceOf(addr netip.Addr) (key sourceKey) {
 	return sourceKey(v6[:8])
 }
 
-// bucket is a token bucket. The field tokens has the number of tokens at the time in the field
-// at. The zero value was empty at time 0, and has filled since: see limiter.allow.
+// bucket is a token bucket. Its fields are the number of tokens, and the time when they were
+// last counted. The zero value is a bucket that was empty at time 0. Time 0 is long ago (see
+// limiter.allow), so such a bucket is full at its first use.
 type bucket struct {
 	tokens float64
 	at     time.Duration

@@ -10,9 +10,10 @@ import (
 )
 
 // Locate finds a process by its pid in a pid namespace below ours, such as a container's. The
-// parameter namespace is the inode number of that pid namespace, which [Here] returns there
-// after the slash. The returned process has its pid in our namespace. The error is [ErrDead] if
-// no process of the namespace has that pid, and [ErrUnsure] if Locate cannot tell.
+// parameter namespace is the inode number of that pid namespace. (Inside that namespace, [Here]
+// returns this number after the slash.) The pid in the result is valid in our own namespace. The
+// error is [ErrDead] if no process of the given namespace has the pid p.PID, and [ErrUnsure] if
+// Locate cannot tell.
 func Locate(p Process, namespace string) (Process, error) {
 	switch {
 	case p.PID < 1:
@@ -63,7 +64,9 @@ func Locate(p Process, namespace string) (Process, error) {
 		case p.Start != 0 && found.Start == p.Start:
 			likely = append(likely, found)
 		default:
-			doubt = true // in another time namespace the same process has another start time
+			// The namespace is unreadable, and the start time is unknown or differs. The process
+			// may still be p: in another time namespace, the same process has another start time.
+			doubt = true
 		}
 	}
 	switch {

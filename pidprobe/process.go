@@ -90,7 +90,7 @@ func Identify(p Process) (Process, error) {
 	}
 	st, ok := readStat(p.PID)
 	switch {
-	case ok && !st.dead && st.start != 0: // processes that the kernel starts at boot have start time 0
+	case ok && !st.dead && st.start != 0: // the earliest processes of a boot have start time 0, which here means "not known"
 		p.Start = st.start
 		return p, nil
 	case Check(p) == Dead:

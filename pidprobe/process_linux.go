@@ -52,8 +52,8 @@ func checkWithout(p Process) Verdict {
 }
 
 // replaced reports whether another process certainly has p's pid now. Call it after opening a
-// pidfd. The check needs p.Start and a readable /proc/PID/stat. With both, false means that the
-// pidfd belongs either to p, or to a process that has already ended.
+// pidfd. If p.Start is not known or /proc/PID/stat is unreadable, the result is always false.
+// Otherwise false means that the pidfd belongs to p, or to a process that has already ended.
 func (p Process) replaced() bool {
 	if p.Start == 0 {
 		return false
@@ -62,8 +62,8 @@ func (p Process) replaced() bool {
 	return ok && st.start != p.Start
 }
 
-// ended reports whether the process of a pidfd has ended: all its threads, whether it was
-// reaped or not.
+// ended reports whether all threads of a pidfd's process have ended. The process need not have
+// been reaped.
 func ended(pidfd int) bool {
 	fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
 	for {

@@ -170,7 +170,7 @@ func TestCheck(t *testing.T) {
 		if got := Check(p); got != want {
 			t.Errorf("%s: got %v, want %v", when, got, want)
 		}
-		if got := checkWithout(p); got != want && !p.ofAnotherBoot() { // Check itself compares the boot ids
+		if got := checkWithout(p); got != want && !p.ofAnotherBoot() { // only Check compares boot ids, checkWithout does not
 			t.Errorf("%s, without a pidfd: got %v, want %v", when, got, want)
 		}
 	}

@@ -226,8 +226,8 @@ func requestAddresses(conn *net.UDPConn) error {
 // sameAddress turns the control message of a question into one for its answer (ip(7),
 // IP_PKTINFO; ipv6(7), IPV6_PKTINFO). The answer then leaves from the address to which the
 // question came: a client would not recognise it from another address of this host. The kernel
-// chooses the interface for the answer. Only for a link-local address, the answer uses the
-// interface on which the question came.
+// chooses the interface for the answer. The exception is a question to an IPv6 link-local
+// address: its answer uses the interface on which the question came.
 func sameAddress(control []byte) []byte {
 	if len(control) == 0 {
 		return nil

@@ -12,8 +12,8 @@ import (
 // gets the signal. Signal returns [ErrDead] if the process has ended, and [ErrUnsure] if the
 // field Start of p is not given or cannot be compared.
 //
-// Kernels before 5.3 have no pidfds. There Signal reads the start time just before kill(2), so
-// a pid that is reused in between may get the signal.
+// The exception is a kernel before 5.3, which has no pidfds. There, Signal reads the start time
+// and then calls kill(2). A process that reuses the pid in between may get the signal.
 func Signal(p Process, sig syscall.Signal) error {
 	if p.PID < 1 {
 		return ErrPID

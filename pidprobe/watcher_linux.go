@@ -180,7 +180,9 @@ func (w *Watcher) open(e *watch) error {
 	fd, err := unix.PidfdOpen(int(e.identified.PID), 0)
 	switch {
 	case err == nil:
-	case err == unix.ESRCH, e.identified.replaced(): // pidfd_open(2) refuses a pid that a thread has taken
+	case err == unix.ESRCH, e.identified.replaced():
+		// If a thread has reused the pid, pidfd_open(2) fails with another error than ESRCH. The
+		// start time then shows that the process has ended.
 		return ErrDead
 	default:
 		return err

@@ -41,8 +41,8 @@ const (
 	AllAnswers = IfAlive | IfDead | IfUnknown
 
 	// wantNotice asks for a notice when the process ends. If the server will send one, its
-	// answer has the birth of the process. It must be combined with another flag: a server that
-	// does not know wantNotice would otherwise send no answer at all.
+	// answer has the birth of the process. A client must set another flag too. Otherwise a server
+	// that does not know wantNotice would send no answer at all.
 	wantNotice Flags = 8
 )
 

@@ -129,10 +129,11 @@ func TestRestoredCopyNeverReplacesAWorkingCluster(t *testing.T) {
 	n3, agent, copied := v.farm.Nodes[2], v.farm.Nodes[3], v.farm.Nodes[4]
 	holder := connect(t, agent.Client())
 	must(t, holder.lock("ann", "kept", grantTime))
-	// This agent has connected before the cluster was created.
+	// This agent connected before the cluster was created. Its backup must still have the
+	// cluster's id.
 	v.awaitOutput("Digest", "lockctl --admin "+agent.Admin()+" snapshot save real.backup")
 	cluster := v.contents("inspect real.backup").Cluster
-	copied.Kill() // the copy takes its ports
+	copied.Kill() // the restored copy will run in place of this agent, on the same ports
 	copied.SetAccess("--agent=false", "--peer", copied.Peer(), "--data-dir", v.path("copy"))
 	v.contents("restore real.backup --data-dir copy")
 	must(t, copied.Start())
@@ -156,8 +157,9 @@ func TestRestoredCopyNeverReplacesAWorkingCluster(t *testing.T) {
 func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 	t.Parallel()
 	kills := number(backupKillsEnv, 2)
-	// killed runs a command of lockctl, and kills it at a random moment of its usual time. The
-	// first call for a command lets it finish, and measures that time.
+	// killed runs a command of lockctl, and kills it after a random delay. The first call for each
+	// command is an exception: it lets the command finish, and measures how long it takes. That
+	// time plus a quarter is the longest delay for later calls.
 	usual := make(map[string]time.Duration)
 	killed := func(v *vault, args ...string) {
 		c := exec.Command(lockctl, args...)
@@ -194,7 +196,7 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 		defer func(outer *testing.T) { v.t = outer }(v.t)
 		v.t = t
 		outcomes := make(map[bool]int)
-		round() // for the usual times
+		round() // not counted: the first round measures the times that limit the delays
 		for range kills {
 			outcomes[round()]++
 		}

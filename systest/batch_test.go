@@ -255,8 +255,8 @@ func TestBatchJobOutlivesItsHosts(t *testing.T) {
 	s.finish(kills + 1)
 }
 
-// TestBatchJobMovesOffAPartitionedHost: the job's host is cut off from the cluster, but it runs
-// and can still write to the shared directory. The job must be dead before another host
+// TestBatchJobMovesOffAPartitionedHost: the job's host is cut off from the cluster. The host keeps
+// running, and can still write to the shared directory. The job must be dead before another host
 // continues it.
 func TestBatchJobMovesOffAPartitionedHost(t *testing.T) {
 	t.Parallel()

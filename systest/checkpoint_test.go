@@ -56,8 +56,9 @@ func newJobsOf(t *testing.T, o farm.Options, executors string) *jobs {
 	must(t, unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC))
 	j := &jobs{t: t, dir: t.TempDir()}
 	t.Cleanup(func() {
-		// A restarted job runs until the pid namespace ends. It may create a file while the
-		// directory is removed, and the cleanup of TempDir would not try again.
+		// A restarted job runs until the pid namespace ends. If it creates a file while the
+		// directory is being removed, the removal fails. The cleanup of TempDir does not retry,
+		// so remove the directory here, with retries.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		must(t, farm.Await(ctx, "the removal of the jobs' directory", func() error { return os.RemoveAll(j.dir) }))
@@ -294,8 +295,8 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 	j.awaitFree(a)
 	wantNoGaps(t, j.file("out"))
 
-	// A command that has inherited an anchor from lockersh cannot be saved. The message says
-	// what to do.
+	// A command cannot be saved if it has inherited an anchor (a connection to the node) from
+	// lockersh. The message says what to do.
 	must(t, os.Remove(j.file("stop")))
 	must(t, os.Remove(j.file("out")))
 	job = j.startJob(a, lockersh, "--lock", "job1", "--", "sh", "job")

@@ -5,7 +5,9 @@ import (
 	"strings"
 )
 
-// shells has, for each shell, the file below SHARE and the script for a program without commands.
+// shells lists the shells that get completions. The field file is the path of the completion
+// script, relative to the argument SHARE; %s stands for the program's name. The function script
+// makes the script for a program without subcommands. Other programs print their own scripts.
 var shells = []struct {
 	name, file string
 	script     func(*help) string

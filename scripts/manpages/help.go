@@ -37,13 +37,16 @@ var headings = map[string]string{
 var (
 	// termLine matches the first line of an item, as pflag and cobra print it.
 	termLine = regexp.MustCompile(`^(?:  (-\S.*?|\w\S*)|      (--.*?))(?:  +(.*))?$`)
-	// commandLine allows one blank after the name: cobra prints no more after the longest name.
+	// commandLine matches a line in a list of commands. Unlike termLine, it accepts a single blank
+	// before the description, because cobra prints only one blank after the longest name.
 	commandLine = regexp.MustCompile(`^  (\w\S*)() +(.*)$`)
 	longOption  = regexp.MustCompile(`--([\w-]+)( \S)?`)
 	cobraHint   = regexp.MustCompile(`^Use ".* --help" for more information`)
 )
 
-// parse divides a help text into sections. If summary is empty, it comes from the text.
+// parse divides a help text into sections. If the first line is "NAME - SUMMARY", that line gives
+// the page's summary. Otherwise parse uses the parameter summary or, if that is empty, the first
+// sentence of the text.
 func parse(name, summary, text string) *help {
 	h := &help{name: name, titles: []string{synopsis, description}, lines: map[string][]string{}}
 	first, rest, _ := strings.Cut(text, "\n")

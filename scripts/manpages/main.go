@@ -78,7 +78,8 @@ func writePages(share, path, version string, words []string, summary string) (*h
 	return h, write(filepath.Join(share, "man", "man1", h.name+".1"), h.roff(version))
 }
 
-// impersonal replaces the defaults that name the user or the host that makes the pages.
+// impersonal replaces the current user name and host name with placeholders, where a help text
+// shows them as defaults. Otherwise the pages would name the user and the host that built them.
 func impersonal(text string) string {
 	name := "unknown" // as in lockctl
 	if u, err := user.Current(); err == nil {
