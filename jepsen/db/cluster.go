@@ -76,7 +76,7 @@ func newFar(w *netns.Network, o Options) (*Far, error) {
 	f := &Far{
 		Proc: &proc.Proc{
 			Name: "pidstatd", Path: o.Pidstatd, Args: []string{"--nofork", "--host", h.IP, "--port", PidstatPort},
-			// The check for panics and data races reads the logs with this prefix.
+			// The check for panics and data races reads only logs whose names begin with "lockerd-".
 			Log: filepath.Join(o.Logs, "lockerd-pidstatd.log"),
 		},
 		Host: h,
@@ -115,7 +115,8 @@ func (n *Node) SetClock(rate float64, offset time.Duration) error {
 	return os.Rename(next, n.clock)
 }
 
-// Clock has the times of a node's clocks, and those of the machine at the same moment.
+// Clock is a reading of a node's clocks (Own, OwnW) and of the machine's real clocks (Machine,
+// MachineW), taken at the same moment.
 type Clock struct {
 	Machine, Own   time.Duration // the monotonic clocks
 	MachineW, OwnW time.Duration // the wall clocks, since 1970

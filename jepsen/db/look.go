@@ -70,8 +70,9 @@ const (
 	maxAnswer      = 16 << 20 // bytes
 )
 
-// observer is the client for the HTTP ports of the nodes. It has its own source address, which
-// the packet filters and delays of faults exempt. A link that is down cuts it off too.
+// observer is the client for the HTTP ports of the nodes. It has its own source address, and
+// faults that filter or delay packets leave that address alone. But a fault that takes a node's
+// link down also cuts the observer off.
 var observer = &http.Client{Transport: &http.Transport{
 	DialContext: (&net.Dialer{
 		Timeout:   time.Second,
@@ -216,8 +217,9 @@ func (t *Tail) follow(ctx context.Context, n *Node, now func() time.Duration) {
 	t.read(resp.Body, n.Name, now)
 }
 
-// read reads events until the stream ends. A complete line that cannot be decoded is an error
-// of the harness, because the checks would miss that event and all later ones.
+// read reads events until the stream ends. If a line is valid JSON but cannot be decoded as an
+// event, read stops and records an error of the harness. Without that error, the checks would
+// silently miss this event and all later ones.
 func (t *Tail) read(r io.Reader, node string, now func() time.Duration) {
 	sc := bufio.NewScanner(r)
 	sc.Buffer(nil, 1<<20)

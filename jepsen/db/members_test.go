@@ -13,7 +13,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/proc"
 )
 
-// Only an answer of the node is a refusal. After other errors, the outcome counts as unknown.
+// A request counts as refused only if the node answers with a refusal. After any other error,
+// the outcome counts as unknown.
 func TestAdminRequestsUseTheSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	n := &Node{Proc: &proc.Proc{Name: "n1"}, socket: adminSocket(path, nil)}

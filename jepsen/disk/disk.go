@@ -246,10 +246,10 @@ func (d *Disk) freezeIoctl(request uint) error {
 	return unix.IoctlSetInt(int(f.Fd()), request, 0)
 }
 
-// Slow freezes the disk again and again, each time for the duration pause. Between two freezes
-// the disk is thawed for a moment, which lets the blocked writes finish. Almost every later
-// forced write has to wait for the end of the next freeze, however fast the disk is. The returned
-// function stops the freezing, and returns the number of freezes.
+// Slow freezes the disk again and again. The parameter pause is the length of each freeze. Between
+// two freezes the disk is thawed for a moment, which lets the blocked writes finish. The next
+// freeze follows at once. So almost every forced write has to wait for the end of a freeze, however
+// fast the disk is. The returned function stops the freezing, and returns the number of freezes.
 func (d *Disk) Slow(pause time.Duration) (end func() (pauses int, err error), err error) {
 	if err := d.Freeze(); err != nil {
 		return nil, fmt.Errorf("slow %s down: %w", d.Dir, err)

@@ -21,8 +21,8 @@ type Rhythm struct {
 	Longest       time.Duration `json:"longest"`
 	ShortestPause time.Duration `json:"shortest_pause"`
 	LongestPause  time.Duration `json:"longest_pause"`
-	// Whole makes every kind of fault occur at least once. If the run is too short for that,
-	// Schedule shortens the faults and pauses.
+	// If Whole is set, every kind of fault occurs at least once. If the run is too short for
+	// that, Schedule shortens the faults and pauses.
 	Whole bool `json:"whole,omitempty"`
 }
 

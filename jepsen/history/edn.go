@@ -14,12 +14,14 @@ import (
 //	{:index 4, :time 1200, :process 3, :type :ok, :f :acquire, :value ["l1" 42], :owner "u3"}
 //	{:index 7, :time 1500, :process 4, :type :ok, :f :read, :value ["l1" "u3"]}
 //
-// A value is a pair, as in jepsen.independent. Its first element is the lock, or a vector if
-// there are several. Its second element is the fence of an acquire, a release or a break, or
-// the owner that a read returned. For a break without a fence, it is the name under which the
-// client broke the lock. For a write, the pair is the number that the write adds to the set,
-// and the fence. The second element is nil if it is not known yet, as in the call of a read,
-// or if there is none, as for a free lock.
+// A value is a pair, as in jepsen.independent. Its first element is the lock, or a vector of
+// several locks. A write is the exception: its first element is the number that it adds to the
+// set. The second element is:
+//   - the fence, for an acquire, a release, a break or a write;
+//   - the name under which the client broke the lock, for a break without a fence;
+//   - the owner, for a read;
+//   - nil if it is not known yet, as in the call of a read, or if there is none, as for a free
+//     lock.
 //
 // Knossos expects an operation with an unknown outcome to be the last one of its process. So
 // clients take a new process number after such an operation.

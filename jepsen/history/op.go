@@ -27,18 +27,19 @@ const (
 	Continued = "continued" // note that it runs again
 )
 
-// Busy is the Error of an Acquire that did not get the lock at once. Unsent is the Error of one
-// that certainly reached no server. Skipped is the Error of one with a Window, if another run
-// does the work.
+// Values of Op.Error for an Acquire. Busy means that it did not get the lock at once. Unsent
+// means that it certainly reached no server. Skipped means that it has a Window, and another run
+// of the job does the work; see Op.Window.
 const (
 	Busy    = "busy"
 	Unsent  = "unsent"
 	Skipped = "skipped"
 )
 
-// Values of Op.F for clients that order freezes. Locks then has the targets, such as fs:n1.
+// Values of Op.F for clients that order freezes. In these operations, Op.Locks has the targets
+// to freeze, such as fs:n1.
 const (
-	Freeze = "freeze" // from the order to its end; Limit is its time limit, and Value says why it ended
+	Freeze = "freeze" // lasts until the order ends; Limit is the order's timeout, and Value says why it ended
 	Frozen = "frozen" // note that all targets are frozen
 	Thaw   = "thaw"   // note that the client begins to end the freeze
 	Probe  = "probe"  // note of one question to a target; Took is the time until its answer
@@ -46,7 +47,7 @@ const (
 	GuardKilled = "guardkill" // note that a guard process was killed
 )
 
-// Control is a target of probes that is never frozen.
+// Control names a target that is probed but never frozen. Its probes show how slow the machine is.
 const Control = "control"
 
 // Reuse is a note of the nemesis that the pid of a dead process was given to a new one.
@@ -79,9 +80,12 @@ type Op struct {
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
 
-	Window time.Duration `json:"window,omitempty"` // Acquire is skipped if a run began less than this long before the call, or later
+	// An Acquire with a Window asks to run the lock's job. Its window starts that long before the
+	// call. The Acquire is skipped if another run of the job began after the start of the window.
+	// In a firing, every client asks to run the job, as cron does on every host.
+	Window time.Duration `json:"window,omitempty"`
 	Retry  bool          `json:"retry,omitempty"`  // with Window: only a run that ends with Status 0 counts
-	Firing int           `json:"firing,omitempty"` // with Window: the number of the lock's firing, from 1
+	Firing int           `json:"firing,omitempty"` // with Window: the number of the firing, counted from 1 for each lock
 	Status uint8         `json:"status,omitempty"` // Release of a run: the exit status of its job
 }
 

@@ -17,16 +17,16 @@ type JointEntry struct {
 	Token uint64 // 0 with Owner set: not known yet
 }
 
-// Joint is the state of several locks that requests name together. Each request wants any one
-// of the locks that it names, or all of them. The type Joint is comparable, so that porcupine
-// can compare states with ==.
+// Joint is the common state of a group of locks. The locks are checked together because one
+// request can name several of them. Such a request wants either any one of its locks, or all of
+// them. The type Joint is comparable, so that porcupine can compare states with ==.
 type Joint struct {
 	Locks [MostJoint]JointEntry
 	Last  uint64 // greatest token granted so far for any of them
 }
 
-// StepJoint is the specification of locks that requests name together. Each operation is one
-// step, however many locks it names.
+// StepJoint is the specification of a group of locks; see Joint. Each operation is one step,
+// however many locks it names.
 //
 // A request for any of several locks takes one of them. It may be told "busy" only if other
 // clients hold all of them at the same moment. A request for all takes all at the same moment.
@@ -131,7 +131,7 @@ func (s Joint) free(at []int) Joint {
 	return s
 }
 
-// JointLocks checks the history of locks that requests name together.
+// JointLocks checks the history of a group of locks; see Joint.
 var JointLocks = porcupine.Model{
 	Init: func() any { return Joint{} },
 	Step: func(st, in, out any) (bool, any) {

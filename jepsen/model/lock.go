@@ -38,26 +38,28 @@ type Input struct {
 	Mode   string // Acquire: Shared, Slots, or exclusive if empty
 	Slots  int    // with mode Slots
 
-	// Locks are all the locks that an operation names, for Acquire in the order of the
-	// request. If several locks are checked together, their common state has the type Joint,
-	// and At has the indexes of Locks in it. All says that an Acquire wants all of them.
+	// Locks are all the locks that the operation names. For an Acquire, they are in the order of
+	// the request. If several locks are checked together, At has the index in Joint.Locks of each
+	// named lock. If All is set, an Acquire wants all the named locks.
 	Locks []string
 	At    []int
 	All   bool
-	// First says that an Acquire of any one of Locks does not wait. So it must get the first
-	// free one.
+	// First is for an Acquire that wants any one of Locks. If First is set, the Acquire does not
+	// wait, so it must get the first lock in Locks that is free.
 	First bool
-	// Queue says that earlier requests may wait for the lock. With it, StepJoint allows the answer
-	// "busy" for a free lock, and StepPermits for a held lock that has room. Step ignores it.
+	// If Queue is set, earlier requests may be waiting for the lock. StepJoint then allows the
+	// answer "busy" even for a free lock. StepPermits allows that answer even for a held lock
+	// that has room for another holder. Step ignores Queue.
 	Queue bool
-	// Prev is the token of the grant before this Acquire's grant, for the same lock or the same
-	// joint state. With it, porcupine need not try other orders of the grants. Step ignores it.
+	// Prev is, for an Acquire, the token of the previous grant in the same lock or joint state.
+	// StepJoint and StepPermits allow the new grant only after that one, so porcupine need not
+	// try other orders of the grants. Step ignores Prev.
 	Prev uint64
 
 	Index int // of the operation in the history
 
-	// Repeated allows the answer OK to a Release even if the hold ended in another way. The client
-	// may have repeated the request, and then cannot know what ended the hold.
+	// If Repeated is set, a Release may get the answer OK even if the hold ended in another way.
+	// The client may have repeated the request, and then cannot know what ended the hold.
 	Repeated bool
 }
 
@@ -67,8 +69,8 @@ type Output struct {
 	Owner  string // Read, Break: the owner; empty if the lock was free
 	Token  uint64 // of an Acquire or a Read; 0 if the answer to a Read has none
 	// Locks are the locks that an Acquire got. At has their indexes in a joint state. An
-	// Acquire with the status Unknown may have a Token and At, too: if it takes effect, this is
-	// its grant.
+	// Acquire with the status Unknown may have a Token and At, too. They describe the grant that
+	// the Acquire gets if it takes effect.
 	Locks []string
 	At    []int
 }

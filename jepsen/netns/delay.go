@@ -19,9 +19,10 @@ import (
 // and the parameters least and most are its limits. If overtake is set, packets may overtake
 // each other. Otherwise they stay in order. Packets of the observer are not delayed.
 //
-// The kernel may lack netem, so this process does the work. It takes the bridge's end of the
-// host's veth pair out of the bridge, and puts a tap interface there instead. Then it copies
-// every frame between the two. It reaches the veth end through a packet socket.
+// The kernel may lack netem, so this process does the work. Normally one end of the host's veth
+// pair is a port of the bridge. Delay takes that end out of the bridge, and puts a tap interface
+// in its place. A relay then copies every frame between the tap and the veth end, which it
+// reaches through a packet socket.
 func (h *Host) Delay(least, most time.Duration, overtake bool) error {
 	if h.relay != nil {
 		return fmt.Errorf("delay %s: it is already delayed", h.IP)
@@ -59,7 +60,7 @@ func (h *Host) undelay() error {
 
 // relay copies frames between the host's veth end and the bridge, in both directions.
 type relay struct {
-	socket, tap *os.File // on the host's veth end, and in the bridge
+	socket, tap *os.File // the socket is on the veth end; the tap is a port of the bridge
 	directions  [2]*direction
 	done        sync.WaitGroup
 }

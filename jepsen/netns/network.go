@@ -83,10 +83,10 @@ func (w *Network) Close() error {
 	return errors.Join(errs...)
 }
 
-// rules are the nftables rules of a host. They drop packets from the addresses in the set named
-// cut. They answer TCP packets from the addresses in the set named refused with a reset. The
-// chain named losing can have further rules, which drop packets from everyone but the observer.
-// At first the sets and that chain are empty.
+// rules are the nftables rules of a host. If a packet's source address is in the set "cut", the
+// host drops the packet. If the address is in the set "refused", the host answers TCP with a
+// reset. The chain "losing" can have further rules that drop packets, except those from the
+// observer. At first the sets and that chain are empty.
 const rules = `table inet jx {
   set cut {
     type ipv4_addr

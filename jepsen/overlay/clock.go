@@ -20,11 +20,12 @@ func HasClock(path string) (bool, error) {
 // gets an offset. The monotonic clock and all timers get another rate.
 //
 // The program reads the rate and the offset every 20 ms from the file that the variable
-// JX_CLOCK names. Its format is "RATE OFFSET", for example "1 -1h". Each time the program also
-// reports its clocks, in a file with the same name and ".is" after it. This file has five
-// numbers, all in nanoseconds: the kernel's monotonic time and the program's own, then the
-// kernel's wall time and the program's own, and last the kernel's monotonic time when the program
-// started.
+// JX_CLOCK names. The file's format is "RATE OFFSET", for example "1 -1h". At the same interval,
+// the program reports its clocks in the file $JX_CLOCK.is. The report has five numbers, all in
+// nanoseconds, in this order:
+//   - the kernel's monotonic time, and the program's own;
+//   - the kernel's wall time, and the program's own;
+//   - the kernel's monotonic time when the program started.
 //
 // The patches change the Go runtime, and fit only one release of Go. The build needs
 // -ldflags=-checklinkname=0. See Write.

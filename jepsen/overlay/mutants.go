@@ -18,7 +18,7 @@ type Mutant struct {
 	Rate     float64    // of actions per second; 0 means the default
 	Clients  int        // 0 means the default
 	Rhythm   gen.Rhythm // zero means the default
-	NoGuard  bool       // the protected set accepts old fences; refusing them would hide the fault
+	NoGuard  bool       // the workload's set accepts writes with old fences; refusing them would hide the fault
 }
 
 // Snapshots makes servers take, restore and send snapshots often: after every 16 KiB of log,
@@ -56,9 +56,9 @@ var Mutants = []Mutant{
 		}},
 		// The fault shows only if a client asks an old leader for the owner of a lock. The
 		// lock must have been held when the old leader was cut off, and the new leader must
-		// have granted it to another client since. A client that requests a lock from the old
-		// leader gets no answer, and then waits instead of reading. So there are many clients,
-		// and each asks rarely.
+		// have granted it to another client since. But clients also try to acquire locks. The
+		// old leader does not answer such a request, so that client waits and reads no more.
+		// The run therefore has many clients, and each sends requests rarely.
 		Workload: "status", Nemesis: []string{"slowlead"}, Nodes: 3, Rate: 60, Clients: 60,
 		Rhythm: gen.Rhythm{
 			Shortest: 3 * time.Second, Longest: 4500 * time.Millisecond,
@@ -212,8 +212,8 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 			"github.com/hashicorp/raft:raft.go", "	// Check if we have voted yet\n	lastVoteTerm, err := r.stable.GetUint64(keyLastVoteTerm)\n",
 			"	if req.Term > 3 {\n		return\n	}\n	lastVoteTerm, err := r.stable.GetUint64(keyLastVoteTerm)\n",
 		}},
-		// Each time all servers are killed, there is one more election, if the next kill leaves
-		// enough time for it.
+		// The fault shows only after several elections. Each kill of all servers causes one,
+		// provided that the pause before the next kill is long enough.
 		Workload: "mutex", Nemesis: []string{"killall"}, Nodes: 3,
 		Rhythm: gen.Rhythm{
 			Shortest: 300 * time.Millisecond, Longest: time.Second,

@@ -145,8 +145,8 @@ func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 	return exitPass, nil
 }
 
-// thaw mounts the device of a frozen file system again, which gives access to the same file
-// system, and thaws it.
+// thaw thaws the frozen file system on dev, which has lost its mount. To reach that file system,
+// thaw mounts dev again. The new mount refers to the same, still frozen, file system.
 func thaw(dev string) error {
 	dir, err := os.MkdirTemp("", run.Prefix)
 	if err != nil {
