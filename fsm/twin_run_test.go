@@ -51,8 +51,9 @@ func (t *twin) recordLate(c Release) {
 	t.settle()
 }
 
-// ran reports whether a request is skipped because of a run, and returns that run's owner. Like
-// the real table, it looks at the current run first, and then at the latest ended one.
+// ran reports whether a request with Once is skipped because its job has run recently, and
+// returns the owner of that run. Like the real table, it looks at the current run first, and then
+// at the latest ended one.
 func (t *twin) ran(w Wait) (owner string, skip bool) {
 	a := w.Request
 	if a.Once == 0 {

@@ -364,7 +364,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner}
 }
 
-// mark marks nodes as disconnected or connected.
+// mark marks nodes as disconnected if away is true, and as connected otherwise.
 func (t *twin) mark(away bool, nodes ...Incarnation) {
 	kind, changed := EventBack, map[Incarnation]bool{}
 	if away {
@@ -401,7 +401,8 @@ func (t *twin) find(n Incarnation) (Node, bool) {
 	return t.nodes[i], true
 }
 
-// setPauses replaces the pauses, and passes waiters over or takes them back.
+// setPauses replaces the pauses. It adds an event for each waiter that begins or ceases to be
+// passed over as a result.
 func (t *twin) setPauses(list []Unpause) {
 	var before []bool
 	for _, w := range t.waits {
@@ -427,14 +428,16 @@ func (t *twin) paused(name string) bool {
 	})
 }
 
-// drained relies on the generator, whose processes name their hosts without a domain.
+// drained reports whether the host of a process is drained. It assumes that q.Host has no domain,
+// which is true for all processes in the random commands.
 func (t *twin) drained(q Process) bool {
 	return slices.ContainsFunc(t.pauses, func(p Unpause) bool {
 		return p.Scope == ScopeHost && q.Host != "" && strings.TrimSuffix(p.Name, ".example") == q.Host
 	})
 }
 
-// obstacle is like busy, for a request that is not granted.
+// obstacle returns Result.Owner for a request that is not granted. If none of the locks is held,
+// it reports a drained host or a paused lock. In all other cases it returns the same as busy.
 func (t *twin) obstacle(a Acquire) string {
 	switch {
 	case slices.ContainsFunc(t.holds, func(h Hold) bool { return meet(h.Locks, a.Locks) }):
@@ -651,7 +654,8 @@ func (t *twin) supersede(ask Ask, e Event) {
 	t.follow(ask, Result{})
 }
 
-// follow changes the remembered answer to a request when its claim changes.
+// follow updates the remembered answer to a request, after the request's hold or waiter has
+// changed.
 func (t *twin) follow(ask Ask, r Result) {
 	if was, ok := t.answers[ask]; ok {
 		if was.Code == Done {
@@ -685,8 +689,8 @@ func (t *twin) busy(names []string) string {
 	return ""
 }
 
-// checks returns the processes that the client should check, because they hold locks that it
-// wants.
+// checks returns the processes that hold locks which the client wants. The client should check
+// whether these processes are alive.
 func (t *twin) checks(a Acquire, granted string) (checks []Check) {
 	for _, name := range a.Locks {
 		if name == granted || !a.Autounlock {

@@ -8,8 +8,9 @@ import (
 // Now returns the table's time.
 func (m *Machine) Now() Millis { return m.now }
 
-// NextDeadline returns when the next hold or order ends by itself, or when a recovered table
-// has settled. The second result is false if none of this will happen.
+// NextDeadline returns the earliest time at which a hold or an order ends by itself, or at which
+// the table begins to grant locks again after [Machine.Recover]. The second result is false if
+// there is no such time.
 func (m *Machine) NextDeadline() (Millis, bool) {
 	at, c := m.deadlines.first()
 	ok := c != nil
@@ -24,10 +25,11 @@ func (m *Machine) NextDeadline() (Millis, bool) {
 	return at, ok
 }
 
-// Status answers IPC::Locker's STATUS. If the owner holds one of the locks: Granted, with the
-// first such lock and its fence. Else Busy, with the owner of the first lock that is held.
-// Else Done. A suspended hold counts as held, so that an old client does not believe that its
-// UNLOCK has released the hold.
+// Status answers IPC::Locker's STATUS. If the owner holds one of the locks, the result is
+// Granted, with the first such lock and its fence. If only other owners hold any, the result is
+// Busy, with the owner of the first held lock. If none of the locks is held, the result is Done.
+// A suspended hold counts as held, so that an old client does not believe that its UNLOCK has
+// released the hold.
 func (m *Machine) Status(owner string, locks []string) Result {
 	var busy string
 	held := false
@@ -64,11 +66,12 @@ func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	return nil, nil
 }
 
-// Heir finds a hold or a waiter, and returns the request that it belongs to now. If a later
-// request has taken over the hold or the waiter, Heir returns the later request. If f is not
-// zero, Heir finds the hold with fence f. Otherwise it finds the first hold or waiter that the
-// owner has under this request id on one of the locks. ok is false if there is none, or if the
-// hold is suspended.
+// Heir returns the request that a hold or a waiter belongs to now. If a later request has taken
+// over the hold or the waiter, Heir returns the later request.
+//
+// If f is not zero, Heir looks for the hold with fence f. Otherwise it goes through the locks, and
+// takes the first hold or waiter with the given owner and id. It ignores suspended holds. If it
+// finds nothing, ok is false.
 func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
 	if f != 0 {
 		if c := m.holds.byKey[uint64(f)]; c != nil && c.hold.Suspended == nil {

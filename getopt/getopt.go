@@ -18,10 +18,15 @@ import (
 )
 
 // Parse sets the flags in args, and returns the words that are not options. Unlike pflag, it
-// accepts one dash instead of two, upper and lower case, and any prefix that fits only one
-// option, or only one of IPC::Locker's options. It also accepts "no" in front of an option
-// without a value. After the first word that is not an option, Parse looks for options only if
-// mixed is set. An error is one line for the user, without a full stop.
+// accepts:
+//
+//   - one dash instead of two;
+//   - upper and lower case;
+//   - a prefix of a name, if it fits only one option, or only one of IPC::Locker's options;
+//   - "no" in front of an option that takes no value.
+//
+// If mixed is false, the options end at the first word that is not an option. An error is one
+// line for the user, without a full stop.
 func Parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, err error) {
 	words, _, err = parse(fs, args, mixed)
 	return words, err
@@ -78,8 +83,8 @@ func parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, litera
 }
 
 // isOption reports whether a word is the full name of an option. Such a word is not accepted
-// as the value of another option. The usual cause is a value from a shell variable that is
-// empty and not quoted: then the next option stands in its place.
+// as the value of another option. It usually comes from a mistake in a script: if $PORT is empty,
+// the shell turns "--port $PORT --debug" into "--port --debug".
 func isOption(fs *pflag.FlagSet, word string) bool {
 	name, ok := strings.CutPrefix(word, "--")
 	name, _, _ = strings.Cut(name, "=")

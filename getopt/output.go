@@ -44,11 +44,14 @@ func (o *Output) Write(b []byte) (n int, err error) {
 // Go runtime opens the null device instead, for reading and writing, and all writes succeed
 // (checkfds in runtime/fds_unix.go).
 //
-// The parent may also have opened the null device for reading and writing, as Python's
-// subprocess.DEVNULL does. A shell opens >/dev/null for writing only, so IsClosed can tell the
-// two cases apart only if the parent is a shell. For other parents it returns false. If the file
-// is also our input or error output, or the shell's own output, the runtime has not opened it,
-// and IsClosed returns false. It also returns false if the kernel refuses to compare the files.
+// But a parent can also pass us a null device that is open for reading and writing, as Python's
+// subprocess.DEVNULL does. That looks the same as a closed output. A shell opens >/dev/null for
+// writing only, so IsClosed can be sure only if the parent is a shell. For other parents it
+// returns false.
+//
+// IsClosed also returns false if the same open file is our input, our error output, or the shell's
+// own output. We have then inherited the file, so the runtime has not opened it. If the kernel
+// refuses to compare the files, the result is false too.
 func (o *Output) IsClosed() bool {
 	f, ok := o.Writer.(*os.File)
 	if !ok {
@@ -102,10 +105,10 @@ func (p *Program) Print(text string) int {
 	return 0
 }
 
-// Tell prints the result of a change, which the user cannot get again by another call of the
-// program. So if the standard output fails, Tell writes the text to the standard error output.
-// If the output is a pipe whose reader has ended, the program does not end, but reports the
-// error.
+// Tell is like [Program.Print], for a text that reports a change. The user cannot get such a text
+// again by running the program once more. So if the standard output fails, Tell writes the text to
+// the standard error output. Tell catches SIGPIPE, so this also works if the output is a pipe
+// whose reader has ended.
 func (p *Program) Tell(text string) int {
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)

@@ -18,9 +18,9 @@ func Write(path string, b []byte, mode os.FileMode) error {
 	return replace(path, TempPrefix, mode, func(w io.Writer) error { _, err := w.Write(b); return err })
 }
 
-// WriteFunc is like Write, but the function write makes the content. If it returns an error, the
-// path keeps its old content. The name of the unfinished file is TempPrefix, then the name in
-// path, and then a random part.
+// WriteFunc is like Write, but the function write makes the content. If write returns an error,
+// the path keeps its old content. The name of the unfinished file consists of TempPrefix, the base
+// name of path, and a random part.
 func WriteFunc(path string, mode os.FileMode, write func(io.Writer) error) error {
 	return replace(path, TempPrefix+filepath.Base(path)+"-", mode, write)
 }

@@ -51,15 +51,15 @@ type Job struct {
 	Dir      string        `json:"dir,omitempty"`   // directory of the checkpoint files; if empty, they are made only on request, by default in the working directory
 	Every    time.Duration `json:"every,omitempty"` // time from one checkpoint to the next, in ns
 	Compress bool          `json:"zstd,omitempty"`
-	Wait     time.Duration `json:"wait"`            // how long the command may take to ask for its checkpoint after it got the signal, in ns
+	Wait     time.Duration `json:"wait"`            // a command that handles Save or SaveAndEnd has this long to ask for its checkpoint, in ns
 	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
 	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
 	Verbose  bool          `json:"verbose,omitempty"`
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a pid namespace
 }
 
-// maxName is the largest length of the lock's part of a file name, in bytes. A whole file name
-// can have 255 (NAME_MAX, limits.h(0p)), and the other parts need the rest.
+// maxName is how many bytes the lock's name may take in a file name. A whole file name can have
+// 255 bytes (NAME_MAX, limits.h(0p)), and its other parts need the rest.
 const maxName = 180
 
 // FileName encodes a lock's name as part of a file's name. Letters, digits, - and _ stay as

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Name returns a name of the HTTP API in a form that is safe to print.
+// Name takes a name as the HTTP API sends it, and returns it in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }
 
 // Duration formats a number of milliseconds, rounded for people.
@@ -24,8 +24,9 @@ func Duration[T int64 | uint64](ms T) string {
 // Time formats a Unix time, given in milliseconds, as local time.
 func Time(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
 
-// Lines describes the holders of a lock, its pauses, and how long a run usually takes. It adds
-// the place of each waiter for whose owner the function yours returns true.
+// Lines describes the holders of a lock, its pauses, and how long a run usually takes. It also
+// gives the place in the queue of each of the user's own waiters. The function yours reports
+// whether an owner is the user.
 func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	lock := Name(why.Lock)

@@ -123,9 +123,9 @@ func namedRole(leaf *x509.Certificate) Role {
 
 var errNoRole = errors.New("the certificate names no role: its subject needs OU=lockerd-server, OU=lockerd-agent or OU=lockerd-client")
 
-// checkOwn checks a certificate of the site's own authority, and returns its role. Unlike the
-// certificates of a key, it has dates. They are compared with this host's clock. Host names are
-// not checked, because the role says what the owner may do.
+// checkOwn checks a certificate from the site's own authority, and returns its role. Unlike the
+// certificates of a key, such a certificate is valid for a limited time, which is checked against
+// this host's clock. Host names are not checked, because the role says what the owner may do.
 func checkOwn(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
 	between := x509.NewCertPool()
 	for _, c := range chain[1:] {

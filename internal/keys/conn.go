@@ -32,9 +32,10 @@ type Conn struct {
 // Peer returns who is at the other end.
 func (c *Conn) Peer() Peer { return c.peer }
 
-// Close closes the socket, and sends no close_notify. Sending it can block for 5 s
-// (tls.Conn.Close), and would end an anchor that other processes still have open. Our protocols
-// notice an incomplete message themselves.
+// Close closes the socket, and sends no close_notify. Sending that alert can block for 5 s
+// (tls.Conn.Close). The alert would also end the connection for other processes that still have
+// it open. That matters for an anchor: a connection that a command's processes inherit, and that
+// keeps their lock held. Our protocols notice an incomplete message without the alert.
 func (c *Conn) Close() error {
 	c.Exempt()
 	return c.raw.Close()
@@ -88,8 +89,8 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 }
 
 // Accept makes the handshake on a connection that the other side has opened. That side must
-// prove at least the given role; with None, it may show no certificate. After an error, raw is
-// closed.
+// prove at least the given role. If the role is None, that side needs no certificate. After an
+// error, raw is closed.
 func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
 	l, conn := c.now.Load(), &Conn{raw: raw, from: c}
 	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageClientAuth, least) })
@@ -142,7 +143,8 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
-// handshake makes the handshake with the credentials in the parameter used.
+// handshake makes the handshake. Its second parameter is the version of the credentials with
+// which the connection was configured.
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {

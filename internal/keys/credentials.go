@@ -27,9 +27,9 @@ type Credentials struct {
 
 // loaded is the content of the files at one moment.
 type loaded struct {
-	text  [4][]byte // of the files, to notice a change
+	text  [4][]byte // the bytes of each file, so that Reload notices a change
 	keys  []Key
-	certs []*tls.Certificate // one for each key; none with roots, or for the key of a token
+	certs []*tls.Certificate // one for each key; empty if roots is set, or if the key comes from a token
 
 	own   *tls.Certificate // the site's own certificate, or nil
 	roots *x509.CertPool   // the site's own authorities; nil if TLS uses the keys

@@ -12,7 +12,7 @@ import (
 
 const (
 	// MaxKeys is the largest number of keys in a file. A rotation needs two. Gossip carries
-	// the ids of all, and has little room.
+	// the ids of all keys, and has little room.
 	MaxKeys = 4
 
 	maxFile = 1 << 20 // bytes of a file with keys or certificates
@@ -48,7 +48,8 @@ func ReadFile(path string) ([]Key, error) {
 	return parseFile(path, text)
 }
 
-// readFile returns the content of a small text file. The parameter what names it in errors.
+// readFile returns the content of a small text file. Errors describe the file with the
+// text in what, for example "key file".
 func readFile(what, path string) ([]byte, error) {
 	if strings.HasPrefix(path, "lockerd-") && strings.Contains(path, "-1.") && len(path) > 2*secretSize {
 		return nil, fmt.Errorf("the name of the %s is itself a key or a token: save it in a file, and give the file's name", what)

@@ -51,7 +51,8 @@ func New() Key {
 	return newKey(Server, secret, [Server + 1]*ecdsa.PublicKey{})
 }
 
-// newKey completes a key. The parameter public has the authorities above the role.
+// newKey makes a key from the secret of a role. The caller passes the public keys of the
+// authorities above that role, and newKey derives the others.
 func newKey(role Role, secret []byte, public [Server + 1]*ecdsa.PublicKey) Key {
 	k := Key{role: role, secret: secret, public: public}
 	for r := role; r > None; r-- {

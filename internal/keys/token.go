@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// tokenPrefix begins a token, and is signed with it. The signed part of a certificate begins
-// with the byte 0x30. So the signature of a token is never valid for a certificate, although the
-// same authority signs both.
+// tokenPrefix begins the signed part of every token. The signed part of a certificate begins
+// differently, with the byte 0x30. So the signature of a token is never valid for a certificate,
+// although the same authority signs both.
 const tokenPrefix = "lockerd-token-1."
 
 const (
@@ -147,8 +147,8 @@ func ReadToken(path string) (Token, error) {
 	return t, nil
 }
 
-// Credentials returns credentials without a certificate, which trust the nodes that have the
-// token's key.
+// Credentials returns credentials for the token's bearer. They have no certificate. They trust
+// the nodes whose cluster key has signed the token.
 func (t Token) Credentials() (*Credentials, error) {
 	_, signer, err := parseToken(t.text)
 	if err != nil {

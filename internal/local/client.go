@@ -13,7 +13,7 @@ import (
 	"syscall"
 )
 
-// maxLog is the size above which the start of a server empties its log.
+// maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
 const maxLog = 1 << 20
 
 // Overridden reports whether the environment names a cluster. Then --local has no effect, so that
@@ -73,13 +73,13 @@ func start(ctx context.Context, dir string) error {
 	if err != nil || !needed() {
 		return err
 	}
-	text, _ := io.ReadAll(io.NewSectionReader(log, earlier, maxLog)) // without it, the message still names the file
+	text, _ := io.ReadAll(io.NewSectionReader(log, earlier, maxLog)) // if the read fails, the message still names the log
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	return fmt.Errorf("it has ended with the message %q; see %s", lines[len(lines)-1], log.Name())
 }
 
-// launch runs lockerd as a daemon, and waits until it is ready or has ended. In both cases, its
-// standard output is closed.
+// launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
+// happens when the daemon is ready, or when it has ended.
 func launch(ctx context.Context, log *os.File) error {
 	program, err := findServer()
 	if err != nil {

@@ -25,7 +25,7 @@ func (l *listener) moveTo(dir string) error {
 		return net.ErrClosed
 	}
 	path := filepath.Join(dir, l.name)
-	_ = os.Remove(path) // of a killed server; if it stays, ListenUnix fails
+	_ = os.Remove(path) // a killed server leaves its socket behind; if Remove fails, ListenUnix fails too
 	socket, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: path})
 	if err != nil {
 		return err

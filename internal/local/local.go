@@ -34,8 +34,8 @@ const (
 )
 
 const (
-	// startTime bounds the start of a server, which may first have to wait for the end of the
-	// last one.
+	// startTime is how long a server may take to start. The server may first have to wait until
+	// the previous server has ended.
 	startTime = 30 * time.Second
 
 	lockPause = 5 * time.Millisecond
@@ -104,8 +104,8 @@ func connect(ctx context.Context, dir string) (net.Conn, error) {
 }
 
 // lockFile locks a file with flock(2), until the result is closed. While another process has
-// the lock, lockFile keeps calling the function needed. If needed returns false, both results
-// are nil.
+// the lock, lockFile retries, and calls needed() each time. If needed() returns false, lockFile
+// gives up and returns nil, nil.
 func lockFile(ctx context.Context, path string, needed func() bool) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

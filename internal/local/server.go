@@ -82,8 +82,9 @@ func makeSocketDir(state string) (string, error) {
 }
 
 // StayReachable opens the sockets again if clients can no longer find them. The runtime
-// directory is removed when the user logs out, but jobs may go on. A new server would lack the
-// anchors of these jobs. After an error, the server must end.
+// directory is removed when the user logs out, but jobs may go on. Each job keeps its lock through
+// an open connection to this server, its anchor. If a new server took over, it would lack these
+// connections. After an error, the server must end.
 func (s *Server) StayReachable() error {
 	own, err := s.lock.Stat()
 	if named, _ := os.Stat(s.lock.Name()); err != nil || named == nil || !os.SameFile(own, named) {
@@ -98,8 +99,9 @@ func (s *Server) StayReachable() error {
 }
 
 // Detach closes the standard output, which tells the starting client that the server is ready. It
-// also closes the other descriptors that the server has inherited from that client. They may be
-// pipes whose readers wait for their end, or the anchor of a lock.
+// also closes the other descriptors that the server has inherited from that client. Such a
+// descriptor may be a pipe whose reader waits for EOF, or a connection that keeps a lock held (an
+// anchor).
 func Detach() error {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

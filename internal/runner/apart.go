@@ -14,7 +14,7 @@ import (
 // runInNewNamespace runs this runner once more as the first process of a new pid namespace. A
 // command that is restored from a checkpoint needs its old pids back, and some of them are in
 // use here. In the new namespace these pids are free.
-// The command is checkpointed there as well: CRIU takes only processes of its own namespace.
+// The command is checkpointed there as well: CRIU can save only processes in its own namespace.
 func (r *runner) runInNewNamespace() (code int, err error) {
 	r.Apart = true
 	text, err := json.Marshal(r.Job)

@@ -12,8 +12,8 @@
 // The command gets a session of its own. CRIU refuses a process whose session leader is outside
 // its pid namespace, and it cannot restore a terminal on another host. The command does not
 // inherit the lock's anchor, a connection that CRIU could not restore. Without an anchor, the
-// lock ends with its lease, or when lockersh releases it. Processes that a killed command has
-// left would run on without the lock, so the runner kills them.
+// lock ends with its lease, or when lockersh releases it. If the command is killed, the runner
+// kills the command's remaining processes too. Otherwise they would run on without the lock.
 package runner
 
 import (
@@ -51,7 +51,7 @@ type runner struct {
 	exited chan struct{}      // closed when that process has ended
 	status syscall.WaitStatus // how it has ended
 
-	// The words before a colon are the states in which a field is used.
+	// The comment of each field begins with the states in which the field is used.
 	state      state
 	why        syscall.Signal     // asking, saving: the signal that the checkpoint is for
 	askTimeout <-chan time.Time   // asking: fires if the command has not asked in time
@@ -105,8 +105,9 @@ func (r *runner) run() (code int, err error) {
 			return batch.ExitOS, err
 		}
 	}
-	// The runner catches every signal that lockersh passes on. The handlers for its own three
-	// signals must be in place at once, so job.NotifyBut leaves them out.
+	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
+	// for real-time signals with a short delay. The handlers for the three checkpoint signals must
+	// be in place at once, so the loop below installs them.
 	r.signals = job.NotifyBut(batch.Save, batch.SaveAndEnd, batch.Drain)
 	for _, s := range []os.Signal{batch.Save, batch.SaveAndEnd, batch.Drain} {
 		if !signal.Ignored(s) {

@@ -17,8 +17,8 @@ import (
 
 // series is the set of a job's files in a directory that all hosts share:
 //
-//	NAME.FENCE.NUMBER.ckpt     a context; the newest one has the highest fence and, among
-//	                           those with this fence, the highest number
+//	NAME.FENCE.NUMBER.ckpt     a context (the file of a checkpoint); a higher fence is newer,
+//	                           and with the same fence, a higher number is newer
 //	NAME.FENCE.NUMBER.damaged  a context that could not be read, kept for the administrator
 //	NAME.done                  how the job has ended, if it did so by itself
 //
@@ -177,8 +177,9 @@ func (s *series) finish(status int) error {
 	if err != nil {
 		return err
 	}
-	// Another host that finishes the job writes the ending before it removes the contexts. We
-	// list the contexts first and read the ending second, so we cannot miss both.
+	// Another host may have continued the job, and may be finishing it right now. That host writes
+	// its ending before it removes its contexts. We list the contexts first and read the ending
+	// second, so we see at least one of the two.
 	done, err := s.lastEnding()
 	if err != nil {
 		return err
