@@ -97,8 +97,8 @@ type frozenTarget struct {
 	isFrozen func() bool
 }
 
-// attempt does one freeze and aborts it. If early is set, the fault does not wait until the
-// freeze is complete.
+// attempt does one freeze, and aborts it with the fault that e describes. If early is true,
+// attempt causes the fault without waiting for the freeze to be complete.
 func (s *site) attempt(e ending, rng *rand.Rand, early bool) outcome {
 	must(s.t, s.farm.AwaitReady(limited(s.t, 30*time.Second)))
 	lead, err := s.farm.AwaitLeader(limited(s.t, 30*time.Second))
@@ -220,7 +220,7 @@ func (s *site) awaitLockctl(e ending, f *freezeCommands) {
 }
 
 // startTargets starts processes to freeze: one in the cgroup of each node, or a tree on one
-// node. The result words has the arguments with which lockctl freeze selects them.
+// node. It also returns the arguments for lockctl freeze that select these processes.
 func (s *site) startTargets(on *farm.Node, rng *rand.Rand) (list []frozenTarget, words []string, end func()) {
 	if !s.cgroups || rng.IntN(2) == 0 {
 		c := exec.Command("sh", "-c", "sleep 1000 & wait")
@@ -267,7 +267,9 @@ type watcher struct {
 	mu    sync.Mutex
 	first map[int]time.Time // end of the first write to each volume, by volume number
 	waits []delayed
-	slow  time.Duration // longest write to the volume that is never frozen; not added to the limits for a thaw, because the freeze itself may have slowed the write
+	// slow is the longest write to the volume that is never frozen. Unlike stall, slow is not
+	// added to the time limits for a thaw, because the freeze itself may have slowed the write.
+	slow  time.Duration
 	stall time.Duration // longest stall of this process after the fault
 }
 

@@ -93,8 +93,9 @@ const (
 	// spare is the extra time in the few default rounds, since the machine may be busy with
 	// other tests. It is less than the time after which a freeze ends by itself.
 	spare = 10 * time.Second
-	// watchOn is how long the targets are watched after the limit. The default rounds watch for
-	// twice this time after the fault. A freeze that was on its way may still take effect then.
+	// watchOn is how long the test goes on watching the targets after the limit for the thaw. It
+	// watches because a freeze that was on its way at the fault may still take effect. The default
+	// rounds are an exception: they watch for 2*watchOn, counted from the fault.
 	watchOn = 500 * time.Millisecond
 )
 
@@ -142,7 +143,7 @@ func (s *site) abortSeries(r series, rounds int, strict bool) {
 			if early || o.frozen {
 				break
 			}
-			o = s.attempt(e, rng, early) // the freeze ended before the fault
+			o = s.attempt(e, rng, early) // try again, since the freeze ended before the fault
 		}
 		total.add(e, o)
 		late := o.late(e, allowed)
@@ -219,7 +220,7 @@ func (o outcome) late(e ending, allowed time.Duration) (list []string) {
 type tally struct {
 	kinds           []string
 	took            map[string][]time.Duration
-	aborted, frozen map[string]int // by ending: the aborted freezes, and those that were complete at the fault
+	aborted, frozen map[string]int // for each ending's name: how many freezes were aborted, and how many of them were complete at the fault
 	done, late      int
 	stall, dying    time.Duration
 }

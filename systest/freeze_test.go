@@ -489,8 +489,8 @@ func (s *site) refused() {
 	})
 }
 
-// otherUsers: other users are refused by the permissions of the socket. If these permissions
-// are changed, the node refuses other users, because the kernel reports their user id.
+// otherUsers checks that the permissions of the admin socket keep other users out. If the
+// permissions let these users in, the node still refuses them: the kernel tells it their user id.
 func (s *site) otherUsers() {
 	n := s.node("n1")
 	ask := func() (int, string) {

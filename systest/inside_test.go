@@ -32,7 +32,7 @@ func insideTime() time.Duration {
 }
 
 // inside runs the test again, as the first process of new namespaces. It returns true in that
-// run, and false outside. The parameter namespaces has CLONE_NEW* flags of clone(2). The kernel
+// run, and false outside. CLONE_NEW* flags of clone(2) select the namespaces. The kernel
 // ends everything in a new pid namespace together with the run. The run inherits the given
 // files as its descriptors from 3 on.
 func inside(t *testing.T, namespaces uintptr, files ...*os.File) bool {

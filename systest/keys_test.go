@@ -351,8 +351,9 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 			replayed++
 		}
 	}
-	// A node decrypts datagrams in order, so it has read the whole replay when it refuses a last,
-	// invalid one. memberlist acts on the messages a moment later.
+	// Send each node an invalid datagram after the replay. A node decrypts datagrams in order, so
+	// its refusal shows that it has read the whole replay. memberlist acts on the replayed messages
+	// a moment later.
 	for _, n := range f.Nodes {
 		counted, conn := refusals(t, n, "gossip"), must1(net.Dial("udp", n.Gossip()))(t)
 		await(t, time.Minute, "the end of the replay", func() error {
@@ -369,7 +370,8 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 	}
 	load.finish()
 
-	// A client without a key shows that the capture finds a name.
+	// Check that the capture can find a lock name at all. A client without a key sends the name
+	// unencrypted.
 	d.expect(0, "", "IPCLOCKER_KEY_FILE= lockersh --lock public-name true")
 	await(t, time.Minute, "the capture to have a name", func() error {
 		if !wire.has("public-name") {

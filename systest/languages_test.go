@@ -264,7 +264,8 @@ func TestScriptsOnOneNode(t *testing.T) {
 			}
 			other.refuses("75", "is held by")
 			r.start(t, n, lock, "IPCLOCKER_HOST="+n.Host+":1").do("lock 3", "failed 69") // nothing listens there
-			// On a busy machine the second can pass before the server answers, which gives 69.
+			// On a busy machine, the timeout of 1 s can pass before the server answers. The status
+			// is then 69, so try again.
 			await(t, scriptTime, "a timeout in the queue", func() error {
 				began := time.Now()
 				other.send("lock 1")
@@ -330,7 +331,7 @@ func TestScriptsOnOneNode(t *testing.T) {
 	t.Run("BadInputIsRefusedWithOneLine", func(t *testing.T) {
 		inEachLanguage(t, func(t *testing.T, r *scriptRunner, lock string) {
 			if r.interpreter == "dash" && r.socketTool != "bash" {
-				return // the checks come before the choice of the tool
+				return // dash-bash is enough: the client checks its input before it chooses a socket tool
 			}
 			for _, name := range []string{"", "a b", "a\nLOCK", "a\x1b\x7f", strings.Repeat("é", 513)} {
 				r.start(t, n, name).refuses("64", "lock name")
@@ -448,7 +449,7 @@ func TestScriptsKeepHoldAndPlaceWhenTheirServerEnds(t *testing.T) {
 					awaitRepeat()
 					heldBy(t, n.Client(), lock, owner)
 					holder.do("held", "yes")
-					// The notice shows that the holder has reached another server.
+					// If the holder hears that its lock was broken, it has reached another server.
 					breakWithLockctl(t, n, lock)
 					holder.do("await-loss", "lost")
 					waiter.granted(fence)

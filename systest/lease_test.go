@@ -97,7 +97,8 @@ func TestCommandDiesBeforeItsLeaseEnds(t *testing.T) {
 	must(t, stopped.Signal(syscall.SIGCONT))
 	must(t, cut.Heal())
 	ready(t, f)
-	// Leases do not run while there is no leader.
+	// This case runs alone, because it cuts off the leader. Leases do not run while there is no
+	// leader, so the election would delay any case that ran in parallel.
 	lead = leader(t, f)
 	c := leaseTest{
 		name: "leader_cut", on: lead, waits: stopped, alone: true, elects: true,
@@ -127,8 +128,9 @@ func TestNoCommandOutlivesAKilledLockersh(t *testing.T) {
 			for i := range kills {
 				at, lock, dir := f.Nodes[i%3], fmt.Sprintf("%s%d-%d", c.name, i, os.Getpid()), t.TempDir()
 				args := []string{lockersh, "--dhost", at.Host, "--port", fmt.Sprint(at.Port), "--lock", lock}
-				// The script's child keeps the lock through the anchor. The child must end by
-				// itself, since without a lease nothing kills it.
+				// The script's child inherits the anchor, which is a connection to the node. The
+				// lock stays held while the anchor is open. The child must end by itself, since
+				// without a lease nothing kills it.
 				script := `setsid -f "$1" alive "$2/session" 0.1s; exec "$1" alive "$2/command" 60s`
 				if c.lease {
 					args = append(args, "--lease", lease.String())

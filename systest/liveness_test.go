@@ -23,7 +23,8 @@ const (
 	stopTimeEnv = "LOCKERD_STOP_TIME"
 	stopTime    = 15 * time.Second
 
-	// cutTime is longer than the 10 s that a node without waiters has for reconnecting.
+	// cutTime is how long hosts stay cut off. It is longer than the 10 s after which the leader
+	// gives up a disconnected node that has no waiters.
 	cutTime = 20 * time.Second
 	// lookEvery is the pause of a client that repeats a request.
 	lookEvery = 20 * time.Millisecond
@@ -127,8 +128,8 @@ func TestPartitionedHostsKeepTheirLocks(t *testing.T) {
 	}
 }
 
-// cutHost has three holders on a host that is cut off, each with a lock of its own. For living
-// and dying, the owner has the same name as the lock.
+// cutHost has three holders on a host that is cut off, each with a lock of its own. The holders
+// "living" and "dying" use the name of their lock as their owner name.
 type cutHost struct {
 	node          *farm.Node
 	living, dying *process
@@ -175,7 +176,9 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel(nil)
-	// Holders may die faster than leaders, so each of the first kills has its share of the rounds.
+	// If the rounds ran freely, all holders could be dead before leastKills leaders were killed.
+	// So the rounds are split into leastKills parts. Part i waits for begun[i], which is closed
+	// just before leader i is killed.
 	var begun [leastKills]chan struct{}
 	for i := range begun {
 		begun[i] = make(chan struct{})
@@ -360,7 +363,7 @@ func TestOldClientKeepsItsLockOnAReusedPID(t *testing.T) {
 		must(t, holder.send("%s", lock("first", one, pid)))
 		must(t, holder.grant("first", grantTime))
 		waiter := queued(t, at, "next", one, "first")
-		stopped := i%2 == 0 // the node hears of the death and of the new lock at the same time
+		stopped := i%2 == 0 // if true, the node hears of the death and of the new lock at the same time
 		if stopped {
 			must(t, n.Signal(syscall.SIGSTOP))
 		}

@@ -114,8 +114,8 @@ type member struct {
 	Note  string
 }
 
-// awaitRemoved waits until a server has ended because it was removed. The parameter times is
-// how often its log must contain the reason.
+// awaitRemoved waits until a server has ended because it was removed. The server's log must
+// contain this reason exactly the given number of times.
 func awaitRemoved(t *testing.T, n *farm.Node, times int) {
 	t.Helper()
 	code, err := n.AwaitExit(limited(t, grantTime))

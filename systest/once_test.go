@@ -20,7 +20,8 @@ const firingsEnv = "SYSTEST_FIRINGS"
 
 // TestScheduleRunsOncePerFiring imitates cron on five hosts whose clocks differ by up to a second.
 // A firing starts lockersh --once on all hosts. During every tenth firing, the leader is killed.
-// A schedule must wait for its window between firings, so several run at once, each with its lock.
+// Between two firings, a schedule must wait until the window of --once has passed. To save time,
+// the test runs several schedules in parallel, each with its own lock.
 func TestScheduleRunsOncePerFiring(t *testing.T) {
 	t.Parallel()
 	const window = 10 * time.Second // a busy machine may take some seconds to start lockersh
@@ -65,7 +66,8 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 			const most = 40
 			for s := range min(firings/2, most) {
 				schedules.Go(func() {
-					// If all began at once, two cores could not start every lockersh within the window.
+					// If all schedules began at once, two cores could not start every lockersh within
+					// the window.
 					time.Sleep(time.Duration(s) * window / most)
 					for i := next.Add(1); int(i) <= firings; i = next.Add(1) {
 						fire(fmt.Sprint("schedule", s), i)
@@ -92,8 +94,9 @@ func TestScheduleRunsOncePerFiring(t *testing.T) {
 	}
 }
 
-// The table's own clock loses the time from the last log entry to the next leader's election. That
-// time must still count for the window of --once.
+// A new leader continues the lock table's clock from the time of the last log entry. So that clock
+// misses the time between this entry and the election. The missed time must still count for the
+// window of --once.
 func TestIdleTimeBeforeAnElectionCountsForASchedule(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{Servers: 3})

@@ -245,7 +245,7 @@ func (o *operator) changeServers() {
 	o.service("change a port", n2)
 	o.awaitOutput("(?s)n2 +"+n2.Host+":2753 .*n3 +"+newAddress+":1753 ", "lockctl status")
 
-	o.awaitOutput("Removed: n3", "lockctl remove n3") // its host now stands for a new one
+	o.awaitOutput("Removed: n3", "lockctl remove n3") // from here on, n3's host plays the new host
 	o.wipe(n3)
 	o.service("move to new hosts", n3)
 	removed("move to new hosts", n1)

@@ -41,7 +41,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		broken.want(127, "lockersh: .*\n")
 		runner.shows("ran\n")
 		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGCONT))
-		stopped.want(0, "") // while the run goes on
+		stopped.want(0, "") // it skips its command while runner's command still runs
 		u.start(a, "touch end").want(0, "")
 		runner.want(0, "ran\n")
 	})
@@ -110,7 +110,8 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(c, `lockersh --lock self -- sh -c 'lockersh --lock self echo ran; echo status $?'`).want(0, "lockersh: deadlock: .*--reentrant\nstatus 77\n")
 		u.start(c, `lockersh --lock self 'lockersh --lock other:self --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
 		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*in one call only\n")
-		// A command may queue its next run in the background. That wait ends with the command.
+		// A command may queue its next run in the background. This is not a deadlock: the next run
+		// gets the lock when the command ends.
 		s := u.start(c, `lockersh --lock self 'lockersh --lock self echo successor 2>warning & until [ -s warning ]; do sleep 0.05; done'`)
 		s.shows("successor\n")
 		s.want(0, "successor\n")
@@ -154,7 +155,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		must(u.t, in.Close())
 		held.want(0, "held\n")
 
-		_, end := u.hold(a, "--local --lock mine") // with IPCLOCKER_HOST
+		_, end := u.hold(a, "--local --lock mine") // IPCLOCKER_HOST is set here, so --local has no effect
 		defer end()
 		u.start(b, "lockersh --local --lock mine --try --quiet echo twice").want(75, "")
 		u.start(b, "lockctl --local why mine").want(0, "(?s)mine is held by "+owner(a)+".*")

@@ -20,8 +20,8 @@ type process struct {
 	*exec.Cmd
 	id   pidprobe.Process
 	host string // host name that its LOCK gives
-	// boot is the boot id that its LOCK gives. With it, every node in this pid namespace can
-	// watch the process. If it is empty, the host name decides which node watches it.
+	// boot is the boot id in the process's LOCK. If boot is set, every node in this pid namespace
+	// can watch the process. Otherwise the host name decides which node watches the process.
 	boot string
 	// unwatched turns autounlock off in the LOCK, so that no node watches the process.
 	unwatched bool

@@ -90,7 +90,7 @@ func TestEveryVerbHasATranscriptInDocs(t *testing.T) {
 			got[word] = true
 		}
 	}
-	// The verbs have consecutive numbers. The name of a number after the last is "verb N".
+	// The verbs have consecutive numbers. For a number beyond the last verb, String returns "verb N".
 	for v := transport.VerbNone + 1; !strings.HasPrefix(v.String(), "verb "); v++ {
 		if !sent[v.String()] {
 			t.Errorf("%s has no transcript that sends %v", protocolPage, v)

@@ -80,7 +80,7 @@ func TestPowerFailureLosesNoAcknowledgedLock(t *testing.T) {
 	ready(t, f)
 	back := time.Now()
 
-	// The waiters come back in reverse order, each through another node.
+	// The waiters come back in reverse order, each through a different node than before.
 	waiters := make([]*wire, queue)
 	for i := queue - 1; i >= 0; i-- {
 		w := hello(t, f.Nodes[(i+1)%3].Client())

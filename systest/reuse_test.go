@@ -51,7 +51,7 @@ func TestReusedPIDIsAnotherProcess(t *testing.T) {
 				c.away(t, f)
 			}
 			must(t, sh.Process.Kill())
-			must(t, syscall.Kill(first, syscall.SIGKILL)) // the command, if that is the holder
+			must(t, syscall.Kill(first, syscall.SIGKILL)) // the holder may be the command, and not lockersh
 			sh.kill()
 			if first != sh.Process.Pid {
 				// The command is our child now, so reap it.

@@ -409,7 +409,8 @@ func stopAndContinue(t *testing.T, p *subject) {
 			if pgid, err := unix.Getpgid(q.pid); err != nil || pgid != p.cmd.Process.Pid {
 				continue
 			}
-			// A process in state D waits for a child that was stopped between vfork and execve.
+			// State D counts as stopped, too. A process stays in that state if its child was
+			// stopped between vfork and execve.
 			b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", q.pid))
 			if err == nil && !bytes.Contains(b, []byte(") T ")) && !bytes.Contains(b, []byte(") D ")) {
 				return fmt.Errorf("%s still runs", q.name)
