@@ -58,7 +58,7 @@ func names(cell string) (all []string) {
 }
 
 // TestRegressionTestsExist: every row of the table of regression tests names a test that runs
-// with make test, and the stored history, if there is one.
+// with make test. If a row also names a stored history, that history exists.
 func TestRegressionTestsExist(t *testing.T) {
 	kept := map[string]bool{}
 	for _, row := range rows(t, "What the regression tests guard against") {

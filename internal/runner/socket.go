@@ -82,7 +82,7 @@ func (r *runner) serve(l *net.UnixListener) (stop func()) {
 // the name also gets a number.
 const (
 	socketEnd   = ".checkpoint"
-	socketsLock = ".lock" // the escaped name of a lock never begins with a dot
+	socketsLock = ".lock" // no socket has this name: an escaped lock name never begins with a dot
 	maxSockets  = 1000
 	// maxSocketName keeps the path within sockaddr_un (unix(7)).
 	maxSocketName = 64
@@ -92,7 +92,9 @@ func socketName(locks string) string {
 	name, err := batch.FileName(locks)
 	if err != nil || len(name) > maxSocketName {
 		sum := sha256.Sum256([]byte(locks))
-		name = fmt.Sprintf("%%%x", sum[:16]) // has 32 hexadecimal digits after %; an escaped byte has two
+		// The hashed name looks different from an escaped name: it has 32 hexadecimal digits
+		// after the %, while an escaped byte has two.
+		name = fmt.Sprintf("%%%x", sum[:16])
 	}
 	return name
 }
@@ -103,10 +105,12 @@ const otherPatience = 5 * time.Second
 // pollInterval is the pause between two checks whether that lockersh has ended.
 const pollInterval = 50 * time.Millisecond
 
-// listenAlone opens the socket for a command with --checkpoint. The lock of such a command is
-// exclusive. So if another lockersh still listens at the path after the time patience, that
-// lockersh has a lock of the same name in another cluster. Both would write their fences to the
-// same file, so listenAlone fails.
+// listenAlone opens the socket for a command with --checkpoint. If another lockersh listens at
+// the path, listenAlone waits for it to end, and fails when patience has run out.
+//
+// The lock of such a command is exclusive. So a lockersh that keeps listening must have a lock
+// of the same name in another cluster. If both went on, they would write their fences to the
+// same file.
 func listenAlone(dir, lock string, patience time.Duration) (*net.UnixListener, error) {
 	for until := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		l, err := listen(dir, lock, 1)

@@ -32,10 +32,13 @@ import (
 //	           The lock is lost:                                     running
 //	saving   a checkpoint is being made
 //	           It has succeeded, and has ended the command:          saved
-//	           It has succeeded otherwise, has failed or was given
-//	           up (SIGINT, a second batch.Drain, a lost lock):       running
+//	           It has succeeded, and the command runs on:            running
+//	           It has failed, or was given up (SIGINT, a second
+//	           batch.Drain, a lost lock):                            running
 //	saved    the command was ended by its checkpoint
-//	ended    the command has ended otherwise, in any state
+//	ended    the command has ended in another way; this can happen in any state
+//
+// batch.SaveAndEnd asks for more than batch.Save, and batch.Drain asks for the most.
 //
 // If a signal asks for a checkpoint in the state saving, that checkpoint begins when the runner
 // is back in the state running. The last two states are final: [runner.end] follows.
@@ -107,8 +110,8 @@ func tellsToEnd(s os.Signal) bool {
 }
 
 // noteLateSignals reads the signals that came together with the command's end. If the lock is
-// lost, the command may exit before the runner has read its own SIGTERM. Such a command has not
-// finished its work, and its checkpoints must stay.
+// lost, the runner gets SIGTERM. But the command may exit before the runner has read that
+// signal. Such a command has not finished its work, and its checkpoints must stay.
 func (r *runner) noteLateSignals() {
 	// signal.Stop waits until all signals that have arrived are in their channels
 	// (signalWaitUntilIdle in os/signal).
@@ -134,7 +137,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.say("no checkpoint: a second signal came before the command asked for it")
 			r.backToRunning()
 		} else if r.state == saving {
-			r.why = s // the checkpoint may be for another reason
+			r.why = s // the current checkpoint may have begun for a reason other than batch.Drain
 			r.cancel()
 		}
 	case s >= batch.Save && s <= batch.Drain:
@@ -229,8 +232,9 @@ type attempt struct {
 	kills  bool            // the checkpoint ends the command if it succeeds
 }
 
-// save begins a checkpoint. In a series, the checkpoint is the next context. The file that the
-// command asked for is then ignored, because a restart looks only in the series.
+// save begins a checkpoint. If the runner keeps a series of checkpoints, the new one goes to the
+// next file of the series. The file that the command asked for is then ignored, because a restart
+// looks only in the series.
 func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	o := checkpoint.Order{
 		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress,
@@ -255,8 +259,8 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 }
 
 // checkpoint makes a checkpoint. In a series, it first waits until the command has unlocked its
-// fence file. A command that asked for the checkpoint has chosen the moment itself, so there is
-// no wait.
+// fence file. The exception is a checkpoint that the command asked for: the command has then
+// chosen the moment itself.
 func (r *runner) checkpoint(ctx context.Context, o checkpoint.Order, asked bool) (*checkpoint.Report, error) {
 	if r.series != nil && !asked {
 		release, err := fencefile.Hold(ctx, fencefile.Path(r.Lock))

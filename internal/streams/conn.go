@@ -24,10 +24,10 @@ const (
 	frameEnd  = 'e' // payload: the stream's number. The sender sends no more on this stream
 
 	maxPart   = 32 << 10  // bytes of a stream in one frame
-	maxUnsent = 256 << 10 // bytes that wait to be written; then Write waits
-	maxUnread = 1 << 20   // bytes of one stream that wait to be read; then the stream fails
-	freeRead  = 4 << 10   // bytes of one stream that do not count in Config.Memory
-	maxQueued = 4 << 20   // bytes that wait to be written; then the connection fails. Needed for end frames, which ignore maxUnsent
+	maxUnsent = 256 << 10 // Write blocks while the connection has more unwritten bytes than this
+	maxUnread = 1 << 20   // a stream fails if it has more unread bytes than this
+	freeRead  = 4 << 10   // this many unread bytes of each stream do not count in Config.Memory
+	maxQueued = 4 << 20   // the connection fails if it has more unwritten bytes than this; needed because end frames ignore maxUnsent
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
 )
 
@@ -42,11 +42,11 @@ type Conn struct {
 	streams map[uint64]*Stream
 	last    uint64 // number of the newest stream
 	unused  *time.Timer
-	closing bool          // no new streams: the connection closes when out is written
+	closing bool          // no new streams: the connection closes after the queued frames are written
 	err     error         // why the connection has ended
 	out     []byte        // frames to write
 	wake    chan struct{} // holds a token if the writer has something to do
-	room    chan struct{} // closed when the writer has taken all of out; nil if nobody waits for that
+	room    chan struct{} // closed when the writer has taken all queued frames; nil if nobody waits for that
 }
 
 // Config says how a Conn behaves.
@@ -58,8 +58,8 @@ type Config struct {
 	Unused time.Duration
 	// WriteTimeout is how long the other side may take to accept data.
 	WriteTimeout time.Duration
-	// Memory limits the input that waits to be read, for all connections that share it. nil: only
-	// each stream has a limit.
+	// Memory limits the total unread input of all connections that share this Memory. If it is
+	// nil, only the limit for each stream applies.
 	Memory *transport.Memory
 }
 
@@ -232,8 +232,8 @@ func (c *Conn) write() {
 	}
 }
 
-// send queues bytes of a stream. It waits while too much is queued, but not longer than until
-// the deadline, unless that is zero.
+// send queues bytes of a stream. While too much is queued, it waits for room, at most until the
+// deadline. A zero deadline means no limit.
 func (c *Conn) send(s *Stream, b []byte, deadline time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,10 +8,10 @@ import (
 )
 
 // Default resets SIGHUP and SIGINT to their default actions in all commands that the test
-// starts afterwards. Under nohup, and in the background of a script, the test itself inherits
-// these as ignored. The Go runtime keeps them ignored, and commands inherit that, unless the
-// program calls signal.Notify for them (os/signal, "Default behavior of signals in Go
-// programs").
+// starts afterwards. Under nohup, and in the background of a script, the test itself starts
+// with these signals ignored. The Go runtime keeps them ignored, so the commands ignore them too.
+// A call of signal.Notify for the signals prevents that (os/signal, "Default behavior of signals
+// in Go programs").
 func Default() {
 	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
 		if signal.Ignored(s) {

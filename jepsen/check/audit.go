@@ -54,9 +54,9 @@ func splitAtGaps(events []history.Event) (all []segment) {
 	return all
 }
 
-// sawAllBetween says whether some node's stream has no gap from the grant of fence to the grant
-// of next. Such a stream has reported every release in between. If next is 0, the stream must
-// have no gap from the grant of fence to the end of the run.
+// sawAllBetween says whether some node's stream has no gap between two grants, which are given
+// by their fences. Such a stream has reported every release in between. If next is 0, the stream
+// must have no gap from the first of these grants to the end of the run.
 func (a *audit) sawAllBetween(fence, next uint64) bool {
 	return slices.ContainsFunc(a.segments, func(s segment) bool {
 		switch {

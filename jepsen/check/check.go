@@ -68,8 +68,8 @@ type End struct {
 	Agree    bool          `json:"agree"` // the digests were compared at the same log index
 }
 
-// shortest returns the shortest real time in which the servers' clocks, which may run fast,
-// can advance by the duration span.
+// shortest converts a duration on the servers' clocks to the shortest real time that it may
+// take. The servers' clocks may run fast.
 func (e End) shortest(span time.Duration) time.Duration {
 	return time.Duration(float64(span) / max(e.Hasten, 1))
 }

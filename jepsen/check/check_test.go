@@ -247,8 +247,8 @@ func TestOnlyDisconnectedWaitersArePassed(t *testing.T) {
 func TestWaiterMayBePassedWhileDisconnected(t *testing.T) {
 	for name, c := range map[string]struct {
 		// The events "away" and "back" come before the grants with these numbers. A negative
-		// number means no such event. With -2, the client also learns only after all the
-		// grants that its request is queued.
+		// number means no such event. If away is -2, the client is also told late that its
+		// request is queued: after all the grants.
 		away, back int
 		want       Verdict
 	}{

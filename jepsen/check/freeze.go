@@ -93,8 +93,9 @@ func (o *freezeOrder) mayCover(target string, from, to time.Duration) bool {
 }
 
 // thawedBy returns the time by which all targets of the order must have thawed. Normally that is
-// when the order was closed. If the client never heard of that, or the leader gave up a node, it
-// is the end of the order's time limit: a node that was given up may hang.
+// when the order was closed. In two cases, the end of the order's time limit counts instead: if
+// the client never heard that the order was closed, or if the leader gave up on a node. Such a
+// node may hang.
 func (o *freezeOrder) thawedBy() time.Duration {
 	switch {
 	case o.end < history.Forever && !strings.Contains(o.selfThawed, "gone"):

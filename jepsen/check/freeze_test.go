@@ -23,8 +23,8 @@ func (s freezeScript) at(ms int, op history.Op) {
 	s.add(op)
 }
 
-// probe adds a probe. The parameter ms is when it was answered, and took is how long the answer
-// took, both in milliseconds.
+// probe adds a probe. The two numbers are in milliseconds: the time of the answer, and how long
+// the probe waited for it.
 func (s freezeScript) probe(target string, ms, took int) {
 	s.at(ms, history.Op{Process: 90, Type: history.Info, F: history.Probe, Locks: []string{target}, Took: time.Duration(took) * time.Millisecond})
 }

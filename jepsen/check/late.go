@@ -24,9 +24,9 @@ const (
 	// takes two.
 	settleTime = 9 * time.Second
 
-	// maxExcuse limits the total delay that a series of faults excuses. Between two faults there
-	// is a leader for some time, which can end the hold. Each fault that lasts longer than
-	// longFault raises the limit by the difference.
+	// maxExcuse limits the total delay that a series of faults can excuse. There is a limit
+	// because the cluster has a leader for some time between two faults, and that leader can end
+	// the hold. If a fault lasts longer than longFault, its extra time is added to the limit.
 	maxExcuse = 30 * time.Second
 	longFault = 5 * time.Second
 )
@@ -78,8 +78,7 @@ func disturbances(ops []history.Op) []interval {
 	return joined
 }
 
-// overlap returns the total time for which the given intervals overlap the time between the
-// moments from and to.
+// overlap returns the total time that the given intervals have in common with [from, to].
 func overlap(from, to time.Duration, others []interval) (sum time.Duration) {
 	for _, s := range others {
 		sum += max(0, min(to, s.to)-max(from, s.from))
@@ -108,13 +107,14 @@ type deadline struct {
 	grace time.Duration
 	why   string
 
-	// until is when the stopped owner continued, or Forever if the deadline has another reason.
-	// The deadline does not count if the owner continued before the hold had to end.
+	// If the deadline comes from the lease of a stopped owner, until is when that owner continued.
+	// The deadline does not count if the owner continued before the hold had to end. For all
+	// other deadlines, until is Forever.
 	until time.Duration
 }
 
-// deadlines lists the deadlines of the hold that an acquire got. The parameter began is a time
-// by which the hold had certainly begun.
+// deadlines lists the deadlines of the hold that the acquire p got. The time in began is an upper
+// bound for the start of the hold.
 func deadlines(s *runData, p history.Pair, began time.Duration, died map[string]time.Duration, stops map[string][]interval) []deadline {
 	slowest := func(d time.Duration) time.Duration { return time.Duration(float64(d) * max(s.End.Hasten, 1)) }
 	var all []deadline

@@ -12,7 +12,8 @@ import (
 )
 
 // linearizable checks that some order of the operations on each lock explains all answers that
-// clients got. Locks that requests name together need one common order; see parts.
+// clients got. If a request names several locks, these locks need one common order; see the
+// function parts.
 func linearizable(in Input, pairs []history.Pair, a *audit) Result {
 	return judge(parts(Operations(pairs, a, in.End.Loses)), a.missing)
 }
@@ -58,8 +59,8 @@ func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok 
 // If a server's event shows what became of an operation with an unknown outcome, Operations uses
 // that outcome. The operation took effect no later than the earliest such event.
 //
-// The parameter loses says that holds may end without a release. Such an end may be missing from
-// the events, if all streams have a gap at that time.
+// If loses is true, a hold may end without a release. Such an end may be missing from the events,
+// if all streams have a gap at that time.
 func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
 	var ops []porcupine.Operation
 	add := func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration) {
@@ -96,7 +97,9 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 				ended[p.Call.Fence] = ended[p.Call.Fence] || e.Cause == "owner"
 			case history.Fail:
 				if p.Call.Lease > 0 || p.Call.Limit > 0 {
-					continue // the holder's clock may reach the limit before the servers' clocks do
+					// This failure does not prove that the hold had ended. The holder's clock may
+					// reach the limit before the servers' clocks do.
+					continue
 				}
 				out.Status = model.NotHeld
 			default:

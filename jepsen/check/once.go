@@ -24,15 +24,18 @@ const (
 // and the server can measure that delay.
 var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "slowdisk"}
 
-// onceRequest is an acquire with a window, and the bounds that the clients know for it.
+// onceRequest is an acquire with a window, and the time bounds that the clients know for it. If
+// the acquire is granted, its client runs a job. In this file, "run" means such a run of a job.
 type onceRequest struct {
 	history.Pair
-	madeBy time.Duration // upper bound of the time at which the leader believes that the request was made
+	madeBy time.Duration // the leader estimates when the request was made; its estimate is at most madeBy
 	began  interval      // contains the beginning of its run, if it had one
 
-	// A run counts if it makes the cluster skip other requests. With Retry, it counts only once
-	// the cluster has learned that its exit status is 0. counts says that this request's run
-	// certainly counts, mayCount that it possibly does.
+	// A run "counts" if it makes the cluster skip other requests. With Retry, a run counts only
+	// after the cluster has learned that the job's exit status is 0.
+	//
+	// If the field counts is true, this request's run certainly counts. If mayCount is true, it
+	// possibly does.
 	counts, mayCount bool
 }
 
@@ -76,7 +79,7 @@ func readSchedules(s *runData) (all []schedule) {
 		}
 		all[i] = append(all[i], q)
 	}
-	// A run begins only after the client of the run before it has called its release.
+	// A run cannot begin before the client of the previous run has called Release.
 	for _, requests := range all {
 		var free time.Duration
 		for _, q := range requests.runs() {
@@ -119,7 +122,7 @@ func (s schedule) runs() (all []*onceRequest) {
 }
 
 // mayHaveRun says whether a run that counts may have begun between the start of q's window and
-// the time until. The window starts q.Call.Window before the call of q.
+// the given time. The window starts at q.Call.Time - q.Call.Window.
 func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 	return slices.ContainsFunc(s, func(o onceRequest) bool {
 		return o.mayCount && o.began.from <= until && o.began.to > q.Call.Time-q.Call.Window-clockError
@@ -131,7 +134,7 @@ func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 func repeatedRuns(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
-		var last *onceRequest // of the earlier runs that count, the one with the latest lower bound
+		var last *onceRequest // has the highest began.from among the earlier runs that count
 		for _, q := range s.runs() {
 			r.Looked++
 			if last != nil && last.began.from > q.madeBy-q.Call.Window+clockError {
@@ -149,10 +152,14 @@ func repeatedRuns(all []schedule) Result {
 // baselessSkips checks that a request is skipped only if a run may have begun between the start
 // of the request's window and the answer.
 //
-// Under faults, the run that justifies a skip may begin after the answer. A fault may keep a
-// grant from its client. The cluster then takes the run back, but has already skipped other
-// requests for it. The client asks again, and may itself be skipped for a later run. So the run
-// may begin until the last answer to any skipped request that was open at this request's answer.
+// There is an exception under faults, for requests without Retry: the run that justifies a skip
+// may begin after the answer. Suppose that the cluster grants request A, and therefore skips
+// request B. A fault keeps the grant from reaching A's client, so the cluster takes the grant
+// back. A's client asks again, and is skipped because of a later run. The history shows only
+// this later run, which may have begun after B's answer.
+//
+// So the check looks at all skipped requests that were still open when B got its answer. It
+// accepts a run that may have begun before the last of them was answered.
 func baselessSkips(all []schedule, faults bool) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
@@ -176,10 +183,12 @@ func baselessSkips(all []schedule, faults bool) Result {
 	return r
 }
 
-// firings checks that each firing (all clients ask to run one job) has exactly one run that
-// counts. It applies only without faults. It leaves out a firing whose runs all failed. It also
-// leaves out one that a slow machine has moved too close to another firing's run, or has spread
-// over more than the window.
+// firings checks that each firing has exactly one run that counts. In a firing, all clients ask to
+// run the same job. The check applies only without faults. It leaves out a firing if:
+//
+//   - all its runs failed,
+//   - a slow machine has moved it too close to the run of another firing, or
+//   - a slow machine has spread its requests over more than the window.
 func firings(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {

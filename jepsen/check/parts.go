@@ -18,7 +18,7 @@ const checkTime = 30 * time.Second
 const prefixTime = 100 * time.Millisecond
 
 // part is a piece of a history that porcupine can judge by itself: the operations on one lock,
-// or on locks that requests name together.
+// or on a group of locks. Locks are in one group if a request names them together.
 type part struct {
 	name  string
 	model porcupine.Model
@@ -29,8 +29,8 @@ func (p part) check() porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(p.model, p.ops, checkTime)
 }
 
-// parts divides a history. Locks that an operation names together share a part, if there are
-// at most model.MostJoint of them, and every acquire is exclusive and has a known outcome.
+// parts divides a history. A group of locks shares one part if the group has at most
+// model.MostJoint locks, and if each of its acquires is exclusive and has a known outcome.
 // Otherwise each lock gets a part of its own, and an operation on several locks becomes one
 // operation on each.
 func parts(ops []porcupine.Operation) (all []part) {
@@ -190,9 +190,10 @@ type prefix struct {
 // returns the prefix up to that moment.
 //
 // A prefix has the operations that had returned by some moment. Operations that were still open
-// then get an unknown outcome. An open acquire that was granted later may already have taken
-// effect, but only as that grant. Open reads are left out, and so are open requests that were
-// refused later: they change nothing. So every prefix of a legal history is legal.
+// at that moment get an unknown outcome. If an open acquire was granted later, it may already have
+// taken effect, but only with the fence and the locks of that grant. Open reads are left out, and
+// so are open requests that were refused later: they change nothing. So every prefix of a legal
+// history is legal.
 func (p part) shortest() prefix {
 	ops := p.ops
 	var moments []int64 // when operations returned

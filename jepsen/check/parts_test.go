@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/model"
 )
 
-// acquire adds an acquire and its answer. The parameter got has the granted locks, and both
-// streams get an event for the grant. If got is empty, the answer is "busy".
+// acquire adds an acquire and its answer. The last arguments are the granted locks, and both
+// streams get an event for the grant. If no locks are given, the answer is "busy".
 func (s *script) acquire(call history.Op, fence uint64, got ...string) {
 	call.Type, call.F = history.Invoke, history.Acquire
 	s.add(call)

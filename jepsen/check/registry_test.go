@@ -129,7 +129,7 @@ func freezeFor(s *script, ms int) func(t history.Type, f, value string) {
 	return tell
 }
 
-// addProbe adds a probe. The parameter took is the time until the target answered.
+// addProbe adds a probe that the target answers after the given duration.
 func addProbe(s *script, target string, took time.Duration) {
 	s.now += took
 	s.add(history.Op{Process: 6, Type: history.Info, F: history.Probe, Locks: []string{target}, Took: took})

@@ -122,8 +122,8 @@ func newFlags(name, arguments string, out io.Writer) *pflag.FlagSet {
 	return fs
 }
 
-// parse reads a command line. The parameters least and most limit the number of arguments after
-// the options.
+// parse reads a command line. The number of arguments after the options must be in the range
+// [least, most].
 func parse(fs *pflag.FlagSet, args []string, least, most int) error {
 	if err := fs.Parse(args); err != nil {
 		if errors.Is(err, pflag.ErrHelp) {

@@ -302,8 +302,8 @@ type manyRuns struct {
 	err   error // of the test harness
 }
 
-// run does one run. The parameter together says that other runs go on at the same time. The
-// output of the run is then printed in one piece.
+// run does one run. If together is true, other runs go on at the same time, so the output of this
+// run is printed in one piece.
 func (m *manyRuns) run(c run.Config, together bool) {
 	out := m.out
 	var said bytes.Buffer
