@@ -18,7 +18,7 @@ type Proc struct {
 	Path string
 	Args []string
 	Env  []string // added to our environment
-	Log  string   // file that the output of all its processes is appended to
+	Log  string   // path of a file; each process of the program appends its output to it
 
 	mu         sync.Mutex
 	cmd        *exec.Cmd
@@ -27,8 +27,8 @@ type Proc struct {
 	unexpected []string      // unexcused ends of processes
 }
 
-// Start starts the program. It passes the function that starts the process to enter, which must
-// call it. enter may first switch to the network of another host, for example.
+// Start starts the program. The callback enter gets a function that starts the process, and must
+// call that function. Before the call, enter may switch to another host's network, for example.
 func (p *Proc) Start(enter func(func() error) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +126,7 @@ func (p *Proc) noteUnexpectedEnd() {
 	p.excused = true
 }
 
-// Excuse allows the current process to end. Otherwise EndedAlone reports its end.
+// Excuse allows the current process to end: EndedAlone will not report that end.
 func (p *Proc) Excuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -163,7 +163,7 @@ func (v *view) latency(b *bytes.Buffer) {
 	b.WriteString("</svg>\n")
 }
 
-// rate draws how many operations a second returned, over the time of the run.
+// rate draws the number of completed operations per second, over the time of the run.
 func (v *view) rate(b *bytes.Buffer) {
 	v.begin(b, height, "operations a second by outcome")
 	step := max(v.end/200, 100*time.Millisecond)

@@ -32,7 +32,7 @@ type Config struct {
 	Snapshots bool   `json:"snapshots,omitempty"`
 	Commit    string `json:"commit,omitempty"`
 	Binary    string `json:"binary"`
-	Pidstatd  string `json:"pidstatd,omitempty"` // path of the program, for a workload with a host without a node
+	Pidstatd  string `json:"pidstatd,omitempty"` // path of the program; used only if Far returns true
 	Lockctl   string `json:"lockctl,omitempty"`  // path of the program, for a run with keys
 	Store     string `json:"store"`              // directory of this run
 }

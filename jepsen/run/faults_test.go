@@ -131,8 +131,9 @@ func TestFrozenDiskBlocksWrites(t *testing.T) {
 // on a busy machine. Waits for a fault or a whole cluster allow four times as long.
 const patience = 30 * time.Second
 
-// TestSlowDiskDelaysWrites syncs writes to a slow disk, until several have waited for the end
-// of a pause. A few may get through between two pauses, which is fine.
+// TestSlowDiskDelaysWrites: a slow disk pauses again and again. The test writes and syncs until
+// several writes have waited for the end of a pause. A few writes may get through between two
+// pauses, which is fine.
 func TestSlowDiskDelaysWrites(t *testing.T) {
 	d := newDisk(t, "slow")
 	f, err := os.Create(filepath.Join(d.Dir, "f"))
@@ -296,7 +297,8 @@ func checkDeafen(t *testing.T, a, b *netns.Host) {
 		_, _, err := ports[p].ReadFrom(make([]byte, 1))
 		return err == nil
 	}
-	// The second datagram has arrived, so the first one would have arrived, too.
+	// The datagram to port 7 was sent first. If that port were not deaf, it would have its
+	// datagram by the time port 8 has one. So a short wait is enough for port 7.
 	if !receives("8", patience) || receives("7", 10*time.Millisecond) {
 		t.Error("port 7 has received a datagram, or port 8 has not; want only port 7 deaf")
 	}
@@ -363,7 +365,7 @@ func checkDelay(t *testing.T, a, b *netns.Host) {
 			t.Fatal(err)
 		}
 		// If even one packet of a stream is delayed, the stream takes at least the shortest
-		// delay (the constant least).
+		// delay (the constant least). So a faster stream proves that the heal has ended the delay.
 		free := false
 		began = time.Now()
 		for !free && err == nil && time.Since(began) < patience {

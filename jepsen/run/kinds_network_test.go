@@ -162,8 +162,9 @@ func (e *receivers) pairs() (all [][2]string) {
 	return all
 }
 
-// compare sends datagrams until each expected one has arrived a few times. A datagram on a link
-// that should be cut would have arrived by then, too.
+// compare checks that exactly the expected links work. It sends datagrams on all links, until a
+// few have arrived on each link that should work. If any other link worked, a datagram would have
+// arrived there by then, too.
 func (e *receivers) compare(t *testing.T, when string, want reachable) {
 	t.Helper()
 	e.mu.Lock()

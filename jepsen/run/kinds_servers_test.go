@@ -137,8 +137,8 @@ func replacesServers(kind string, n int) faultTest {
 	}
 }
 
-// replacesMember: one server is replaced by a new one. This also works if the server has not
-// run since all others were restarted: the others still know its name from before.
+// replacesMember: one server is replaced by a new one. This also works if all servers were
+// killed, and only the others were started again. They still know the missing server's name.
 func replacesMember(t *testing.T, g *testbed) {
 	replacesServers("member", 1)(t, g)
 	last := g.c.Nodes[2]
@@ -218,8 +218,8 @@ func restartsAll(t *testing.T, g *testbed) {
 	g.recover(t)
 }
 
-// mutesPidstatd: pidstatd runs on the host without a node. It does not answer questions about
-// processes there, or answers late.
+// mutesPidstatd: pidstatd runs on the host without a node, and answers questions about the
+// processes there. During the fault it answers late or not at all.
 func mutesPidstatd(t *testing.T, g *testbed) {
 	const least = 200 * time.Millisecond // the shortest delay of a packet, if answers are only late
 	ask := func() bool {

@@ -79,7 +79,7 @@ var onServers = map[string]faultTest{
 	"snapcut":   damagesFiles("snapcut"),
 }
 
-// TestEveryFaultHasATest: every fault has a test that it takes effect.
+// TestEveryFaultHasATest: for every fault, a test checks that the fault takes effect.
 func TestEveryFaultHasATest(t *testing.T) {
 	tried := slices.Sorted(maps.Keys(onHosts))
 	tried = append(tried, slices.Collect(maps.Keys(onServers))...)
@@ -135,7 +135,7 @@ func bareHosts(t *testing.T, n int) *testbed {
 }
 
 // inject injects a fault, calls look while the fault lasts, and returns when the fault is
-// healed. The parameter did of look is the fault's own description of its effect.
+// healed. The callback look gets the fault's own description of its effect.
 func (g *testbed) inject(t *testing.T, kind string, seed uint64, look func(did string)) {
 	t.Helper()
 	ctx, heal := context.WithTimeout(t.Context(), 4*patience)
@@ -337,7 +337,7 @@ func slowsDisks(t *testing.T, g *testbed) {
 }
 
 func fillsDisks(t *testing.T, g *testbed) {
-	left := map[bool]bool{} // whether the fault left no space at all
+	left := map[bool]bool{} // the cases seen so far; true: no space left, false: some space left
 	for seed := uint64(0); len(left) < 2; seed++ {
 		g.inject(t, "full", seed, func(did string) {
 			some, _ := g.affected(t, did)

@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/workload"
 )
 
+// Time limits and intervals of a run.
 const (
 	startTime      = 30 * time.Second       // until a new cluster is ready
 	recoverTime    = 30 * time.Second       // until the cluster is ready after the last heal
@@ -60,7 +61,8 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	}
 	for _, n := range s.cluster.Nodes {
 		if n.Volume != nil {
-			s.freezing(n.Volume.Dir, true) // an order may freeze it at any time
+			// An order may freeze the volume at any time, so report it as frozen for the whole run.
+			s.freezing(n.Volume.Dir, true)
 		}
 	}
 	in, err = s.run(ctx)
@@ -88,9 +90,9 @@ func (s *session) clusterOptions(dir string) db.Options {
 		o.Lockctl = s.Lockctl
 	}
 	if s.work.Freezes {
-		// A node freezes no descendant of a process that is connected to its admin socket, and the
-		// processes to freeze are our children. So transfers and removals need a relay, as orders
-		// do.
+		// While a process is connected to a node's admin socket, the node does not freeze that
+		// process's descendants. The processes to freeze are our children. So we must connect
+		// through a relay process: for orders, and also for leader transfers and server removals.
 		o.Volumes, o.DialAdmin = true, workload.DialRelay
 	}
 	return o
@@ -182,10 +184,12 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	return errors.Join(err, <-worked, ctx.Err())
 }
 
-// goOn lets the clients work for a while after the last heal. They get more time if the workload
-// has not yet produced what it exists for (see check.Worked): a short run may have had no moment
-// for a rare action, such as an order to all nodes. They also get more time if no lock was
-// granted since the heal: dead processes may hold all locks until their deaths are noticed.
+// goOn lets the clients work for a while after the last heal. They get more time in two cases:
+//
+//   - The history still lacks the kind of operation that the workload tests; see check.Worked. A
+//     short run may have had no moment for a rare action, such as an order to all nodes.
+//   - No lock was granted since the heal. Dead processes may hold all locks until their deaths are
+//     noticed.
 func (s *session) goOn(ctx context.Context, healed time.Duration) {
 	_ = sleep(ctx, minWorkTime)
 	for until := time.Now().Add(workTime); !s.done(healed) && time.Now().Before(until) && ctx.Err() == nil; {

@@ -112,10 +112,13 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// guard holds a descriptor of each file system that the sandbox reports as frozen. When the
-// sandbox's first process closes the pipe by its exit, guard thaws them. Otherwise they would stay
-// frozen for ever, and keep their loop devices. guard must not wait for the sandbox to end, because
-// a node that is blocked on a frozen disk cannot die before the thaw.
+// guard thaws the file systems that the sandbox leaves frozen. Without guard they would stay
+// frozen for ever, and keep their loop devices.
+//
+// The sandbox reports each freeze and thaw through a pipe, the parameter told. guard holds a
+// descriptor of each frozen file system, and thaws them all when the pipe closes. That happens when
+// the sandbox's first process exits. guard must not wait for the whole sandbox to end, because a
+// node that is blocked on a frozen disk cannot die before the thaw.
 func guard(told io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(told)

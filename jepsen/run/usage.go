@@ -33,9 +33,9 @@ func (s *session) usage(ctx context.Context) map[string]db.Usage {
 // seconds to notice that a connection was cut.
 const settleTime = 12 * time.Second
 
-// growth compares each node's goroutines and open files now, without clients, with those
-// before the clients came. It first gives the nodes up to settleTime to end and close what
-// they do not need any more.
+// growth counts each node's goroutines and open files after the clients have stopped. It
+// compares these numbers with the numbers from before the clients started. The nodes get up to
+// settleTime to end the goroutines and close the files that they no longer need.
 func (s *session) growth(ctx context.Context, before map[string]db.Usage) (list []check.Growth) {
 	for until := time.Now().Add(settleTime); ; {
 		after := s.usage(ctx)

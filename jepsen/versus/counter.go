@@ -12,7 +12,7 @@ import (
 
 // Counter is a test in which processes add 1 to a number in a file.
 type Counter struct {
-	Processes int           `json:"processes"` // that run at the same time
+	Processes int           `json:"processes"` // how many run at the same time
 	Times     int           `json:"times"`     // how often each process adds 1, each time with a new lock client
 	Pauses    int           `json:"pauses"`    // number of holders to stop
 	Pause     time.Duration `json:"pause_ns"`  // how long each is stopped
@@ -24,7 +24,7 @@ const (
 	maxTimes     = 10_000
 	maxPauses    = 1000
 	maxTTL       = 10 * time.Minute
-	minTTL       = 2 * time.Second // etcd grants no shorter ones: 3/2 of its election timeout, rounded up
+	minTTL       = 2 * time.Second // etcd's shortest lease: 3/2 of its election timeout, rounded up
 )
 
 // WithDefaults sets Pause if it is zero. The default is longer than the lease, and leaves etcd

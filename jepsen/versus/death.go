@@ -182,7 +182,7 @@ func (x death) die(ctx context.Context, v victim) (took time.Duration, beside bo
 	defer func() {
 		limit := endTime
 		if err != nil {
-			limit = 0 // after an error there is no end to wait for
+			limit = 0 // after an error, kill the next client at once
 		}
 		err = errors.Join(err, next.end(ctx, limit))
 	}()

@@ -1,6 +1,6 @@
-// Package versus compares lockersh with "etcdctl lock" in two tests. It runs a cluster of
-// each, one after the other, on the same machine and the same disk. It runs the programs of
-// the two systems, and uses none of their Go packages.
+// Package versus compares lockersh with "etcdctl lock" in two tests. It runs a lockerd
+// cluster and an etcd cluster, one after the other, on the same machine and the same disk. It
+// runs the programs of the two systems, and uses none of their Go packages.
 //
 // [Counter] lets many processes add 1 to a number in a file, under the lock, and counts the
 // lost additions. Some holders are stopped between their read and their write, for longer than

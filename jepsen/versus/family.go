@@ -22,7 +22,7 @@ const stopWait = 5 * time.Second
 // proc_pid_stat(5).
 func parseStat(b []byte) (state byte, parent int, ok bool) {
 	s := string(b)
-	// The name, which comes before, may contain blanks and parentheses.
+	// Field 2 is the process's name in parentheses. The name may contain blanks and parentheses.
 	i := strings.LastIndexByte(s, ')')
 	if i < 0 {
 		return 0, 0, false
@@ -77,8 +77,9 @@ func descend(root int, parents map[int]int) []int {
 	return all
 }
 
-// stopAll stops a family of processes, the lock client first: otherwise it could react to the
-// stop of its command. stopAll returns when no thread of the family runs any more.
+// stopAll stops a lock client (root) and all its descendants. The lock client is stopped first, so
+// that it cannot react to the stop of its command. stopAll returns when no thread of these
+// processes runs any more.
 func stopAll(root int) error {
 	sent := map[int]bool{}
 	for end := time.Now().Add(stopWait); time.Now().Before(end); time.Sleep(time.Millisecond) {

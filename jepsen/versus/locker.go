@@ -32,13 +32,13 @@ const (
 	startTime = 30 * time.Second // until a cluster is ready
 	pollEvery = 5 * time.Millisecond
 	askTime   = 5 * time.Second
-	largest   = 1 << 20 // size of an answer, in bytes
+	largest   = 1 << 20 // size limit for an HTTP answer, in bytes
 )
 
 // Programs has the paths of the programs to run. If etcd or etcdctl is not installed, its path
 // is empty.
 type Programs struct {
-	Self     string // must have IncrementCommand, HoldCommand and StampCommand
+	Self     string // this program; it must accept IncrementCommand, HoldCommand and StampCommand
 	Lockerd  string
 	Lockersh string
 	Etcd     string

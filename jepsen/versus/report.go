@@ -36,8 +36,8 @@ const (
 	Undecided         // the test is incomplete, or could not have found a fault
 )
 
-// Verdict judges lockersh alone. If no update is lost without a lock, the verdict cannot be
-// Pass, because the test could not have seen a loss. All other results are only shown.
+// Verdict judges lockersh alone. Pass also requires that the run without a lock lost updates,
+// because that proves that the test can see a loss. All other results are only shown.
 func (r CounterReport) Verdict() (Verdict, string) {
 	lost := func(c CounterColumn) (n int) {
 		n = c.Control.Lost
@@ -182,7 +182,7 @@ type DeathSystem struct {
 	Title   string   `json:"title"`
 	Missing string   `json:"missing,omitempty"`
 	About   string   `json:"used,omitempty"`
-	Rows    []Spread `json:"killed,omitempty"` // command and lock client, lock client, command
+	Rows    []Spread `json:"killed,omitempty"` // by victim: command and lock client; lock client alone; command alone
 }
 
 // Verdict judges lockersh alone.

@@ -17,7 +17,7 @@ import (
 // run.
 const lifetime = "86400"
 
-// freedTimeout limits the wait for the end of a hold after the death of its process. A fault
+// freedTimeout is how long a client waits for a hold to end after it has killed the child. A fault
 // may last five seconds. An election and the detection of a partition add to that.
 const freedTimeout = 25 * time.Second
 
@@ -77,8 +77,8 @@ func (c *Client) holdForChild(ctx context.Context, a gen.Action) error {
 }
 
 const (
-	// reuseTime is how long another process has the pid of the dead one. During that time
-	// pidstatd reports the process as alive, because it only looks at pids.
+	// reuseTime is how long a new process keeps the pid of a dead child. During that time
+	// pidstatd reports the child as alive, because pidstatd only looks at pids.
 	reuseTime = time.Second
 
 	pollEvery = 250 * time.Millisecond

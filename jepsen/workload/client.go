@@ -149,8 +149,8 @@ func (c *Client) release(h *Hold) {
 	c.end(h, 0, h.locker.Unlock)
 }
 
-// end releases a hold of the Go client with the function unlock. The parameter status is the
-// exit status that unlock reports, if the hold is a run.
+// end calls unlock to release a hold that was taken with the Go client library. If the hold is
+// the run of a job, the parameter status is the exit status that unlock reports to the servers.
 func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) {
 	note := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
@@ -172,7 +172,7 @@ func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) 
 	h.lossWatch.Wait()
 	if note.Type == history.Info {
 		c.abandon()
-		return // Close would try to release it again
+		return // skip Close, which would try to release the hold again
 	}
 	_ = h.locker.Close() // nothing is held any more
 	if note.Type == history.Fail {

@@ -9,8 +9,8 @@ import (
 )
 
 // useOriginalProtocol does an action as a client of IPC::Locker does. Each hold gets a user of
-// its own, because the original protocol has no fences: the check finds the fence in the
-// servers' events by the user.
+// its own, because the original protocol has no fences. To learn the fence of a hold, the check
+// searches the servers' events for the grant to that user.
 func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 	lock := c.env.lockNames(a.Locks)
 	if a.Read {

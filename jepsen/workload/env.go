@@ -24,7 +24,7 @@ type Env struct {
 	Rate    float64 // actions a second, for all clients together
 	Guard   bool    // the register refuses old fences
 	Raw     bool    // clients speak the line protocol themselves and never retry
-	KeyFile string  // with it, package client uses TLS; clients of the line protocol stay plain
+	KeyFile string  // if set, package client uses TLS; clients of the line protocol never do
 	Break   Breaker
 
 	// Far calls a function in the network namespace of a host without a node. It is nil unless
@@ -35,7 +35,7 @@ type Env struct {
 
 	Register Register
 
-	Sites []*Site // nodes whose targets may be frozen
+	Sites []*Site // nodes whose volume or process may be frozen
 	Data  string  // directory where each node sees its volume
 
 	mu        sync.Mutex
@@ -47,9 +47,9 @@ type Env struct {
 	pidMu sync.Mutex // held while a process with a chosen pid is started
 }
 
-// rawUses is how many times clients use a lock with Env.Raw before another lock takes its place.
-// Without retries many outcomes are unknown, and each may double the work of the linearizability
-// check.
+// rawUses keeps the history of each lock short if Env.Raw is set: after that many uses, a lock
+// with a new name takes its place. Without retries many outcomes are unknown, and each unknown
+// outcome may double the work of the linearizability check.
 const rawUses = 200
 
 // lockNames returns the names of locks for the next request.
@@ -126,10 +126,10 @@ type Workload struct {
 	Drive func(ctx context.Context, e *Env) error
 	// Far puts the clients on a host that has a pidstatd, but no node.
 	Far bool
-	// Loses says that holds may end without a release: by a limit, a lease or a break, or with
-	// their processes.
+	// If Loses is true, a hold may end without a release: its limit or lease expires, it is
+	// broken, or its process dies.
 	Loses bool
-	// Freezes gives the nodes executors, and volumes to freeze.
+	// If Freezes is true, each node gets executors, and a volume that they can freeze.
 	Freezes bool
 	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
 	TrueClocks bool

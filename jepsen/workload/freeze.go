@@ -29,7 +29,7 @@ type Site struct {
 	pid int // of the process to freeze
 }
 
-// freezeClients is how many clients order freezes. The others take locks.
+// freezeClients is the number of clients that send freeze orders. The others take locks.
 const freezeClients = 2
 
 // freezeRecord is a node's report about an order.
@@ -68,8 +68,8 @@ const (
 
 // freeze orders a freeze on one node or on all, and ends it in a random way.
 func (c *Client) freeze(ctx context.Context, a gen.Action) error {
-	// Each order gets a process number of its own. The outcome of many orders stays unknown,
-	// and such an operation must be the last one of its process.
+	// In a history, an operation with an unknown outcome must be the last one of its process.
+	// Many orders have an unknown outcome, so each order gets a process number of its own.
 	c.newIdentity()
 	timeout := time.Duration(1+c.rng.IntN(4)) * time.Second
 	end := []ending{endAsked, endAsked, endAsked, endDeadline, endVanish, endGuard}[c.rng.IntN(6)]
@@ -157,13 +157,13 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 	}
 	f.add(history.Info, history.Frozen)
 	if end == endDeadline {
-		duration = f.note.Limit + opTime // the order ends earlier
+		duration = f.note.Limit + opTime // long enough for the order's deadline to come first
 	}
 	closed := false
 	if attached {
 		r, closed = await(ctx, lines, duration, "closed")
 	} else {
-		_ = pause(ctx, duration) // the end of the run shortens it
+		_ = pause(ctx, duration) // returns early if the run ends
 	}
 	switch {
 	case closed:
@@ -260,7 +260,7 @@ func (s *Site) order(ctx context.Context, request any) (<-chan freezeRecord, err
 		cancel()
 		return nil, err
 	}
-	lines := make(chan freezeRecord, 64) // more than the states of an order
+	lines := make(chan freezeRecord, 64) // an order has fewer states than that
 	go func() {
 		defer cancel()
 		defer close(lines)

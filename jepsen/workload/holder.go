@@ -43,8 +43,8 @@ const (
 //	done
 //	released | lost
 //
-// After "done" it waits for a line from its input. So the parent can record the call of the
-// release before Holder sends it.
+// After "done", Holder waits for a line from its input before it releases the lock. This lets
+// the parent record the start of the release first.
 func Holder(args []string, in io.Reader, out io.Writer) error {
 	if len(args) < 3 {
 		return fmt.Errorf("want the arguments USER LOCK SERVER..., got %q", args)
