@@ -83,8 +83,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
-	// The search for the file may take longer than the rest of a lease. So it comes last, and
-	// is left out if the wrapper leads to all descendants.
+	// The search for the file may take longer than the rest of a lease, so it comes last. It is
+	// left out if the wrapper is known and still lives, because all descendants are then found
+	// below the wrapper.
 	searchFile := k.file != ""
 	if !exited(k.wrapper) {
 		seen[k.wrapperPID] = true
@@ -117,8 +118,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	}
 	for _, hasTie := range ties {
 		if stop && searchFile {
-			// These processes must not work during the slow search. SIGKILL would be too early:
-			// a closed pipe could end a process that is the only tie to its children.
+			// The processes found so far must not work during the slow search. It is too early
+			// to kill them, because their pipes would close. A process at the other end of a
+			// pipe could then exit, and its children may have no other tie.
 			for _, p := range found {
 				p.signal(syscall.SIGSTOP)
 			}
@@ -133,8 +135,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	return found
 }
 
-// pass checks the processes that are not in checked yet, and adds them to it. It returns those
-// that have a tie, and whether there was any process to check.
+// pass checks each process that is not yet in the map checked, and adds the process to that map.
+// It returns the processes that have a tie, and whether there was any process to check.
 func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
 	for _, pid := range processNumbers() {
 		if checked[pid] {
@@ -251,7 +253,8 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 	for _, fd := range fds {
 		_ = unix.PidfdSendSignal(fd, s, nil, 0)
 	}
-	// A process that has changed parents meanwhile is found in the next round.
+	// A process that has changed parents since the search may have got no signal. It still
+	// counts, and the next call finds it.
 	return len(found)
 }
 

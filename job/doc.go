@@ -29,9 +29,11 @@
 // # macOS and FreeBSD
 //
 // FreeBSD has a subreaper and a signal for the parent's death too (procctl(2)). macOS has
-// neither. There, a helper process kills the command if we are killed. An orphan that we have not
-// seen before counts as running if it is in our session, but gets no signal. Both systems have no
-// [Guard], and compare a start time instead of using a pidfd.
+// neither. There, a helper process kills the command if we are killed. On macOS, we also cannot
+// tell whether an orphan is our descendant, unless we have seen it before. If such an unknown
+// orphan is in our session, it counts as a running descendant, but gets no signal.
+//
+// Neither system has a [Guard] or pidfds. To detect a reused pid, we compare start times.
 //
 // # Invariants
 //

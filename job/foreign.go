@@ -28,7 +28,7 @@ func closedAfter(f func()) <-chan struct{} {
 	return done
 }
 
-// awaitEnd waits for the end of all descendants for which the function counts returns true.
+// awaitEnd waits until the descendants have ended. It ignores a process p if counts(p) is false.
 func (f *Foreign) awaitEnd(counts func(process) bool) {
 	for {
 		found := slices.DeleteFunc(f.descendants.find(), func(p process) bool { return !counts(p) })

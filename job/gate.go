@@ -26,7 +26,8 @@ import (
 //     the signals to ignore, in hexadecimal. The next ones are the variables to set
 //     (NAME=VALUE) or to unset (NAME). An empty field ends the list. Without it, the child does
 //     not execute the command. A descriptor for the command comes with the first byte.
-//  2. The child sends one byte when signals have their normal effect on it.
+//  2. The child has dropped signals while it waited. Now it lets them have their normal effect
+//     again, and then sends one byte.
 //  3. We send this byte back, and the child executes the command.
 //  4. If exec fails, the child sends the errno. If exec succeeds, the socket closes.
 

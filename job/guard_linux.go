@@ -73,9 +73,10 @@ func guardMain(sock int, id string) int {
 	return 0
 }
 
-// findWrapper finds the program that runs the command: the process that made the socket
-// (SO_PEERCRED, unix(7)). If that program's end of the socket is still open after findWrapper
-// has opened a pidfd, the pidfd belongs to the right process.
+// findWrapper finds the wrapper, the program that runs the command. It is the process that made
+// the socket (SO_PEERCRED, unix(7)). The wrapper may have ended, and its pid may have been
+// reused. So findWrapper first opens a pidfd, and then checks that the wrapper's end of the
+// socket is still open. If so, the pidfd belongs to the right process.
 func (k *descendantFinder) findWrapper(sock int) {
 	peer, err := unix.GetsockoptUcred(sock, unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {

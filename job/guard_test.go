@@ -349,8 +349,8 @@ func sameProgram(pid int) bool {
 	return errors.Join(err, oursErr) == nil && os.SameFile(theirs, ours)
 }
 
-// The process forks a child and exits, and so does each child. Half of the time, the current
-// process is in execve(2).
+// The script hop forks a child and exits. The child executes the script again, and so on. Half
+// of the time, the newest process of this chain is in execve(2).
 func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	hop := t.TempDir() + "/hop"
 	text := "#!/bin/sh\n[ \"$1\" ] && echo hop $$ && shift\nexec </dev/null >/dev/null 2>&1\nsetsid -f \"$0\" ''\n"
@@ -376,8 +376,10 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	}
 }
 
-// The guard has only a tenth of a lease, and the descriptors of other processes may take longer to
-// read. Here a process has only the file, so it is found only if its descriptors are read.
+// The guard has only a tenth of a lease to kill everything. It may take longer to read the
+// descriptors of other processes, so the guard avoids that where it can. In this test, the open
+// file is the only tie of the process withFile. So if that process is found, its descriptors
+// were read.
 func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 // TERM protects all that they run. But before any of our code runs, the Go runtime replaces
 // ignored signals with its own handlers. It spares only SIGHUP, SIGINT and the signals that
 // stop a process (initsig in runtime/signal_unix.go). So we look at the signals that our
-// parent process ignores: a child normally inherits them. Shells with job control do not pass
-// them on, but they give each job its own process group. So the parent counts only if it is in
-// our process group.
+// parent process ignores: a child normally inherits them. The exception is a shell with job
+// control, which does not pass them on. Such a shell gives each job its own process group. So we
+// look at the parent only if it is in our process group.
 
 // shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}

@@ -46,7 +46,8 @@ type Exit struct {
 	Left int
 	// Remains is the number of processes that the command started and that still run after a
 	// signal has ended the command. Only processes in our session count: the others have left
-	// it on purpose. Remains is 0 if the command ended by itself, after Lost, and with WaitAll.
+	// it on purpose. Remains is 0 if no signal ended the command, if Lost was called, or if
+	// WaitAll is set.
 	Remains int
 }
 
@@ -180,9 +181,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	return nil
 }
 
-// takeOver sends the signals that we have received so far to the process at the gate, and starts
-// the witness. That process ignored these signals while it waited. takeOver is called after the
-// process has stopped ignoring them, and before it executes the command.
+// takeOver sends the signals that we have received so far to the process at the gate, which
+// ignored them while it waited. Then it starts the witness. When takeOver is called, the process
+// at the gate no longer ignores these signals, but has not executed the command yet.
 func (j *Job) takeOver() *witness {
 	for {
 		select {
@@ -327,11 +328,15 @@ func (j *Job) run() {
 				j.forward(s.(syscall.Signal))
 			}
 		case l := <-j.late:
+			// If the witness has the signal, it may be a late copy of the signal that we passed
+			// on. The witness must forget such a copy. But it may also be a new signal to the
+			// group, and our own copy may still be in our queue or on its way to us. So the
+			// witness forgets the signal only at a repeated check, and if our queues are empty.
 			switch {
 			case !j.witness.has(l.signal):
-			case l.seen && len(signals)+len(halts) == 0: // otherwise the signal may be in our own queue
+			case l.seen && len(signals)+len(halts) == 0:
 				j.witness.forget(l.signal)
-			default: // the witness may have a new signal to the group, which reaches us in a moment
+			default:
 				j.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
 			}
 		case <-lost:

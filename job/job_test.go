@@ -22,11 +22,13 @@ import (
 // testTimeout is how long a test waits for one event before it fails.
 const testTimeout = time.Minute
 
-// TestMain lets this test binary run as three helper programs. "wrap GRACE ARGV..." runs a
-// command as cmd/lockersh does. If WRAP_NO_PIDFD is set, pidfd_open(2) fails as in a container
-// whose seccomp profile forbids it. If WRAP_LOST is set, it calls Lost when the other end of
-// descriptor 3 is closed. "prepare ARGV..." prepares a command, and never runs it. "end" calls
-// EndBy.
+// TestMain lets this test binary run as these helper programs:
+//
+//   - "wrap GRACE ARGV..." runs a command as cmd/lockersh does. If WRAP_NO_PIDFD is set,
+//     pidfd_open(2) fails as in a container whose seccomp profile forbids it. If WRAP_LOST is
+//     set, the program calls Lost when the other end of descriptor 3 is closed.
+//   - "prepare ARGV..." prepares a command, and never runs it.
+//   - "end" calls EndBy, "stop" calls stopAndCount, and "signals" calls printSignals.
 func TestMain(m *testing.M) {
 	AtGate()
 	if len(os.Args) > 1 && os.Args[1] == "wrap" {
@@ -296,15 +298,16 @@ func TestCommandGetsEachSignalOnce(t *testing.T) {
 				t.Fatalf("after signal %d to %d: the command got %q, want the same signal", s, to, got)
 			}
 		}
-		// The command gets a signal to the group before the wrapper has read its own copy. One
-		// more signal, to the wrapper alone, shows when the wrapper has caught up.
+		// If a signal goes to the group, the command gets it before the wrapper has read its own
+		// copy. So send one more signal, to the wrapper alone. When the command prints that one,
+		// the wrapper has caught up.
 		if err := cmd.Process.Signal(syscall.Signal(lastSignal)); err != nil {
 			t.Fatal(err)
 		}
 		if got := l.next(); got != strconv.Itoa(lastSignal) {
 			t.Fatalf("after all signals to %d: the command got signal %s once more", to, got)
 		}
-		if to < 0 { // the list lacks this signal, so send it to the group now
+		if to < 0 { // the loop above leaves out lastSignal, so send it to the group now
 			if err := syscall.Kill(to, lastSignal); err != nil {
 				t.Fatal(err)
 			}
@@ -415,7 +418,8 @@ func TestLostLockEndsTheWholeJob(t *testing.T) {
 	}
 }
 
-// killPatience counts from the first SIGKILL, even if the wrapper was stopped when that was due.
+// The wrapper is stopped when its first SIGKILL is due, and stays stopped for killPatience. It
+// must still kill the job, because killPatience begins only when the first SIGKILL is sent.
 func TestLostLockEndsTheJobOfAStoppedWrapper(t *testing.T) {
 	// One round of SIGKILL often misses a process that has just been forked. The loops end by
 	// themselves, in case the test is killed.

@@ -17,9 +17,9 @@ const standbyName = "job-standby"
 // maxStandby is the largest request to a standby process, in bytes.
 const maxStandby = 1 << 20
 
-// Standby is a process that can run one shell command outside the Job. A child of ours would count
-// as a process of the Job, and [Job.Lost] would kill it. The standby process ends after its
-// command, or when we end without having sent one.
+// Standby is a process that can run one shell command outside the Job. If we ran that command as
+// our child, it would count as a process of the Job, and [Job.Lost] would kill it. The standby
+// process ends after its command, or when we end without having sent one.
 type Standby struct{ socket *os.File }
 
 // StartStandby starts the process. Call it before [Prepare].

@@ -19,8 +19,10 @@ import (
 // ownProgram is the path by which this program starts itself again.
 var ownProgram, errOwnProgram = os.Executable()
 
-// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. The only descriptor that is received
-// here is the output of a [Standby]: an anchor would need a node on this host.
+// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. On these systems, the only
+// descriptor that is received is the output of a [Standby]. On Linux, lockersh also sends an
+// anchor, a file that keeps the lock while it is open. But an anchor needs a node on the same
+// host.
 const receiveFlags = 0
 
 // dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether
@@ -141,9 +143,9 @@ func launch(sock int, argv []string) int {
 	return 0
 }
 
-// descriptorLimit returns a number above all our descriptors. It reads /dev/fd, and checks by
-// the open descriptor sock that the list is complete: without fdescfs(5), FreeBSD lists only 0
-// to 2. Then the result is a guess, and a higher descriptor stays open in the detached process.
+// descriptorLimit returns a number above all our descriptors, which it reads from /dev/fd. But
+// without fdescfs(5), FreeBSD lists only 0 to 2 there. So if the list lacks the open descriptor
+// sock, the result is a guess. A descriptor above the guess stays open in the detached process.
 func descriptorLimit(sock int) (limit int) {
 	var names []string
 	if dir, err := os.Open("/dev/fd"); err == nil {

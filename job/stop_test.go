@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// stopAndCount stops this process again and again, and writes one byte after each stop. It avoids
-// the main thread, because the kernel prefers that thread for a signal to the process.
+// stopAndCount stops this process again and again, and writes one byte after each stop. The loop
+// runs outside the main thread, because the kernel prefers the main thread for a signal to the
+// process. On that thread, the test would pass even if stopSelf used kill(2).
 func stopAndCount() {
 	runtime.LockOSThread()
 	go func() {

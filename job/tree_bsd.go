@@ -31,8 +31,8 @@ func (p process) ended() bool {
 	return err != nil || now.Ended || now.Start != p.start
 }
 
-// signal sends a signal to the process. It compares the start time just before kill(2), so a pid
-// that is reused in between may get the signal.
+// signal sends a signal to the process. It first compares the start time, to detect a reused
+// pid. If the pid is reused between that check and kill(2), the wrong process gets the signal.
 func (p process) signal(s syscall.Signal) {
 	if !p.unsure && !p.ended() {
 		_ = syscall.Kill(p.pid, s)
@@ -65,9 +65,9 @@ func hasEnded(pid int) bool {
 // stopSelf stops this process. The calling thread may run a little after that.
 func stopSelf() { _ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) }
 
-// descendantFinder finds a command and its descendants. It knows them by a parent that it has
-// found, and on FreeBSD by the command's mark in the environment. After it has found a process,
-// it finds that process until the process ends.
+// descendantFinder finds a command and its descendants. A process is a descendant if its parent
+// has been found. On FreeBSD, it is also one if it has the command's mark in its environment.
+// Once a process has been found, every later search finds it, until the process ends.
 type descendantFinder struct {
 	root process // the command; zero if the command is our child
 	mark string  // a mark in the command's environment variable LOCKER_ID; may be empty
@@ -142,8 +142,9 @@ func (k *descendantFinder) findOnce() (found []process) {
 }
 
 // mayDescendFrom reports whether an orphan may be our descendant: it is younger than we are, and
-// in our session. All programs in the session of launchd have launchd as their parent, so there
-// the orphan must be in our process group.
+// in our session. The session of launchd is an exception. All programs in it have launchd as
+// their parent, so they all look like orphans. If we are in that session, the orphan must also
+// be in our process group.
 func mayDescendFrom(self, orphan bsdproc.Process) bool {
 	session := sessionOf(0)
 	return orphan.Start >= self.Start && (orphan.Group == self.Group || session > 1 && sessionOf(orphan.PID) == session)
@@ -181,9 +182,11 @@ func descendants() []process { return own.find() }
 // number.
 func signalDescendants(s syscall.Signal) int { return own.signal(s) }
 
-// Remaining counts the descendants of this process that are in its session. The two results are
-// the same, because no process counts as having the inherited file open. On macOS, all orphans
-// of the session that are younger than this process count too.
+// Remaining counts the descendants of this process that are in its session. On macOS, all
+// orphans of the session that are younger than this process count too.
+//
+// On Linux, the second result leaves out the processes that have the inherited file open. Here,
+// open files are not searched, so the two results are the same.
 func Remaining(inherited *os.File) (all, without int) {
 	session := sessionOf(0)
 	for _, p := range descendants() {

@@ -81,9 +81,8 @@ func (w *witness) saw(s syscall.Signal) bool {
 }
 
 // forget removes a signal that the witness has received late. A signal to the group may reach
-// its processes so slowly that saw() returns false, as it does for a signal to us alone. A
-// while later, forget has to remove this signal from the witness. Otherwise the next signal
-// with the same number would count as sent to the whole group.
+// the witness only after saw() has given up and returned false. If the signal stayed pending
+// there, the next signal with the same number would count as sent to the whole group.
 func (w *witness) forget(s syscall.Signal) { w.replace(^(uint64(1) << (s - 1))) }
 
 // has reports whether the witness has received a signal that saw() has not reported.

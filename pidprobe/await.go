@@ -60,7 +60,7 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 type remoteWatch struct {
 	host  string
 	pid   int32
-	birth []byte   // the birth of the process, from the last answer that had one
+	birth []byte   // identifies the process (see birth.go); from the last answer that had a birth
 	conn  net.Conn // nil at first, and after a question without an answer
 }
 
@@ -87,9 +87,10 @@ func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	if _, err := conn.Write(appendQuestion(nil, i.pid, i.host, IfDead|wantNotice, i.birth)); err != nil {
 		return Unknown, false
 	}
-	// If the process ends just now, the notice may overtake the answer with the birth, so
-	// accept both orders. A notice without such an answer is ignored: very old servers may
-	// answer each question with the text of a notice.
+	// A server that will send a notice puts the process's birth into its answer. If the process
+	// ends just now, the notice may arrive before that answer, so accept both orders. A notice
+	// without such an answer is ignored: very old servers may answer each question with the text
+	// of a notice.
 	noticed := false
 	var buf [maxDatagram]byte
 	for {

@@ -256,7 +256,7 @@ func TestAwaitDeathSubscribesAtAnotherServer(t *testing.T) {
 	eventually(t, "the count of the notice", func() bool { return second.Stats().Pushed == 1 })
 }
 
-// Without a death notice, the client learns of the death from its question once a second.
+// The client asks once a second, so it learns of the death even without a death notice.
 func TestAwaitDeathPollsWithoutNotices(t *testing.T) {
 	for name, alter := range map[string]func(bool, string) string{
 		"old server":         asOldServer,

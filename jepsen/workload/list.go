@@ -162,8 +162,8 @@ var All = []Workload{
 	},
 	{
 		Name: "once", About: "all clients ask to run a job on a schedule, up to a second apart; only one runs it",
-		// The cluster promises one run only if the servers' clocks agree to well within the
-		// window. The clock faults change them by more.
+		// The cluster's promise of a single run needs server clocks that differ by much less
+		// than onceWindow. The clock faults would make them differ by more.
 		Drive: fire, TrueClocks: true,
 	},
 }

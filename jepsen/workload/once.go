@@ -21,8 +21,8 @@ const (
 )
 
 // jobTimes are the durations of a lock's jobs, firing after firing. A short job ends before most
-// clients have asked. The longest job still runs at the next firing, so that firing's run begins
-// late. It still begins more than a window before the following firing.
+// clients have asked. The longest job lasts into the next firing, and delays the next run. Even
+// so, more than onceWindow passes from the start of the delayed run to the firing after it.
 var jobTimes = []time.Duration{shortJob, firingPeriod + firingSpread*4/5, shortJob, onceWindow + firingSpread/2}
 
 // request is the part of one client in a firing.
@@ -37,8 +37,8 @@ type request struct {
 }
 
 // fire starts firings until ctx ends, and waits for their requests and jobs. The locks take
-// turns, so a fault at any time hits some firing. On locks with an odd number, only successful
-// runs count.
+// turns, so a fault at any time hits some firing. Locks with an odd number use the option Retry:
+// if a job fails, another client may run it again.
 func fire(ctx context.Context, e *Env) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

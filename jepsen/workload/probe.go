@@ -110,7 +110,7 @@ func (p *prober) run(ctx context.Context, rec *history.Recorder) {
 	}
 	_ = p.in.Close()
 	_ = p.cmd.Process.Kill()
-	if note.Error == "" { // otherwise it may be frozen, and the kill would not end it
+	if note.Error == "" { // a prober that has not answered may be frozen, and then outlasts the kill
 		for range answers {
 		}
 		_ = p.cmd.Wait() // it was killed

@@ -19,12 +19,11 @@ type Register struct {
 	last  int
 }
 
-// Read returns the set to the holder of a fence. From then on, a guarded register refuses
-// writes with lower fences.
+// Read returns the set, and records the reader's fence. From then on, Write refuses lower fences
+// if its parameter guard is set.
 //
-// It would not be enough to compare fences at writes alone. Then an old holder could still
-// write between the read and the write of the new one, and the new one would overwrite that
-// element.
+// If only Write recorded fences, an old holder could still add an element after the new holder
+// has read the set. The new holder would then write the set back without that element.
 func (r *Register) Read(fence uint64) []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

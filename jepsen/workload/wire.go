@@ -202,7 +202,7 @@ func (c *Client) lockOnce(o client.Options, note history.Op, proto int) (*Hold, 
 		return &Hold{Fence: r.fence, locks: r.locks, proto: proto}, nil
 	case history.Info:
 		if word == "timeout" {
-			c.newIdentity() // the server has withdrawn the request, so the janitor is not needed
+			c.newIdentity() // the server has withdrawn the request, so no hold is left behind
 		} else {
 			c.abandon()
 		}
