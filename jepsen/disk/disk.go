@@ -22,9 +22,8 @@ const filler = "filler"
 
 // Disk is a mounted file system in an image.
 type Disk struct {
-	Dir    string // mount point
-	image  *os.File
-	sealed bool // the image is sealed against writes; see WearOut
+	Dir   string // mount point
+	image *os.File
 }
 
 // New makes a file system and mounts it in a new directory dir/name. The loop device shows the
@@ -45,7 +44,7 @@ func New(dir, name string) (*Disk, error) {
 }
 
 // newImage makes an empty image. It is a memfd, because a file in a tmpfs cannot be sealed; see
-// WearOut.
+// Disk.seal.
 func newImage(name string) (*os.File, error) {
 	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -70,7 +69,7 @@ func (d *Disk) format() error {
 // Wipe replaces the file system by an empty one. Before the call, all processes that use the
 // old file system must have ended.
 func (d *Disk) Wipe() error {
-	err := d.unmount()
+	err := d.unplug()
 	if err == nil {
 		err = d.format()
 	}
@@ -180,12 +179,32 @@ func (d *Disk) PowerOff() error {
 // and will be lost. Finally the file system becomes read-only, because it cannot write its
 // journal.
 func (d *Disk) WearOut() error {
-	// The seal also stops writes of the loop device: see F_SEAL_WRITE in fcntl(2).
-	if _, err := unix.FcntlInt(d.image.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE); err != nil {
+	if err := d.seal(); err != nil {
 		return fmt.Errorf("wear %s out: %w", d.Dir, err)
 	}
-	d.sealed = true
 	return nil
+}
+
+// seal makes all writes to the image fail, including those of a loop device: see F_SEAL_WRITE in
+// fcntl(2).
+func (d *Disk) seal() error {
+	_, err := unix.FcntlInt(d.image.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE)
+	return err
+}
+
+// unplug unmounts the file system, and replaces the image by a copy.
+//
+// The copy is needed because the old file system may stay mounted elsewhere: each new mount
+// namespace gets a copy of all mounts (mount_namespaces(7)). The old loop device then writes its
+// cached blocks much later. On a shared image, they would overwrite newer data.
+func (d *Disk) unplug() error {
+	if err := d.unmount(); err != nil {
+		return err
+	}
+	if err := d.seal(); err != nil {
+		return fmt.Errorf("seal an image: %w", err)
+	}
+	return d.replaceImage()
 }
 
 // replaceImage replaces a sealed image by a writable copy.
@@ -211,17 +230,14 @@ func (d *Disk) replaceImage() error {
 		at = end
 	}
 	err = d.image.Close()
-	d.image, d.sealed = next, false
+	d.image = next
 	return err
 }
 
 // PowerOn mounts the disk again, after PowerOff or WearOut. The kernel recovers the file system
 // from its journal.
 func (d *Disk) PowerOn() error {
-	err := d.unmount()
-	if err == nil && d.sealed {
-		err = d.replaceImage()
-	}
+	err := d.unplug()
 	if err == nil {
 		err = d.mount()
 	}

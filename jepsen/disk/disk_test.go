@@ -1,0 +1,47 @@
+package disk
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/atomicfile"
+)
+
+// Another mount namespace may keep the old file system alive after a power failure or a wipe. When
+// the old file system finally goes away, its cached blocks must not reach the new one.
+func TestOldMountCannotDamageTheDisk(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can mount")
+	}
+	for name, restart := range map[string]func(*Disk) error{"PowerOn": (*Disk).PowerOn, "Wipe": (*Disk).Wipe} {
+		t.Run(name, func(t *testing.T) {
+			must := func(errs ...error) {
+				t.Helper()
+				if err := errors.Join(errs...); err != nil {
+					t.Fatal(err)
+				}
+			}
+			d, err := New(t.TempDir(), "d")
+			must(err)
+			defer func() { must(d.Close()) }()
+			// This clone of the mount belongs to no namespace, and ends with its descriptor: open_tree(2).
+			fd, err := unix.OpenTree(unix.AT_FDCWD, d.Dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+			must(err)
+			clone := os.NewFile(uintptr(fd), "clone")
+			defer clone.Close()
+			must(atomicfile.Write(filepath.Join(d.Dir, "old"), []byte("old"), 0o600), d.PowerOff(), restart(d))
+
+			file := filepath.Join(d.Dir, "new")
+			// A freeze moves all blocks from the journal to their final places.
+			must(os.WriteFile(file, []byte("new"), 0o600), d.Freeze(), d.Thaw())
+			must(clone.Close(), d.PowerOff(), d.PowerOn())
+			if got, err := os.ReadFile(file); string(got) != "new" {
+				t.Errorf("got %q, %v; want new", got, err)
+			}
+		})
+	}
+}
