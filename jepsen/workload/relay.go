@@ -67,10 +67,11 @@ func DialRelay(socket string) (net.Conn, error) {
 	}
 	ours, its := os.NewFile(uintptr(pair[0]), "relay"), os.NewFile(uintptr(pair[1]), "relay")
 	defer ours.Close()
-	defer its.Close()
 	cmd := exec.Command("/proc/self/exe", RelayCommand, socket)
 	cmd.Stdin, cmd.Stdout = its, its
-	if err := cmd.Start(); err != nil {
+	err = cmd.Start()
+	_ = its.Close() // now a read from ours ends as soon as the relay exits
+	if err != nil {
 		return nil, fmt.Errorf("start a relay: %w", err)
 	}
 	end := sync.OnceFunc(func() {
