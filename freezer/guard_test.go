@@ -324,6 +324,9 @@ func TestDetachAndAdopt(t *testing.T) {
 	}
 	other.Close()
 	<-other.Done()
+	if err := other.Thaw(); !errors.Is(err, ErrNotThawed) || errors.Is(err, ErrThawed) {
+		t.Errorf("Thaw after Close: got %v, want %v", err, ErrNotThawed)
+	}
 	g, err := Adopt("", id)
 	if err != nil {
 		t.Fatal(err)

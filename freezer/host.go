@@ -10,13 +10,24 @@ import (
 )
 
 // bootID names this boot of the kernel (random(4)).
-var bootID = sync.OnceValue(func() string {
+func bootID() string {
+	if bootAtStart != "" {
+		return bootAtStart
+	}
+	return readBootID() // /proc may have been mounted since
+}
+
+// bootAtStart is read before the program can run out of descriptors. Without the boot id, every
+// journal would seem to come from another boot.
+var bootAtStart = readBootID()
+
+func readBootID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""
 	}
 	return strings.TrimSpace(string(b))
-})
+}
 
 // pidNamespace is the inode number of our pid namespace (pid_namespaces(7)); 0 if not known.
 var pidNamespace = sync.OnceValue(func() uint64 {

@@ -331,13 +331,35 @@ func records(dir string) ([]record, error) {
 	return slices.DeleteFunc(all, func(r record) bool { return r.lost || r.damaged }), err
 }
 
+// listFiles returns the paths of the files in dir whose names end with suffix. The list is empty
+// if dir is missing, or if the caller is not allowed to read it. Any other error is returned,
+// whereas [filepath.Glob] ignores them all: a lack of descriptors must not hide a freeze.
+func listFiles(dir, suffix string) (paths []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the freezes: %w", err)
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), suffix) {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths, nil
+}
+
 // journals reads all journals of this boot in a directory.
 func journals(dir string) (found []record, err error) {
-	paths, err := filepath.Glob(filepath.Join(dir, "*"+journalSuffix))
+	paths, err := listFiles(dir, journalSuffix)
 	for _, path := range paths {
 		f, err := os.Open(path)
+		if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
+			continue // it has been removed, or only root may read it
+		}
 		if err != nil {
-			continue // it has been removed
+			return nil, fmt.Errorf("open a journal: %w", err)
 		}
 		// A living guard holds the lock. We try a shared lock, so that several callers can
 		// check at the same time without hindering each other.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,7 +68,7 @@ func Recover(dir string) (done []Recovered, err error) {
 	if dir, err = openDir(dir); err != nil {
 		return nil, err
 	}
-	paths, err := filepath.Glob(filepath.Join(dir, "*"+journalSuffix))
+	paths, err := listFiles(dir, journalSuffix)
 	for _, path := range paths {
 		r, rerr := recoverOne(path)
 		if r != nil {

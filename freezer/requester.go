@@ -140,8 +140,12 @@ func Adopt(dir, id string) (*Guard, error) {
 		if err := checkProc(); err != nil {
 			return nil, err
 		}
-		if pidfd, err = found[i].Guard.open(0); err != nil {
+		pidfd, err = found[i].Guard.open(0)
+		if vanished(err) {
 			return nil, gone
+		}
+		if err != nil {
+			return nil, fmt.Errorf("open guard %d: %w", found[i].Guard.pid, err)
 		}
 	}
 	sock, err := connect(filepath.Join(dir, id+socketSuffix))
@@ -256,9 +260,14 @@ func (r *record) state() State {
 	return s
 }
 
+// errLeftToGuard is the final error of a connection that was closed during a detached or adopted
+// freeze.
+var errLeftToGuard = fmt.Errorf("%w or still frozen: this program cannot tell which, because it has closed its connection to the guard", ErrThawed)
+
 // listen receives the guard's messages until the freeze has ended or the socket is closed.
 func (g *Guard) listen() {
 	defer close(g.done)
+	defer g.sock.close()
 	defer func() {
 		g.pidfdMu.Lock()
 		defer g.pidfdMu.Unlock()
@@ -277,7 +286,7 @@ func (g *Guard) listen() {
 		case errors.Is(err, errMessage):
 			continue
 		case err != nil && g.closed.Load() && g.staysFrozen.Load():
-			g.err = fmt.Errorf("%w, or still frozen: this program has closed its connection to the guard", ErrThawed)
+			g.err = errLeftToGuard
 			return
 		case err != nil:
 			g.err = g.thawForDeadGuard(refusal)
@@ -430,7 +439,15 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 // thawed everything, and [ErrBroken] if another program had thawed a part before. If the guard
 // does not report the thaw within two minutes, the error is [ErrNotThawed]. Possible causes
 // are a slow disk, or a debugger that holds the guard.
-func (g *Guard) Thaw() error { return g.thaw(thawPatience) }
+// It is also ErrNotThawed if the request cannot reach the guard of a detached or adopted freeze,
+// for example after Close.
+func (g *Guard) Thaw() error {
+	err := g.thaw(thawPatience)
+	if err == errLeftToGuard {
+		return fmt.Errorf("%w: the connection to the guard is closed", ErrNotThawed)
+	}
+	return err
+}
 
 // thaw is Thaw with another time limit.
 func (g *Guard) thaw(patience time.Duration) error {

@@ -162,7 +162,10 @@ func (w *watch) watchGuards() error {
 		}
 		fd, err := r.Guard.open(unix.PIDFD_NONBLOCK)
 		if err != nil {
-			continue // it has ended
+			if !vanished(err) {
+				w.log("cannot watch a guard", "id", r.ID, "guard", r.Guard.pid, "error", err)
+			}
+			continue
 		}
 		pidfd := os.NewFile(uintptr(fd), "guard")
 		w.guards[r.ID] = pidfd
