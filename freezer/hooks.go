@@ -227,7 +227,8 @@ func (r *hookRun) thaw() {
 
 // run runs one hook with one argument, "freeze" or "thaw".
 func (r *hookRun) run(ctx context.Context, path, argument string) error {
-	ctx, cancel := context.WithTimeout(ctx, r.hooks.limit)
+	tooLong := errors.New("the hook's own timeout") // a deadline of the caller has another cause
+	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.limit, tooLong)
 	defer cancel()
 	var out tail
 	cmd := exec.CommandContext(ctx, path, argument)
@@ -257,7 +258,7 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	switch name := filepath.Base(path); {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: a process that the hook has started still runs
 		return nil
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+	case context.Cause(ctx) == tooLong:
 		return fmt.Errorf("%w %s %s did not end within %v", ErrHook, name, argument, r.hooks.limit)
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w %s %s: %w", ErrHook, name, argument, context.Cause(ctx))
@@ -332,12 +333,13 @@ func (h *hooks) recover(closing context.Context) {
 // recoverThawed does the work of recover for the freezes that are thawed. The result is false
 // if a freeze of an ended executor is not thawed yet.
 func (h *hooks) recoverThawed() (all bool) {
-	all = true
-	paths, _ := filepath.Glob(filepath.Join(h.state, "*"+hooksSuffix))
+	paths, err := listFiles(h.state, hooksSuffix)
+	all = err == nil
 	for _, path := range paths {
 		f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 		if err != nil {
-			continue // it has been removed
+			all = all && errors.Is(err, os.ErrNotExist) // a removed file needs nothing more
+			continue
 		}
 		if !lockIfOrphaned(f) {
 			_ = f.Close() // its executor is alive

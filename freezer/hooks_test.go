@@ -2,6 +2,7 @@ package freezer
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -139,6 +140,23 @@ func TestHooksGetSIGPIPE(t *testing.T) {
 	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
 	if _, err := x.Prepare(t.Context(), 1, ActionFreeze, []byte(treeSpec(v.pid())), 0, 0); err != nil {
 		t.Error(err)
+	}
+}
+
+// If the caller's deadline ends a hook, the error does not blame the hook's own timeout.
+func TestHookEndedByCallersDeadline(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	dir, calls := newHooksDir(t, map[string]string{"1": "[ $1 = thaw ] || exec sleep 1000"})
+	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir, c.HookTimeout = dir, time.Hour })
+	// On a busy machine, a short deadline may pass before the hook starts.
+	for limit := 200 * time.Millisecond; hookCalls(t, calls) == ""; limit *= 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		_, err := x.Prepare(ctx, 1, ActionFreeze, []byte(treeSpec(v.pid())), 0, 0)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want %v", err, context.DeadlineExceeded)
+		}
 	}
 }
 
