@@ -82,7 +82,7 @@ func (l *line) ask(ctx context.Context, v transport.Verb) error {
 		case err != nil:
 			return err
 		case r.Kind == transport.ReplyMoved:
-			return errors.New("the server stops")
+			return errors.New("the server is stopping")
 		case r.Kind != transport.ReplyStatus:
 		case r.Status.Fault != nil:
 			return r.Status.Fault

@@ -209,7 +209,7 @@ func (o *Options) validate() error {
 	case o.Priority < -transport.MaxPriority || o.Priority > transport.MaxPriority:
 		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", o.Priority, transport.MaxPriority)
 	case o.Once < 0 || o.Once == 0 && o.Retry:
-		return errors.New("running once needs a time above 0")
+		return errors.New("the option Once must not be negative, and Retry needs a Once above 0")
 	case o.Once > 0 && (len(o.Locks) > 1 || o.Shared || o.Slots > 0):
 		return errors.New("running once needs exactly one lock, which is neither shared nor has slots")
 	case len(o.Inside) > transport.MaxInside:

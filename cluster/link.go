@@ -251,7 +251,7 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 				l.node.gossip.JoinNow() // a later cluster has replaced this one: look for its servers now, since gossip may list the lost ones for another half minute
 			}
 		}
-		return w, fmt.Errorf("connection refused by the other node: %s", w.Error)
+		return w, fmt.Errorf("the other node rejects this node: %s", w.Error)
 	}
 	if l.id != "" && w.ID != l.id {
 		return w, fmt.Errorf("another node (%s) answers at the address of %s", w.ID, l.id)

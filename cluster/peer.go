@@ -365,7 +365,7 @@ func (p *peer) handshake(r *bufio.Reader) error {
 	case p.hello.Cluster != "" && w.Cluster != "" && p.hello.Cluster != w.Cluster:
 		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join, or give your node an empty --data-dir", w.Name, w.Cluster, p.hello.Cluster)
 	case max(p.hello.Format, 1) < p.node.format():
-		w.Error = fmt.Sprintf("your release is too old: since all other nodes were upgraded, the cluster uses format %d of its log and messages; upgrade this node", p.node.format())
+		w.Error = fmt.Sprintf("your release is too old: all other nodes were upgraded, and the cluster now uses format %d for its log and messages; upgrade this node", p.node.format())
 	case p.node.removed().IsComplete(p.hello.ID):
 		w.Error, w.Removed = ErrRemoved.Error(), true
 	}

@@ -134,7 +134,7 @@ func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerI
 	case left == 0:
 		return adminhttp.Refusal(fmt.Sprintf("%s is the last server with a vote: let another one join first", target.title()))
 	case connected < need && !force:
-		return adminhttp.Refusal(fmt.Sprintf("without %s, %d servers with a vote remain; %d of them must be connected, but only %d are: start the others first, or add --force if they will return (until then, no lock can be granted or released)", target.title(), left, need, connected))
+		return adminhttp.Refusal(fmt.Sprintf("without %s, %d servers with a vote remain; %d of them must be connected, but only %d are: start the disconnected servers first, or add --force if they will return (no lock can be granted or released until they do)", target.title(), left, need, connected))
 	}
 	return nil
 }

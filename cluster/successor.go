@@ -34,7 +34,7 @@ func (n *Node) yieldToSuccessor() {
 		n.gossip.JoinNow() // the agent may know only some of the new servers
 		n.run(n.gossip.Announce)
 	default:
-		n.leave(fmt.Errorf("%w: the restored or recovered cluster %s has replaced it. If that cluster is only a test, stop it and start this server again; otherwise move %s away, and let this server join it", ErrRemoved, to, n.cfg.DataDir))
+		n.leave(fmt.Errorf("%w: the restored or recovered cluster %s has replaced it. If the new cluster is only a test, stop it and start this server again. Otherwise move %s away, and let this server join the new cluster", ErrRemoved, to, n.cfg.DataDir))
 	}
 }
 

@@ -180,7 +180,7 @@ func (x *Executor) Close() error {
 	x.mu.Lock()
 	for _, p := range all {
 		if x.orders[p] {
-			errs = append(errs, fmt.Errorf("%s: %w yet, or its hooks still run", p, ErrNotThawed))
+			errs = append(errs, fmt.Errorf("%s: %w in time: the thaw or its hooks are still running", p, ErrNotThawed))
 		} else if errors.Is(p.err, ErrNotThawed) {
 			errs = append(errs, fmt.Errorf("%s: %w", p, p.err))
 		}

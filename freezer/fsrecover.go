@@ -87,7 +87,7 @@ func inUse(source string, dev uint64) (bool, error) {
 	case err == nil && st.Mode&unix.S_IFMT != unix.S_IFBLK:
 		return false, errors.New("this path is not a block device")
 	case err == nil && onDevice && st.Rdev != dev:
-		return false, fmt.Errorf("here this is device %d:%d, but the file system is on device %d:%d",
+		return false, fmt.Errorf("on this host the path names device %d:%d, but the frozen file system is on device %d:%d",
 			unix.Major(st.Rdev), unix.Minor(st.Rdev), unix.Major(dev), unix.Minor(dev))
 	case err == unix.ENOENT && onDevice && removed(dev):
 		return false, nil

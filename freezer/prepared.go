@@ -44,7 +44,7 @@ func (p *Prepared) Freeze(ctx context.Context) (text string, err error) {
 	p.executor.warn(p.number, r.Warnings)
 	text = r.String()
 	if running := r.StillRunning(); running != "" {
-		text += ", without " + running
+		text += "; still running: " + running
 	}
 	return text, nil
 }

@@ -159,7 +159,7 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 	})
 	for _, all := range fit {
 		if len(all) > 1 {
-			return option{}, fmt.Errorf("--%s is short for --%s and for --%s", text, all[0].name, all[1].name)
+			return option{}, fmt.Errorf("--%s is ambiguous: it fits --%s and --%s", text, all[0].name, all[1].name)
 		}
 		if len(all) == 1 {
 			return all[0], nil

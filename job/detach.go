@@ -46,7 +46,7 @@ func awaitLauncher(pid int) error {
 		return err
 	}
 	if code := exitCode(status); code != 0 {
-		return fmt.Errorf("the process that should start it ended with status %d", code)
+		return fmt.Errorf("the launcher process exited with status %d", code)
 	}
 	return nil
 }

@@ -314,7 +314,7 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 	j.mustRun(b, lockctl, "checkpoint", "--node", a.Name, "--lock", "job1", "--suspend", "--file", j.file("sh.ckpt"))
 	waitEnded(job)
 	said, _ := os.ReadFile(j.file("said"))
-	if code := farm.ExitCode(job.ProcessState); code != 79 || !strings.Contains(string(said), "has been put on disk, and the lock job1 is kept for it") {
+	if code := farm.ExitCode(job.ProcessState); code != 79 || !strings.Contains(string(said), "was saved to disk, and the lock job1 is kept for it") {
 		t.Errorf("lockersh ended with %d, want 79 and the reason: %s", code, said)
 	}
 	if h := j.hold(b); h == nil || h.Suspended == nil {

@@ -170,7 +170,7 @@ func flags(o *options) *pflag.FlagSet {
 	kmsg := func(v int) func() { return func() { o.kmsg = v } }
 	act.Alone("kmsg-none", "", "print no messages of CRIU, which replaces BLCR's kernel module (default)", kmsg(kmsgNone))
 	act.Alone("kmsg-error", "", "print CRIU's messages if the checkpoint fails", kmsg(kmsgError))
-	act.Alone("kmsg-warning", "", "print CRIU's messages, also its warnings when it succeeds", kmsg(kmsgWarning))
+	act.Alone("kmsg-warning", "", "print CRIU's messages if the checkpoint fails, and its warnings if the checkpoint succeeds", kmsg(kmsgWarning))
 	return fs
 }
 

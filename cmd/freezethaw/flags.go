@@ -57,9 +57,9 @@ Exit status: that of the command, 128+n if signal n ended it, or
    74  the output of --list, --dry-run or --recover cannot be written
    75  cannot freeze now, because a process does not stop, or another guard has frozen
        it; the command was not run
-   76  thawed too early: the timeout passed, the guard was killed, or another program
-       thawed, and freezethaw ended the command; or another program continued a stopped
-       process, which freezethaw notices only when the command has ended
+   76  thawed too early. If the timeout passes, the guard is killed, or another program
+       thaws, freezethaw ends the command. If another program continues a stopped
+       process, freezethaw notices that only after the command has ended
    77  only root may freeze, thaw, and see what is frozen
   126  the command cannot be executed
   127  there is no such command

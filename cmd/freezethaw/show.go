@@ -19,7 +19,7 @@ func printReport(r *freezer.Report, verbose bool) {
 		fmt.Fprintf(os.Stderr, "freezethaw: %v frozen in %v\n", r, r.Took.Round(100*time.Microsecond))
 	}
 	if running := r.StillRunning(); running != "" {
-		fmt.Fprintln(os.Stderr, "freezethaw: the command ran together with", running)
+		fmt.Fprintln(os.Stderr, "freezethaw: not frozen while the command ran:", running)
 	}
 	if verbose {
 		for _, w := range r.Warnings {

@@ -254,7 +254,7 @@ func checkCapability(_ context.Context, c *check) {
 	case !has(unix.CAP_SYS_ADMIN) || !has(unix.CAP_SYS_PTRACE):
 		c.missing("run lockctl doctor as root; a container also needs both capabilities", "no CAP_SYS_ADMIN or no CAP_SYS_PTRACE")
 	case !has(unix.CAP_SYS_RESOURCE):
-		c.limited("give the container CAP_SYS_RESOURCE", "processes of other users than root cannot be checkpointed")
+		c.limited("give the container CAP_SYS_RESOURCE", "only root's processes can be checkpointed")
 	default:
 		c.fine("processes of all users")
 	}

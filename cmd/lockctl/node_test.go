@@ -94,7 +94,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	// A new cluster refuses pauses until it uses fsm.FormatPauses. The first drain waits up to 3 s
 	// for that format. On a busy machine this may be too short, so the result is ignored.
 	lockctl(t, web, "drain --host n2")
-	ask("drain n2 --wait", 1, `no live node is called n2 or runs there .*; did you mean n1\?`)
+	ask("drain n2 --wait", 1, `n2 is neither a live node nor the host of one .*; did you mean n1\?`)
 	ask("drain --host n2", 0, `Paused: host n2\. Still held: 0`)
 	ask("resume --node N2", 0, `Resumed: host n2`)
 	ask("resume a", 1, `there is no pause of the lock "a"`)

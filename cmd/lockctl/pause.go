@@ -64,7 +64,7 @@ func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
 		got, err := show(cmd, p, "/v1/pause", nil, req, func(v api.Pause) {
 			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
 			if v.Ago > 0 {
-				fmt.Fprintf(p.out, "%s began this pause %s ago, and its reason stays.\n", plain(v.By), duration(v.Ago))
+				fmt.Fprintf(p.out, "This pause already exists: %s began it %s ago. Its reason was not changed.\n", plain(v.By), duration(v.Ago))
 			}
 		})
 		if err != nil {
@@ -115,7 +115,7 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}) {
 		return nil
 	}
-	return fmt.Errorf("%w: no live node is called %s or runs there (for a host without one, add --host)%s", errRefused, plain(name), suggest(name, memberNames(members)))
+	return fmt.Errorf("%w: %s is neither a live node nor the host of one (for a host without a node, add --host)%s", errRefused, plain(name), suggest(name, memberNames(members)))
 }
 
 func memberNames(members []api.Member) (list []string) {

@@ -74,8 +74,8 @@ func (p *program) restoreCommand() *cobra.Command {
 cluster from it, which other servers can join. Stop all servers of the old cluster first.
 
 The new cluster has the holds of the backup. It lacks those that were granted later, so it grants
-nothing at first (--settle). Meanwhile their jobs learn of the loss, and end. Its fences are
-higher than all that the old cluster has granted.
+nothing at first (--settle). In that time, the jobs that have lost their holds learn of the loss,
+and end. The new cluster's fences are higher than all that the old cluster has granted.
 
 If a server still has its data, lockctl recover loses less.`,
 		Example: `  lockctl snapshot restore /backup/locks.backup --data-dir /var/lib/lockerd`,
@@ -112,8 +112,9 @@ that still run first. If several have their data, run recover on each, answer no
 one with the highest term, and then the highest entry.
 
 The new cluster may lack the last grants before the loss, so it grants nothing at first
-(--settle). Meanwhile their jobs learn of the loss, and end. Its fences are higher than all that
-the old cluster has granted. Agents join it by themselves.`,
+(--settle). In that time, the jobs that have lost their holds learn of the loss, and end. The new
+cluster's fences are higher than all that the old cluster has granted. Agents join the new cluster
+by themselves.`,
 		Example: `  lockctl recover --data-dir /var/lib/lockerd`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

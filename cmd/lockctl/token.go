@@ -56,7 +56,7 @@ The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and n
 
   admin     may do everything
   operator  may read, and may break locks even if lockerd has --break owner or admin
-  reader    may only read; lock rules can show it locks that they hide from others`,
+  reader    may only read; a lock rule can let this role see locks that are hidden from others`,
 		Example: `  lockctl token --key-file server.key --role admin --name ann --for 90d >ann.token
   lockctl --token-file ann.token --addr lock1:1755 transfer
   lockctl token revoke 5f3a9c0e7b21d486`,

@@ -134,7 +134,7 @@ func TestBadOptionsAreExplained(t *testing.T) {
 		want string
 	}{
 		{"--bogus", "unknown option --bogus"},
-		{"--p 5", "--p is short for --port and for --path"},
+		{"--p 5", "--p is ambiguous: it fits --port and --path"},
 		{"stray", `unexpected argument "stray"`},
 		{"--bootstrap-expect x", "bootstrap-expect"},
 		{"--host=", "--host is empty"},

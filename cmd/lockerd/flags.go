@@ -58,7 +58,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.port, "port", "", "`port` for clients, a number or a service name (default $IPCLOCKER_PORT, the service lockerd, or 1751)")
 	fs.StringVar(&o.path, "path", "", "UNIX `socket` for clients, instead of a port")
 	fs.StringVar(&o.pidstat, "pidstat-port", "", "UDP `port` of pidstat, a number or a service name. The node answers there which processes of this host are alive, and asks other hosts at the same port. 0 turns both off (default the service pidstatd, or 1752)")
-	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only the ids of its machine and of the machine's boots, and adds -agent to the default")
+	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only its machine id and boot ids there. For an agent, the default path ends in -agent")
 	fs.StringVar(&o.logStore, "log-store", cluster.LogStoreWAL, "`format` of the log on disk: wal, or bolt, which is slower and which the first release can open. lockerd converts the log when this changes")
 	fs.StringVar(&o.name, "name", "", "`name` of the node, unique in the cluster (default the host's name)")
 	fs.BoolVar(&o.agent, "agent", false, "run an agent: it serves clients, but has no vote and no log. Needs --join")

@@ -237,7 +237,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
-	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Say who holds the lock, and your place")
+	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Also print who holds the lock, and your place in the queue")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	r.Add(fs)
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")

@@ -46,8 +46,8 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 		{args: ""},
 		{args: "--bogus c", err: "unknown option --bogus"},
 		{args: "--locklist --nolock c", words: "c", check: func(r *raw) bool { return !r.list }},
-		{args: "--v c", err: "--v is short for --verbose and for --version"},
-		{args: "--ve c", err: "--ve is short for --verbose and for --version"},
+		{args: "--v c", err: "--v is ambiguous: it fits --verbose and --version"},
+		{args: "--ve c", err: "--ve is ambiguous: it fits --verbose and --version"},
 		{args: "--lock", err: "option --lock requires a value"},
 		{args: "--timeout soon c", err: `option --timeout: "soon": wants a number of seconds, or a time such as 90s, 5m or 2h`},
 		{args: "--timeout -1 c", err: `option --timeout: "-1": wants a number of seconds, or a time such as 90s, 5m or 2h`},
@@ -56,7 +56,7 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 		{args: "--slots -1 c", err: `option --slots: "-1": wants a whole number, 0 or more`},
 		{args: "--no-verbose=1 c", err: "option --no-verbose takes no value"},
 		{args: "--=x c", err: "unknown option --"},
-		{args: "--no c", err: "--no is short for --nolocklist and for --noverbose"},
+		{args: "--no c", err: "--no is ambiguous: it fits --nolocklist and --noverbose"},
 	} {
 		var r raw
 		words, literal, err := getopt.ParseCommand(flags(&r), strings.Fields(tc.args))

@@ -270,7 +270,7 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 		fmt.Fprintf(os.Stderr, "lockersh: %d processes of the command cannot be killed\n", exit.Left)
 		return exitLost
 	case suspended:
-		fmt.Fprintf(os.Stderr, "lockersh: the command has been put on disk, and the lock %s is kept for it: see lockctl locks\n", h.shownNames())
+		fmt.Fprintf(os.Stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", h.shownNames())
 		return exitSuspended
 	case exit.Lost:
 		return exitLost

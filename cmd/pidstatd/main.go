@@ -190,7 +190,7 @@ func misuse(w io.Writer, format string, args ...any) int {
 func complain(w io.Writer, err error) int {
 	line := strings.ReplaceAll(err.Error(), "\n", "; ")
 	if errors.Is(err, syscall.EADDRINUSE) {
-		fmt.Fprintf(w, "pidstatd: %s (another pidstatd or a lockerd uses this port; lockerd does not use it with --pidstat-port 0)\n", line)
+		fmt.Fprintf(w, "pidstatd: %s (another pidstatd or a lockerd uses this port; to free it, start lockerd with --pidstat-port 0)\n", line)
 		return exitInUse
 	}
 	fmt.Fprintf(w, "pidstatd: %s\n", line)

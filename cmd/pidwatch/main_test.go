@@ -411,7 +411,7 @@ func TestErrorsComeBeforeTheCommand(t *testing.T) {
 		{"--pid 1 --port x! touch MARK", 64, "%Error: --port: "},
 		{"--pid 1 --killer no-such-killer touch MARK", 64, "%Error: --killer: "},
 		{"--pid 1 --frob touch MARK", 64, "%Error: unknown option --frob, see --help\n"},
-		{"--pid 1 --p 2 touch MARK", 64, "%Error: --p is short for --pid and for --port, see --help\n"},
+		{"--pid 1 --p 2 touch MARK", 64, "%Error: --p is ambiguous: it fits --pid and --port, see --help\n"},
 		{"--pid 1 --host no-such-host.invalid touch MARK", 68, "%Error: can't find host no-such-host.invalid: "},
 		{"--pid 1 --host no-such-host.invalid --foreground 1", 68, "%Error: can't find host no-such-host.invalid: "},
 	} {

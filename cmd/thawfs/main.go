@@ -45,7 +45,7 @@ Environment:
   FREEZER_RUN  the directory of the guards, which must be in memory (default
                /run/freezer, or /dev/shm/freezer if /run is on a disk)
 
-Exit status (thawfs tries to thaw all that are named, and returns the highest status):
+Exit status (thawfs tries every MOUNT or ID, and returns the highest status):
     0  thawed
     1  the file system was not frozen; or another program had already thawed a file
        system of the same freeze

@@ -226,8 +226,8 @@ func TestRelocationsChangePaths(t *testing.T) {
 		{"/=/root", "", ""}, // a socket without a directory has this empty path
 		{"/a", "", "the relocation \"/a\" is not OLDPATH=NEWPATH"},
 		{"/a=/b=/c", "", `the relocation "/a=/b=/c" has more than one equals sign; if a path contains one, write it as \=`},
-		{"a=/b", "", `the old path of the relocation "a=/b" is not canonical: write it from / on, without ., .. and //`},
-		{"/a/../c=/b", "", `the old path of the relocation "/a/../c=/b" is not canonical: write it from / on, without ., .. and //`},
+		{"a=/b", "", `the old path of the relocation "a=/b" is not canonical: give an absolute path, without ., .. and //`},
+		{"/a/../c=/b", "", `the old path of the relocation "/a/../c=/b" is not canonical: give an absolute path, without ., .. and //`},
 		{"/a=", "", `the relocation "/a=" is not OLDPATH=NEWPATH`},
 	} {
 		r, err := ParseRelocation(c.text)

@@ -119,7 +119,7 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	var format int
 	var sum uint32
 	if n, _ := fmt.Sscanf(string(line)+"\n", manifestLine, &format, &sum); n != 2 {
-		return nil, damaged(manifestName, "its first line is not that of a manifest")
+		return nil, damaged(manifestName, "its first line is not a manifest header")
 	}
 	if format > Format {
 		return nil, fail(Perm, syscall.EINVAL, "the context file has format %d, but this release only knows formats up to %d: use a newer release", format, Format)

@@ -39,7 +39,7 @@ type loaded struct {
 func Load(f Files, id Identity) (*Credentials, error) {
 	switch {
 	case (f.Cert == "") != (f.CertKey == ""), f.Cert != "" && f.CA == "", id.Role >= Agent && f.CA != "" && f.Cert == "":
-		return nil, errors.New("own certificates need three files: give the certificate, its private key, and the certificate of the authority")
+		return nil, errors.New("certificates from your own authority need three files: give the certificate, its private key, and the certificate of the authority")
 	case f == Files{}:
 		return nil, errors.New("neither a key file nor a certificate is given")
 	}

@@ -160,7 +160,7 @@ func listen(dir, locks string, maxPaths int) (l *net.UnixListener, err error) {
 			return l, err
 		}
 	}
-	return nil, fmt.Errorf("%w: all %d possible sockets in %s", unix.EADDRINUSE, maxPaths, dir)
+	return nil, fmt.Errorf("%w: all %d socket paths for this lock in %s are taken", unix.EADDRINUSE, maxPaths, dir)
 }
 
 // abandoned reports whether a killed process has left this socket behind, so that no process

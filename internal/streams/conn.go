@@ -171,7 +171,7 @@ func (c *Conn) read() error {
 		buf = b[:0]
 		number, n := binary.Uvarint(b)
 		if n <= 0 {
-			return errors.New("a frame has no number of a stream")
+			return errors.New("a frame has no valid stream number")
 		}
 		s := c.find(number, kind)
 		switch {

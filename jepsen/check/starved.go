@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -86,7 +87,7 @@ func (w waiter) outcome() string {
 	if granted(w.Pair) {
 		return "it then got " + w.Return.Locks[0]
 	}
-	return w.Return.Error
+	return cmp.Or(w.Return.Error, "it was still waiting at the end")
 }
 
 // passed counts the grants of a lock that passed w: the request came after w was queued, and

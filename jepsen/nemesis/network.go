@@ -66,7 +66,7 @@ func ring(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, erro
 	all := e.shuffled(rng)
 	n := len(all)
 	near := (n/2 + 1) / 2 // reachable neighbours on each side
-	did := "each sees its neighbours of " + namesOf(all)
+	did := "each node reaches only its neighbours in the ring " + namesOf(all)
 	if n == 3 {
 		return all[0].Name + " | " + all[2].Name, e.healNetwork, e.separate(all[:1], all[2:])
 	}
@@ -153,5 +153,5 @@ func (e *Env) delayed(nodes []*db.Node, least, most time.Duration, overtake bool
 		return errors.Join(idle, e.healNetwork())
 	}
 	err := each(nodes, func(n *db.Node) error { return n.Host.Delay(least, most, overtake) })
-	return fmt.Sprintf("%s: each packet %v to %v", namesOf(nodes), least, most), heal, err
+	return fmt.Sprintf("%s: each packet is delayed by %v to %v", namesOf(nodes), least, most), heal, err
 }

@@ -66,7 +66,7 @@ func mute(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, erro
 		return "no question reaches pidstatd", far.Host.Heal, far.Host.Deafen(db.PidstatPort)
 	}
 	const least, most = 200 * time.Millisecond, 900 * time.Millisecond
-	return fmt.Sprintf("each packet of its host takes %v to %v", least, most), far.Host.Heal, far.Host.Delay(least, most, true)
+	return fmt.Sprintf("each packet of pidstatd's host is delayed by %v to %v", least, most), far.Host.Heal, far.Host.Delay(least, most, true)
 }
 
 // restart stops nodes with SIGTERM. The heal function starts them again.

@@ -40,7 +40,7 @@ func apart(_ *testing.T, did string, all []string) reachable {
 	}
 }
 
-// neighbours parses the description of a fault, such as "each sees its neighbours of n3 n1 n2
+// neighbours parses the description of a fault, such as "each node reaches only its neighbours in the ring n3 n1 n2
 // n5 n4".
 func neighbours(t *testing.T, did string, all []string) reachable {
 	circle := nodeName.FindAllString(did, -1)

@@ -55,7 +55,7 @@ func (r CounterReport) Verdict() (Verdict, string) {
 	case lost(product) < 0:
 		return Undecided, "the number in lockersh's file is more than the number of increments"
 	case lost(control) <= 0:
-		return Undecided, "without a lock no update was lost, either: give more --processes or --times"
+		return Undecided, "even the run without a lock lost no update, so the test proves nothing: raise --processes or --times"
 	}
 	for _, c := range []*Count{&product.Control, product.Paused} {
 		if c != nil && c.Increments < r.Processes*r.Times {
@@ -63,7 +63,7 @@ func (r CounterReport) Verdict() (Verdict, string) {
 		}
 	}
 	if r.Pauses > 0 && (product.Paused == nil || product.Paused.Pauses < r.Pauses) {
-		return Undecided, "not all pauses were made"
+		return Undecided, "fewer holders were stopped than --pauses asks for"
 	}
 	return Pass, "lockersh lost nothing"
 }

@@ -65,7 +65,7 @@ func New(ctx context.Context, o Options) (*Farm, error) {
 	}
 	dir, err := os.MkdirTemp("", "lockerd-farm-")
 	if err != nil {
-		return nil, fmt.Errorf("make a place for the servers' data: %w", err)
+		return nil, fmt.Errorf("create a directory for the nodes' data: %w", err)
 	}
 	f := &Farm{dir: dir}
 	if err := f.build(o, binary); err != nil {

@@ -50,7 +50,7 @@ func (n *Node) SetAccess(args ...string) { n.access = args }
 // Start runs the node. It does not wait until the node serves.
 func (n *Node) Start() error {
 	if n.Running() {
-		return fmt.Errorf("start %s: it runs", n.Name)
+		return fmt.Errorf("start %s: the node is already running", n.Name)
 	}
 	log, err := os.OpenFile(n.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

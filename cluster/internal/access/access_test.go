@@ -212,7 +212,7 @@ func TestWrongRulesAreNamed(t *testing.T) {
 		{entry("host:192.0.2.0/99"), "number of bits"},
 		{[]Rule{{Prefix: "a*"}}, "not a pattern"},
 		{[]Rule{{Prefix: "a "}}, "blanks"},
-		{[]Rule{{Prefix: "a"}, {Prefix: "a"}}, "there are two"},
+		{[]Rule{{Prefix: "a"}, {Prefix: "a"}}, "two rules have this prefix"},
 	} {
 		if _, err := compile(c.rules, lookupTwo); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v, want %q", c.rules, err, c.want)

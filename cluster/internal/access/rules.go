@@ -136,7 +136,7 @@ func compile(given []Rule, lookup func(string) []netip.Addr) (*rules, error) {
 		where := fmt.Sprintf("lock rule for %q", transport.Excerpt(g.Prefix))
 		switch {
 		case seen[g.Prefix]:
-			return nil, fmt.Errorf("%s: there are two: merge them", where)
+			return nil, fmt.Errorf("%s: two rules have this prefix: merge them", where)
 		case strings.ContainsFunc(g.Prefix, func(r rune) bool { return r <= ' ' }):
 			return nil, fmt.Errorf("%s: the name of a lock has no blanks: remove them from the prefix", where)
 		case strings.HasSuffix(g.Prefix, "*"):

@@ -45,8 +45,12 @@ func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, name stri
 	node, ok := p.node.(interface {
 		ReportOf(ctx context.Context, name string) (api.Status, error)
 	})
-	if !ok || len(name) > maxServerName {
-		fail(w, http.StatusBadRequest, errors.New("cannot ask a node of that name"))
+	switch {
+	case !ok:
+		fail(w, http.StatusBadRequest, errors.New("this node cannot report the status of other nodes"))
+		return
+	case len(name) > maxServerName:
+		fail(w, http.StatusBadRequest, fmt.Errorf("a node's name has at most %d bytes", maxServerName))
 		return
 	}
 	s, err := node.ReportOf(ctx, name)

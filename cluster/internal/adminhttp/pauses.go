@@ -99,7 +99,7 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	case end && i < 0:
 		return api.Pause{}, Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
 	case t.Format < fsm.FormatPauses:
-		return api.Pause{}, Refusal("grants can be paused once all nodes are upgraded and connected: lockctl status names the others")
+		return api.Pause{}, Refusal("grants can be paused once all nodes are upgraded and connected: lockctl status shows which nodes are not")
 	case end:
 		command = fsm.Unpause{Scope: c.Scope, Name: c.Name}
 	}

@@ -64,7 +64,7 @@ func TestADeathIsReportedUntilItIsAccepted(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if len(reports) != 4 || !slices.Equal(reports[3].Fences, []fsm.Fence{2}) {
-			t.Errorf("after the anchor has closed: got reports %+v, want 1 with fence 2", reports[3:])
+			t.Errorf("after the anchor has closed: got the new reports %+v, want one, with fence 2", reports[3:])
 		}
 		if !w.Idle() {
 			t.Error("a process is still watched")

@@ -79,7 +79,7 @@ func (c *checkedLog) GetLog(index uint64, l *raft.Log) error {
 		return c.damaged(index, err)
 	}
 	if l.Index != index {
-		return c.damaged(index, fmt.Errorf("it is entry %d", l.Index))
+		return c.damaged(index, fmt.Errorf("the stored entry has index %d", l.Index))
 	}
 	return nil
 }

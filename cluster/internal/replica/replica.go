@@ -123,7 +123,7 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 		return fmt.Errorf("read snapshot: %w", err)
 	}
 	if len(b) > maxSnapshot || len(b) < 8 {
-		return fmt.Errorf("the snapshot has %d bytes, and not between 8 and %d", len(b), maxSnapshot)
+		return fmt.Errorf("the snapshot has %d bytes; its size must be between 8 and %d", len(b), maxSnapshot)
 	}
 	m, err := fsm.Restore(b[8:])
 	if err != nil {

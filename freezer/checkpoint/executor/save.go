@@ -53,7 +53,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		return nil, fmt.Errorf("there is no directory %s on this node", filepath.Dir(s.File))
 	}
 	if _, err := os.Lstat(s.File); err == nil && s.Suspend {
-		return nil, fmt.Errorf("%s already exists, and may have the job of another suspended lock: choose a new name", s.File)
+		return nil, fmt.Errorf("%s already exists, and may contain a saved job whose lock is suspended: choose a new name", s.File)
 	}
 	hold, err := findHold(ctx, s, locks)
 	if err != nil {

@@ -70,7 +70,7 @@ func stored(root string) []entry {
 	var all []entry
 	for _, p := range paths {
 		dir := filepath.Dir(p)
-		e := entry{Name: filepath.Base(dir), Page: report.Index, Verdict: "broken off, or going on"}
+		e := entry{Name: filepath.Base(dir), Page: report.Index, Verdict: "interrupted, or still running"}
 		e.Config, _ = run.LoadConfig(dir)
 		if results, err := run.LoadResults(dir); err == nil {
 			e.Verdict = check.Overall(results)

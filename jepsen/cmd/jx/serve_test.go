@@ -77,7 +77,7 @@ func TestRunWithoutVerdictMayBeGoingOn(t *testing.T) {
 	if err := errors.Join(os.Mkdir(now, 0o700), run.SaveConfig(run.Config{Store: now})); err != nil {
 		t.Fatal(err)
 	}
-	if all := stored(root); len(all) != 1 || !strings.Contains(string(all[0].Verdict), "going on") {
-		t.Errorf("got %+v, want one run that may be going on", all)
+	if all := stored(root); len(all) != 1 || !strings.Contains(string(all[0].Verdict), "still running") {
+		t.Errorf("got %+v, want one run that may still be running", all)
 	}
 }

@@ -75,7 +75,7 @@ func cmdCheck(_ context.Context, args []string, out io.Writer) (int, error) {
 
 func cmdReplay(ctx context.Context, args []string, out io.Writer) (int, error) {
 	fs := newFlags("replay", "RUN", out)
-	binary := fs.String("lockerd", "", "test this `program` in place of the one of that run")
+	binary := fs.String("lockerd", "", "test this `program` instead of the program that the stored run used")
 	if err := parse(fs, args, 1, 1); err != nil {
 		return exitPass, err
 	}

@@ -98,10 +98,10 @@ func versusDeath(ctx context.Context, args []string, out io.Writer) (int, error)
 func versusRun(ctx context.Context, fs *pflag.FlagSet, args []string, out io.Writer, complete func(*versusConfig) error) (int, error) {
 	var c versusConfig
 	p := &c.Programs
-	fs.StringVar(&p.Lockerd, "lockerd", "", "test this `program`; without --lockerd or --lockersh, that program is built from this source tree")
-	fs.StringVar(&p.Lockersh, "lockersh", "", "test this `program`")
-	fs.StringVar(&p.Etcd, "etcd", "", "compare with this `program`; without --etcd or --etcdctl, that program is looked up in PATH")
-	fs.StringVar(&p.Etcdctl, "etcdctl", "", "compare with this `program`")
+	fs.StringVar(&p.Lockerd, "lockerd", "", "test this `program` (default: build it from this source tree)")
+	fs.StringVar(&p.Lockersh, "lockersh", "", "test this `program` (default: build it from this source tree)")
+	fs.StringVar(&p.Etcd, "etcd", "", "compare with this `program` (default: look it up in PATH)")
+	fs.StringVar(&p.Etcdctl, "etcdctl", "", "compare with this `program` (default: look it up in PATH)")
 	fs.StringVar(&p.Dir, "dir", os.TempDir(), "`directory` on a real disk, for a temporary directory with all data")
 	fs.BoolVar(&c.JSON, "json", false, "print the result as JSON")
 	if err := parse(fs, args, 0, 0); err != nil {
