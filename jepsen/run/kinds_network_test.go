@@ -288,7 +288,7 @@ func delaysPackets(kind string) faultTest {
 	return func(t *testing.T, g *testbed) {
 		g.inject(t, kind, 1, func(did string) {
 			some, others := g.affected(t, did)
-			_, rest, _ := strings.Cut(did, ": each packet ")
+			_, rest, _ := strings.Cut(did, ": each packet is delayed by ")
 			a, b, _ := strings.Cut(rest, " to ")
 			least, errA := time.ParseDuration(a)
 			most, errB := time.ParseDuration(b)
