@@ -202,7 +202,7 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 // in its place.
 func (g *Guard) thawAdopted(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, g.Close)
-	err := g.Thaw()
+	err := g.thaw(thawPatience) // unlike Thaw, thaw does not take a closed connection for ErrNotThawed
 	switch {
 	case !stop():
 		return context.Cause(ctx)

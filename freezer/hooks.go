@@ -331,14 +331,16 @@ func (h *hooks) recover(closing context.Context) {
 }
 
 // recoverThawed does the work of recover for the freezes that are thawed. The result is false
-// if a freeze of an ended executor is not thawed yet.
+// if a freeze of an ended executor is not thawed yet, or if a file cannot be opened now.
 func (h *hooks) recoverThawed() (all bool) {
 	paths, err := listFiles(h.state, hooksSuffix)
 	all = err == nil
 	for _, path := range paths {
 		f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 		if err != nil {
-			all = all && errors.Is(err, os.ErrNotExist) // a removed file needs nothing more
+			if errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) {
+				all = false // try again when descriptors are free
+			}
 			continue
 		}
 		if !lockIfOrphaned(f) {
