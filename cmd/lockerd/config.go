@@ -71,7 +71,8 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 			return usagef("%s: unknown key %q: a key must be the name of an option, see lockerd --help", where, key)
 		}
 		v, err := tomlValue(doc[key], kindOf(flag))
-		if err == nil && o.set[key] == "" {
+		emptyList := v == "" && kindOf(flag) == "stringSlice" // the default of every list
+		if err == nil && o.set[key] == "" && !emptyList {
 			err = getopt.Set(fs, flag, v)
 			o.set[key] = key + " in " + path
 		}
@@ -92,7 +93,8 @@ func kindOf(f *pflag.Flag) string {
 }
 
 // tomlValue converts a value to the form that it has on the command line. It returns an error
-// if the value has the wrong type. The parameter "kind" is the expected type, from kindOf.
+// if the value has the wrong type. The parameter "kind" is the expected type, from kindOf. An
+// empty list counts as "" for every kind, because released versions accept that.
 func tomlValue(v any, kind string) (string, error) {
 	switch v := v.(type) {
 	case string:

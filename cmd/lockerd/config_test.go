@@ -237,6 +237,18 @@ func TestValidOptionsAreAccepted(t *testing.T) {
 	}
 }
 
+// A configuration file from a template often has lists without entries.
+func TestEmptyListsInTheConfigFile(t *testing.T) {
+	for _, key := range []string{"join", "http-names", "executors", "protect"} {
+		for _, empty := range []string{`[]`, `""`} {
+			o, _, err := parse([]string{"--config", configFile(t, key+" = "+empty)}, env())
+			if err != nil || len(o.join)+len(o.httpNames)+len(o.executors)+len(o.protect) > 0 {
+				t.Errorf("%s = %s: got %+v, %v; want empty lists", key, empty, o, err)
+			}
+		}
+	}
+}
+
 func TestConfigFileErrorsNameTheLine(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"name = \"a\"\nprot = \"1\"\n", `line 2: unknown key "prot"`},
