@@ -88,6 +88,7 @@ func TestAnswersAreShownAsText(t *testing.T) {
 			"NOT HEALTHY: this node serves, but something needs your attention.\n  warning: n2 is down\n    do: start it\n\nNode ",
 		}, ""},
 		{"status", `{"ready":true,"problems":[{"severity":"notice","text":"paused","do":"resume"}]}`, "/v1/status", []string{"Healthy.\n  notice: paused\n"}, "NOT"},
+		{"runs a", `{"lock":"a","holders":[{"fence":7,"suspended":{"context":"/c/a.7"}}]}`, "/v1/why?lock=a", []string{" suspended "}, "running"},
 		{"locks a", holdsJSON, "/v1/locks?lock=a", []string{"alice"}, ""},
 		{"locks --lock a --stale", `{"holds":[],"waiters":[]}`, "/v1/locks?lock=a&stale=1", []string{"Nothing is held.\n"}, ""},
 		{"locks --json", `{"holds":[],"waiters":[]}`, "/v1/locks", []string{"{\n  \"holds\": [],\n  \"waiters\": []\n}\n"}, "Nothing"},

@@ -68,7 +68,7 @@ func (p *program) runsCommand() *cobra.Command {
 		Short: "List the last runs of a lock: host, start, duration and exit status",
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
+			p.findAdminSocket(cmd, sameNode) // the admin socket also shows locks that the configuration hides from other users
 			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args}, nil, p.printRuns)
 			return err
 		},
@@ -90,7 +90,11 @@ func (p *program) printRuns(why api.Why) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", dash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
 	}
 	for _, h := range why.Holders {
-		row(api.Run{Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, "running")
+		status := "running"
+		if h.Suspended != nil {
+			status = "suspended"
+		}
+		row(api.Run{Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, status)
 	}
 	for _, r := range why.Runs {
 		switch {
