@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// The first byte of each connection to the peer port is HeaderRaft or HeaderPeer. It says
-	// whether Raft or the protocol between nodes uses the connection.
+	// The first byte of each connection to the peer port says what the connection is for: Raft
+	// (HeaderRaft), the protocol between nodes (HeaderPeer), or a proof (headerProof).
 	HeaderRaft = 'R'
 	HeaderPeer = 'N'
 
@@ -35,9 +35,9 @@ const (
 	maxPeers = 20_000
 
 	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes
-	// send a ping every second, unless they rest (see pings.go). The limit is short so that a
-	// request that is stuck in the network cannot arrive much later. By then, the client may
-	// have asked another node.
+	// send a ping every second, unless they rest (see pings.go). Closing drops any request that is
+	// stuck in the network. The limit is short because such a request must not arrive after its
+	// client has asked another node.
 	peerSilence = 3 * time.Second
 
 	// maxPeerRequest is the largest size of a frame from a peer, in bytes.

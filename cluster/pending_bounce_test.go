@@ -64,7 +64,8 @@ func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 	pending.setRoute(before)
 	pending.add(&call{command: fsm.Tick{}})
 	before.await(t, "refused", &before.refused)
-	// The next route refuses the command during the pause that follows the first refusal.
+	// After a refusal, pending pauses before it retries. During that pause the route changes, and
+	// the new route refuses the command too.
 	pending.setRoute(next)
 	next.await(t, "refused", &next.refused)
 	next.begin()

@@ -37,8 +37,8 @@
 //
 // When a request takes over the claim of an earlier request, the earlier request gets an
 // [EventSuperseded]. The Cause is CauseOwner if the waiter left the queue (rule 4), and
-// CauseNone if the claim itself continues. [EventRenewed] then says which request the claim
-// belongs to now, and with which process it ends.
+// CauseNone if the claim itself continues. In the second case, an [EventRenewed] names the
+// claim's new request and process.
 //
 // # Queues
 //
@@ -72,15 +72,16 @@
 // A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
 // ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
 // released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, those that
-// ran last. Locks that were requested with Once are not counted: they have their own limit, below.
+// ran last. Locks that were requested with Once have a separate limit: see below.
 //
-// Once is a window of time before the request. The request is Skipped if a run with Once began in
-// that window, or after it. With Retry, only a run that has ended with status 0 counts. There are
-// two exceptions. First, a run that has just been granted does not yet skip a request with Block,
-// because the run's client may still undo the grant. The request waits until that run has ended, or
-// until a [Renew] has shown that the run's command is running ([SureAfter]). Second, a request with
-// a Turn above 1 is never skipped because of a run of its own claimant. The client is still asking,
-// so it never heard of that hold: the hold ended first, by its lease or limit.
+// Once is a duration: the length of a window that ends at the request. The request is Skipped if a
+// run with Once began in that window, or later, for example while the request was waiting. With
+// Retry, only a run that has ended with status 0 counts. There are two exceptions. First, a run
+// that has just been granted does not yet skip a request with Block, because the run's client may
+// still undo the grant. The request waits until that run has ended, or until a [Renew] has shown
+// that the run's command is running ([SureAfter]). Second, a request with a Turn above 1 is never
+// skipped because of a run of its own claimant. The client is still asking, so it never heard of
+// that run's grant. The lease or limit ended the hold before the grant reached the client.
 //
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix
@@ -161,13 +162,17 @@
 // repeated, or if a newer report of the same node has arrived before it.
 //
 // An order ends as soon as one of these things happens, and keeps that reason ([OrderReason]):
-// a user thaws it; its deadline passes; its requester has gone ([OrderEnd]); a node fails, or
-// has thawed by itself; a node is disconnected, gone, removed, or replaced by another one of
-// its name; the node of an attached order's requester is disconnected or gone; the hold that
-// the order belongs to has ended. Nothing is frozen before all nodes are ready, so an order
-// that ends before that has frozen nothing. A node's part counts as frozen until the node
-// reports the thaw or is gone. A node that is gone keeps nothing frozen, since its guard
-// processes thaw when lockerd ends or hangs there.
+//
+//   - A user thaws it, or its deadline passes.
+//   - Its requester has gone ([OrderEnd]).
+//   - One of its nodes fails, or has thawed by itself.
+//   - One of its nodes is disconnected, gone, removed, or replaced by a node of the same name.
+//   - The requester's node is disconnected or gone, if the order was started with Attached.
+//   - The hold that the order belongs to has ended.
+//
+// Nothing is frozen before all nodes are ready, so an order that ends before that has frozen
+// nothing. A node's part counts as frozen until the node reports the thaw or is gone. A node that
+// is gone keeps nothing frozen, since its guard processes thaw when lockerd ends or hangs there.
 //
 // The timeout of an order starts at the step in which all nodes are ready. The nodes have 60 s
 // to get ready. Then they have 60 s more to freeze, unless [OrderOpen].Within says otherwise.
@@ -219,7 +224,7 @@
 //	I8   Every index has all the entries that it should have, and no others.
 //	I9   Every lock and every host in the table is in use.
 //	I10  The node of every waiter is in the table. Remembered answers are at or above
-//	     the floor, and in order. Each gives the present hold or waiter of its request.
+//	     the floor, and in order. Each names the current hold or waiter of its request.
 //	I11  The remembered turns are in the order of their times. None is too old or in
 //	     the future. No claimant has two.
 //	I12  A waiter is set aside if and only if its node is disconnected, or its host
@@ -236,8 +241,8 @@
 //	     nodes that have not thawed yet are in the table.
 //	I17  No order is past its deadline, and none has a timestamp in the future.
 //	I18  A suspended hold has no request, no lease and no autounlock, and was not
-//	     suspended in the future. If a hold was resumed, and not renewed yet, its job
-//	     had ended before.
+//	     suspended in the future. If a hold was resumed, and not renewed yet, its old
+//	     job ended before the hold was resumed.
 //	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
 //	     A table with a format below 3 has none.
 //	I20  Pauses are sorted and unique, and there are not too many. If the table is still

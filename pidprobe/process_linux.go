@@ -53,7 +53,8 @@ func checkWithout(p Process) Verdict {
 
 // replaced reports whether another process certainly has p's pid now. Call it after opening a
 // pidfd. If p.Start is not known or /proc/PID/stat is unreadable, the result is always false.
-// Otherwise false means that the pidfd belongs to p, or to a process that has already ended.
+// In all other cases, a result of false means that the pidfd belongs to p, or to a process that
+// has already ended.
 func (p Process) replaced() bool {
 	if p.Start == 0 {
 		return false

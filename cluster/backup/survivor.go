@@ -26,7 +26,8 @@ type Survivor struct {
 	Term   uint64       // of the last entry. Of several survivors, the one with the highest term, and then index, knows most
 	Others []string     // names of the other servers, or their addresses if the names are not known
 
-	// Skipped has the directories of damaged snapshots whose last changes are missing in Table.
+	// Skipped has the directories of damaged snapshots that may be ahead of Table. Changes that
+	// only these snapshots contain are lost.
 	Skipped []string
 
 	id    *datadir.Identity

@@ -90,7 +90,7 @@ func (o *Order) check() error {
 	case o.Signal < 0 || o.Signal > 64:
 		return fail(Args, syscall.EINVAL, "%d is not a signal number", int(o.Signal))
 	case o.TCP != TCPRefuse && o.TCP != TCPRestore && o.TCP != TCPClose:
-		return fail(Args, syscall.EINVAL, "%q is not a way to treat open TCP connections: use restore or close; if the value is empty, the checkpoint fails if there is such a connection", o.TCP)
+		return fail(Args, syscall.EINVAL, "%q is not a way to treat open TCP connections: use restore, close, or an empty value, which makes such a connection an error", o.TCP)
 	case o.Timeout < 0:
 		return fail(Args, syscall.EINVAL, "a timeout of %v is negative", o.Timeout)
 	case o.User != nil && (o.File == "" || o.Exclusive || o.Backup != ""):
@@ -169,7 +169,7 @@ func (o *Order) explainFull(err error, in string) error {
 	inPrivateDir := named && (strings.HasPrefix(path.Path, privateDirPrefix()) || strings.HasPrefix(path.Path, filepath.Join(in, strings.TrimSuffix(privateDirPattern, "*"))))
 	switch {
 	case o.File != "" && o.User == nil && (inPrivateDir || !named || path.Path == o.File): // images and file share one file system
-		more = ", for twice the memory of the processes, or write to another file system"
+		more = " (twice as much as the processes have in memory), or write to another file system"
 	case named && path.Path == o.File:
 		dir = filepath.Dir(o.File)
 	case !inPrivateDir && e.Log == nil:

@@ -301,8 +301,9 @@ func queue(in Input, a *audit) Result {
 			}
 		case "granted":
 			r.Looked++
-			// A request for any of several locks is not in q, but may be granted this lock. So a
-			// grant is legal if its ticket is lower than the first ticket in q.
+			// A request for any of several locks was skipped above when it was queued, so it is
+			// not in q. But its grant names only one lock, and arrives here. That grant is legal
+			// if its ticket is lower than the first ticket in q.
 			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0].ticket) {
 				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0].ticket)
 			}

@@ -102,9 +102,9 @@ func verdictOf(t *testing.T, s *script, check string) Verdict {
 	return ""
 }
 
-// A lease may end while all streams have a gap, so the next grant is no violation. The next
-// grant is a violation if any stream has no gap, because that stream would show the end of the
-// hold. It is also a violation if holds can only end by a release.
+// If all streams have a gap, a lease may have ended in it, so the next grant is no violation. If
+// any stream has no gap, the next grant is a violation, because that stream would show the end of
+// the hold. It is also a violation if holds can only end by a release.
 func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
 	tests := []struct {
 		name  string
