@@ -124,7 +124,10 @@ func TestFullDiskIsAnErrorOfTheOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer full.Close()
-	for _, args := range []string{"--version", "pairs --help", "pairs --for 100ms --lockerd " + filepath.Join(bin, "lockerd")} {
+	// This measurement ends after a number of runs. One that ends after a time might have no result
+	// on a busy machine.
+	measurement := fmt.Sprintf("command --runs 1 --lockerd %s/lockerd --lockersh %[1]s/lockersh", bin)
+	for _, args := range []string{"--version", "pairs --help", measurement} {
 		var errs bytes.Buffer
 		code := run(t.Context(), strings.Fields(args), full, &errs)
 		if want := "lockbench: cannot write the output: "; code != getopt.ExitOutput || !strings.HasPrefix(errs.String(), want) {
