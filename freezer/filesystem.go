@@ -202,7 +202,9 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 // in its place.
 func (g *Guard) thawAdopted(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, g.Close)
-	err := g.thaw(thawPatience) // unlike Thaw, thaw does not take a closed connection for ErrNotThawed
+	// The guard may have just ended, and closed the connection. Thaw would then return
+	// ErrNotThawed. Here the journal decides instead, so call thaw.
+	err := g.thaw(thawPatience)
 	switch {
 	case !stop():
 		return context.Cause(ctx)

@@ -227,7 +227,8 @@ func (r *hookRun) thaw() {
 
 // run runs one hook with one argument, "freeze" or "thaw".
 func (r *hookRun) run(ctx context.Context, path, argument string) error {
-	tooLong := errors.New("the hook's own timeout") // a deadline of the caller has another cause
+	// This cause tells the hook's own timeout from a deadline of the caller.
+	tooLong := errors.New("the hook's own timeout")
 	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.limit, tooLong)
 	defer cancel()
 	var out tail
@@ -331,7 +332,8 @@ func (h *hooks) recover(closing context.Context) {
 }
 
 // recoverThawed does the work of recover for the freezes that are thawed. The result is false
-// if a freeze of an ended executor is not thawed yet, or if a file cannot be opened now.
+// if a freeze of an ended executor is not thawed yet, if the directory cannot be read, or if this
+// process has no free descriptor.
 func (h *hooks) recoverThawed() (all bool) {
 	paths, err := listFiles(h.state, hooksSuffix)
 	all = err == nil

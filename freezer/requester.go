@@ -439,8 +439,9 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 // thawed everything, and [ErrBroken] if another program had thawed a part before. If the guard
 // does not report the thaw within two minutes, the error is [ErrNotThawed]. Possible causes
 // are a slow disk, or a debugger that holds the guard.
-// It is also ErrNotThawed if the request cannot reach the guard of a detached or adopted freeze,
-// for example after Close.
+//
+// The error is also ErrNotThawed if the request cannot reach the guard of a detached or adopted
+// freeze, for example after Close.
 func (g *Guard) Thaw() error {
 	err := g.thaw(thawPatience)
 	if err == errLeftToGuard {

@@ -325,7 +325,7 @@ func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 
 // endsRemaining reports whether lockersh, after a loss, must end the processes that a killed
 // command has left running. It must, with one exception. Without an anchor, the lock ends with
-// the command's own process (CauseProcess). That is no reason to kill the other processes, so
+// the command's own process (CauseProcess). In that case the other processes may go on, and
 // endsRemaining only tells the user.
 func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
 	if loss.Cause == client.CauseProcess {

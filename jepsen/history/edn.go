@@ -20,8 +20,8 @@ import (
 //   - the fence, for an acquire, a release, a break or a write;
 //   - the name under which the client broke the lock, for a break without a fence;
 //   - the owner, for a read;
-//   - nil if it is not known yet, as in the call of a read, or if there is none, as for a free
-//     lock.
+//   - nil in the call of a read, because the value is not known yet;
+//   - nil if the operation has no value, for example a read of a free lock.
 //
 // Knossos expects an operation with an unknown outcome to be the last one of its process. So
 // clients take a new process number after such an operation.
