@@ -57,13 +57,13 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 }
 
 // file returns a copy of the socket's descriptor. Anchor closes c afterwards, and the anchor
-// survives that only if closing sends nothing. So file refuses a plain tls.Conn (Options.TLS),
-// whose Close sends close_notify. It accepts a keys.Conn, which also uses TLS but sends nothing
-// when it is closed.
+// survives that only if closing sends nothing. So this method refuses a standard tls.Conn
+// (Options.TLS), whose Close sends close_notify. It accepts a keys.Conn, which also uses TLS but
+// sends nothing when it is closed.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {
-		return nil, fmt.Errorf("%w: a connection with Options.TLS cannot be inherited", ErrUnsupported)
+		return nil, fmt.Errorf("%w: the connection cannot be inherited, because it uses Options.TLS or is not a socket", ErrUnsupported)
 	}
 	return f.File()
 }

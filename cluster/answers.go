@@ -16,7 +16,8 @@ import (
 // answerer answers the questions of one method.
 type answerer func(ctx context.Context, payload []byte) ([]byte, error)
 
-// nothing is the empty payload of a question without parameters, or of an answer without a result.
+// The type nothing is an empty payload. It is for a question without parameters, or an answer
+// without a result.
 type nothing struct{}
 
 // inJSON makes an answerer from f. The payloads of the question and of the answer are JSON.

@@ -11,7 +11,7 @@ const (
 	NotHeld                // the hold with the command's Fence has ended, or is suspended (then Reason says so). For Unpause: no such pause
 	Refused                // Reason says why, in words for the user
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
-	Stale                  // Ask.Seq was answered and forgotten: a late duplicate
+	Stale                  // a late duplicate: the table no longer has its answer to Ask.Seq
 	Superseded             // Acquire: a later request or a Release of its claimant came first
 	Skipped                // Acquire with Once: another run has done the work, or is doing it; Owner is the owner of that run
 	Deadlocked             // Acquire with NoDeadlock: not queued; Reason has the cycle
@@ -32,18 +32,19 @@ type Result struct {
 	// Release, Break: the released locks, at most 1024 names and 64 KiB together.
 	Locks []string
 
-	// Owner is about the first of the named locks that is busy after the command. It names the
-	// lock's holder or, if there is none, its first waiter. It is empty if no named lock is busy.
-	// There are two exceptions: see Skipped and OwnerPaused.
+	// Owner refers to one lock: the first of the named locks that is busy after the command. It
+	// names the lock's holder or, if there is none, its first waiter. It is empty if no named lock
+	// is busy. After Resume, and in a repeated answer to a granted request, it may name the
+	// requester instead. For other exceptions, see Skipped and OwnerPaused.
 	Owner string
 
-	Ticket Ticket   // Queued
-	Place  int      // Queued: 1 is next; 0 is not known (a repeated request)
-	Broken []string // Break: the owners of the ended holds, each once, with the same limits as Locks
-	Checks []Check  // Acquire with autounlock: the oldest holder of each busy lock, if it has autounlock too
-	Node   Incarnation
-	Order  OrderID // OrderOpen, OrderEnd
-	Reason string  // Refused, NotHeld; Queued, Deadlocked: the cycle of a deadlock, if there is one
+	Ticket Ticket      // Queued
+	Place  int         // Queued: 1 is next; 0 is not known (a repeated request)
+	Broken []string    // Break: the owners of the ended holds, each once, with the same limits as Locks
+	Checks []Check     // Acquire with autounlock: the holders that may be dead
+	Node   Incarnation // NodeJoin
+	Order  OrderID     // OrderOpen, OrderEnd
+	Reason string      // Refused, NotHeld; Queued, Deadlocked: the cycle of a deadlock, if there is one
 }
 
 // Check names a holder that may be dead (autounlock_check on the wire).
@@ -106,7 +107,7 @@ const (
 	CauseNodeGone          // the waiter's node is gone
 	CauseOrder             // the hold's order is closed (Order.ReleaseLock)
 	CauseResumed           // the suspended hold was resumed, and has a new fence now
-	CauseSkipped           // a run of Event.By has begun or succeeded, so the waiter with Once is not needed
+	CauseSkipped           // the waiter with Once is not needed: another run has begun or succeeded, and Event.By is its owner
 )
 
 func (c Cause) String() string {

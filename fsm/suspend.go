@@ -35,11 +35,11 @@ type Suspend struct {
 	Ended     bool
 }
 
-// Resume gives the locks of a suspended hold to a new holder, with a new fence. If several
-// programs try to resume the same suspension, only one succeeds. The locks, their mode and
-// their slots stay what they were. Result is Granted, with the new fence. The first [Renew]
-// says that the new holder's process runs. If the process ends before that, the hold is
-// suspended again, under the new fence.
+// Resume gives the locks of a suspended hold to a new holder, with a new fence. If several programs
+// try to resume the same suspension, only one succeeds. The locks, their mode and their slots stay
+// what they were. Result is Granted, with the new fence. The first [Renew] says that the new
+// holder's process runs. With Autounlock, if the process ends before that, the hold is suspended
+// again, under the new fence.
 type Resume struct {
 	Fence      Fence  // of the suspended hold
 	ContextID  string // must be the ContextID of the suspension, or Resume is refused
@@ -150,7 +150,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
 		Process: m.intern(c.Process), Autounlock: c.Autounlock,
 	}, h.Locks, nil, h.Suspended)
-	resumed.Run = h.Run // still the same run; the hold may be changed, since no snapshot has it yet
+	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
 	m.lockEnded(h.Fence)
 	m.grantWaiters()
 	return Result{Code: Granted, Fence: resumed.Fence, Locks: resumed.Locks, Owner: resumed.Owner}

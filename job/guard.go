@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Guard is a separate process that ends the command if we cannot do it, because we were
-// killed or stopped, or hang. As long as we work, we move a deadline into the future. When the
-// deadline passes, the guard kills the command. The guard is not our child, so signals to our
-// descendants do not reach it. It gets its orders over a socket, in lines:
+// A Guard is a separate process that ends the command when our own process cannot. Our process may
+// have been killed or stopped, or it may hang. As long as we work, we move a deadline into the
+// future. When the deadline passes, the guard kills the command. The guard is not our child, so
+// signals to our descendants do not reach it. It gets its orders over a socket, in lines:
 //
 //	root PID        the command's process
-//	file TEXT       the inherited file, as its link in /proc/PID/fd reads; see [Job.Open]
+//	file TEXT       the file of [Job.Open]; TEXT is the target of its link in /proc/PID/fd
 //	mark ID         another mark that the command's processes may have
 //	until NANOS     the deadline, on CLOCK_BOOTTIME, which runs on while the host sleeps
 //	done            the guard exits, and kills nothing

@@ -53,7 +53,7 @@ Options:
 `
 
 const usageEnd = `
-Options may be shortened as long as they are unique, and ignore case.
+An option may be shortened to any unique prefix. Case does not matter.
 
 Environment:
   FREEZEFS_DEFAULT_TIMEOUT  the seconds for -t 0, instead of 60; less than 0 means no

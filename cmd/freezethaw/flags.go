@@ -43,7 +43,7 @@ Options:
 `
 
 const usageEnd = `
-Options may be shortened as long as they are unique, and ignore case.
+An option may be shortened to any unique prefix. Case does not matter.
 SECONDS may have a fraction, or a unit as in 90s, 5m, 2h.
 
 Environment:

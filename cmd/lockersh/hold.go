@@ -86,8 +86,9 @@ func hold(s *settings) (code int, err error) {
 	return h.batch.status(code), nil
 }
 
-// start prepares the command, takes the lock and lets the command run. With an error, the code
-// is our exit status, unless the error has a status of its own: see failed.
+// start prepares the command, takes the lock and lets the command run. If start fails, its first
+// result is the exit status of lockersh. Some errors have their own status: see the function
+// failed.
 func (h *lockedCommand) start() (code int, err error) {
 	if h.batch, code, err = prepareBatch(h.settings); err != nil {
 		return code, err
@@ -360,9 +361,9 @@ func startGuard(s *settings, id string) (*guard, error) {
 	return g, nil
 }
 
-// watch tells the guard which processes to kill, and when the lease ends. It must be called
-// before the command runs. With the parameter mark, the guard also finds processes that were
-// restored from a checkpoint. The mark is empty without --checkpoint.
+// watch tells the guard which processes to kill, and when the lease ends. It must be called before
+// the command runs. The parameter mark is a second mark, besides the one from newID. The guard uses
+// it to find processes that were restored from a checkpoint. It is empty without --checkpoint.
 func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark string) error {
 	if g == nil {
 		return nil

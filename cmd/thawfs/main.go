@@ -24,9 +24,9 @@ const usage = `thawfs - thaw file systems
 Usage: thawfs [OPTION]... MOUNT...
        thawfs [--json] --id ID...
 
-thawfs thaws file systems that freezefs has frozen, with all others that were frozen
-together with them, even if the guard process of the freeze was killed. It also
-thaws what other programs have frozen, such as fsfreeze and xfs_freeze.
+thawfs thaws file systems that freezefs has frozen. File systems that were frozen
+together also thaw together. This works even if the guard process of the freeze was
+killed. It also thaws what other programs have frozen, such as fsfreeze and xfs_freeze.
 
 Examples:
   thawfs /oracle
@@ -39,7 +39,7 @@ Options:
 `
 
 const usageEnd = `
-Options may be shortened as long as they are unique, and ignore case.
+An option may be shortened to any unique prefix. Case does not matter.
 
 Environment:
   FREEZER_RUN  the directory of the guards, which must be in memory (default
@@ -52,7 +52,7 @@ Exit status (thawfs tries every MOUNT or ID, and returns the highest status):
    64  wrong usage
    65  cannot find out whether the file system is frozen (with --dry-run)
    66  no file system is mounted at MOUNT
-   69  the file system cannot be frozen (with --dry-run)
+   69  the file system does not support freezing (with --dry-run)
    70  internal error, or an error of the device
    74  the output cannot be written, so what was thawed is printed on standard error
    77  only root may thaw
@@ -70,7 +70,7 @@ type options struct {
 func flags(o *options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("thawfs", pflag.ContinueOnError)
 	fs.SortFlags = false
-	fs.StringSliceVar(&o.ids, "id", nil, "end the freezes `ID,...`")
+	fs.StringSliceVar(&o.ids, "id", nil, "thaw each freeze that has one of these IDs: `ID,...`")
 	fs.BoolVar(&o.dryRun, "dry-run", false, "print what would be thawed, and thaw nothing")
 	fs.BoolVar(&o.json, "json", false, "print in JSON")
 	o.Add(fs)

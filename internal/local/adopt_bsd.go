@@ -2,5 +2,6 @@
 
 package local
 
-// withoutAdopting only calls f: there is no lockerd for these systems.
+// withoutAdopting only calls f. lockerd does not run on these systems, so this process cannot adopt
+// a local server by accident.
 func withoutAdopting(f func()) { f() }

@@ -16,9 +16,9 @@ import (
 )
 
 // slowLock is how long a LOCK may be pending before the session checks that its client is still
-// there. For this check, a client that has closed only its sending side counts as gone, although
-// it still reads. Such a client must get its answer before the check, so slowLock must be longer
-// than a commit takes on a busy disk.
+// there. For this check, a client that has closed only its sending side counts as gone, although it
+// still reads. The check would withdraw such a client's request. So slowLock must be longer than a
+// commit takes on a busy disk: then the client gets its answer first.
 const slowLock = time.Second
 
 // cancelWait is how long the session waits for the cluster to undo a request, before it answers
@@ -31,7 +31,8 @@ var (
 	errHungUp     = errors.New("the client has hung up")
 	errSuperseded = transport.Faultf(transport.WordSuperseded, "the same client has sent a later request")
 
-	// Only CANCEL is answered with this word, so clients recognise the answer to CANCEL by it.
+	// Only the answer to CANCEL has the error word WordCancelled. Clients use that word to
+	// recognise the answer.
 	errCancelled = transport.Faultf(transport.WordCancelled, "the client has sent CANCEL")
 )
 
@@ -42,7 +43,7 @@ func (s *session) lock(q transport.Request) bool {
 		if !q.Block {
 			return s.answer(transport.Status{})
 		}
-		// IPC::Locker lets such a client wait for ever.
+		// IPC::Locker lets such a client wait for ever. We refuse the request instead.
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "LOCK names no lock"))
 	}
 	if s.flush() != nil {

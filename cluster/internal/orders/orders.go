@@ -20,7 +20,8 @@ const maxFinished = 4096
 // askPause is the pause before the node repeats a question that the leader has not answered.
 const askPause = 20 * time.Millisecond
 
-// MaxWords is how many orders a node may ask about at once. It is more than can be open.
+// MaxWords is the largest number of orders that a node may ask about at once. It is larger than the
+// limit on open orders.
 const MaxWords = 16 * fsm.MaxOpenOrders
 
 // Config is what Duties need from their node.
@@ -270,8 +271,8 @@ func (s *Duties) noteAnswer(asked time.Time, list []Word) {
 	}
 }
 
-// thawWithoutLeader thaws everything. For later orders the grace starts anew, and nothing is
-// frozen before the leader has answered again.
+// thawWithoutLeader thaws everything. Config.Grace starts again for later orders. The node freezes
+// nothing for them until the leader has answered again.
 func (s *Duties) thawWithoutLeader() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -288,9 +289,9 @@ func (s *Duties) leaderAnswered() <-chan struct{} {
 	return s.answered
 }
 
-// Pending returns the event that brings an order into state s. The second result is a function
-// that takes the state of a node's part. It reports whether the order, in state s, still waits
-// for that node to do or to report something.
+// Pending returns the event that brings an open order into state s. The second result is a function
+// that takes the state of a node's part. It reports whether the order, in state s, still waits for
+// that node to do or to report something.
 func Pending(s fsm.OrderState) (kind fsm.EventKind, waits func(fsm.PartState) bool) {
 	switch s {
 	case fsm.OrderPreparing:

@@ -24,8 +24,8 @@ func (r Removals) IsComplete(id string) bool {
 	return ok && c.Out
 }
 
-// Find returns a removed server. The parameter what is the server's id, name or address. If
-// several removed servers had that name or address, Find returns the latest.
+// Find returns the removed server with the given id, name or address. If several removed servers
+// had that name or address, Find returns the latest.
 func (r Removals) Find(what string) (fsm.RemoveServer, bool) {
 	if c, ok := r.Get(what); ok {
 		return c, true

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/workload"
 )
 
-// Exit statuses. Undecided has its own, since it is not a pass.
+// Exit statuses. An undecided run has its own status, because it has not passed.
 const (
 	exitPass      = 0
 	exitFail      = 1
