@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -103,6 +104,27 @@ func TestSignalsBeforeStartSpareTheCommand(t *testing.T) {
 	}
 	if exit := j.Wait(); exit.Code != 128+int(syscall.SIGTERM) {
 		t.Errorf("got %+v, want the code %d", exit, 128+int(syscall.SIGTERM))
+	}
+}
+
+// A signal that waits in Options.Signals when Open is called ends the command, and gives the
+// usual exit status. Whether Open notices that, or only Wait, depends on the scheduler.
+func TestSignalDuringTheStartEndsTheCommand(t *testing.T) {
+	for _, s := range slices.Repeat([]syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGUSR1}, 3) {
+		signals := make(chan os.Signal, 1)
+		signals <- s
+		j, err := Prepare(Options{Argv: []string{"true"}, Signals: signals})
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = j.Open(nil, nil)
+		code := j.Wait().Code
+		if err != nil {
+			code = StartCode(err)
+		}
+		if code != 128+int(s) {
+			t.Errorf("after %v: got the status %d and the error %v, want %d", s, code, err, 128+int(s))
+		}
 	}
 }
 

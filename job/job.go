@@ -154,9 +154,10 @@ func Prepare(o Options) (*Job, error) {
 }
 
 // Open runs the command. Each entry of changes sets a variable of the command's environment
-// (NAME=VALUE) or unsets one (NAME). If inherited is not nil, the command and all its
-// descendants inherit this file, unless they close it. When Open returns nil, the command runs.
-// After an error, which is a [StartError], the Job has ended.
+// (NAME=VALUE) or unsets one (NAME). If inherited is not nil, the command and all its descendants
+// inherit this file, unless they close it. When Open returns nil, the command runs. After an error,
+// which is a [StartError], the Job has ended. A signal during the start may cause such an error:
+// see [StartSignal].
 func (j *Job) Open(changes []string, inherited *os.File) error {
 	notifying.Wait()
 	select {
@@ -176,6 +177,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	}
 	if err != nil {
 		<-j.done
+		if errors.Is(err, ErrGateEnded) && j.exit.Signaled {
+			err = gateEnded(startSignal(j.exit.Code - 128))
+		}
 		return &StartError{Name: j.opts.Argv[0], Err: err}
 	}
 	return nil

@@ -26,9 +26,25 @@ type StartError struct {
 func (e *StartError) Error() string { return fmt.Sprintf("cannot run %q: %v", e.Name, e.Err) }
 func (e *StartError) Unwrap() error { return e.Err }
 
+// startSignal is the signal that ended the command's process during [Job.Open].
+type startSignal syscall.Signal
+
+func (s startSignal) Error() string { return syscall.Signal(s).String() }
+
+// StartSignal returns the signal that caused an error of [Job.Open], or 0 if the error has
+// another cause. The caller should then end as if the signal had ended the command.
+func StartSignal(err error) syscall.Signal {
+	var s startSignal
+	errors.As(err, &s)
+	return syscall.Signal(s)
+}
+
 // StartCode returns the exit status for a [StartError]: 127 if the command does not exist,
-// and 126 if it cannot be executed.
+// 126 if it cannot be executed, and 128+n if signal n ended its start.
 func StartCode(err error) int {
+	if s := StartSignal(err); s != 0 {
+		return 128 + int(s)
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return CodeNotFound
 	}

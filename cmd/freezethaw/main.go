@@ -97,6 +97,9 @@ func freeze(o *options) int {
 	}
 	if err := j.Open(nil, nil); err != nil {
 		_ = guard.Thaw()
+		if sig := job.StartSignal(err); sig != 0 {
+			return interrupted(sig)
+		}
 		fmt.Fprintln(os.Stderr, "freezethaw:", err)
 		return job.StartCode(err)
 	}

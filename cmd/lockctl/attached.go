@@ -62,6 +62,9 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 		changes = append(changes, "LOCKER_LOCK="+f.lock, "LOCKER_FENCE="+strconv.FormatUint(req.Fence, 10))
 	}
 	if err := j.Open(changes, nil); err != nil {
+		if sig := job.StartSignal(err); sig != 0 {
+			return interrupted{sig}
+		}
 		return startError{err}
 	}
 	early := s.untilOver(j.Done(), o.ID)

@@ -136,10 +136,12 @@ func (h *lockedCommand) start() (code int, err error) {
 		return exitInternal, err
 	}
 	if err := h.job.Open(h.environment(h.lock, id, h.job.PID()), h.anchor); err != nil {
-		if errors.Is(err, job.ErrGateEnded) {
-			if sig := delayedSignal(h.signals); sig != 0 {
-				return 0, signalled(sig)
-			}
+		sig := job.StartSignal(err)
+		if sig == 0 && errors.Is(err, job.ErrGateEnded) {
+			sig = delayedSignal(h.signals)
+		}
+		if sig != 0 {
+			return 0, signalled(sig)
 		}
 		return job.StartCode(err), err
 	}
