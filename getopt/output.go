@@ -140,5 +140,19 @@ func JSON(v any) string {
 	if err != nil {
 		panic(err)
 	}
-	return string(text) + "\n"
+	return EscapeJSON(text) + "\n"
+}
+
+// EscapeJSON returns the same JSON value with all control characters in its strings escaped.
+// Package json leaves DEL and the C1 controls raw, and a terminal may obey them.
+func EscapeJSON(text []byte) string {
+	var b strings.Builder
+	for _, r := range string(text) {
+		if r > '~' && isControl(r) { // valid JSON has such a character only inside a string
+			fmt.Fprintf(&b, `\u%04x`, r)
+		} else {
+			b.WriteRune(r)
+		}
+	}
+	return b.String()
 }

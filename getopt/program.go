@@ -56,7 +56,7 @@ func (p *Program) Answer(s Standard, fs *pflag.FlagSet) int {
 
 // Misused reports an invalid command line, and returns ExitUsage.
 func (p *Program) Misused(err error) int {
-	fmt.Fprintf(os.Stderr, "%%Error: %s: %v; see --help\n", p.Name, err)
+	fmt.Fprintf(os.Stderr, "%%Error: %s: %s; see --help\n", p.Name, Printable(err.Error()))
 	return ExitUsage
 }
 
@@ -75,6 +75,6 @@ func (p *Program) Status(err error) int {
 
 // Complain prints an error, and returns its exit status.
 func (p *Program) Complain(err error) int {
-	fmt.Fprintf(os.Stderr, "%s: %v\n", p.Name, err)
+	fmt.Fprintf(os.Stderr, "%s: %s\n", p.Name, Printable(fmt.Sprint(err)))
 	return p.Status(err)
 }

@@ -3,8 +3,12 @@ package getopt
 import (
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 )
@@ -34,6 +38,9 @@ func Set(fs *pflag.FlagSet, f *pflag.Flag, value string) error {
 var accepted = map[string]string{
 	"bool":        "true or false",
 	"int":         "a whole number",
+	"int64":       "a whole number",
+	"uint":        "a whole number, 0 or more",
+	"uint64":      "a whole number, 0 or more",
 	"uint32":      "a whole number, 0 or more",
 	"intSlice":    "whole numbers separated by commas",
 	"stringSlice": "words separated by commas",
@@ -45,11 +52,12 @@ var errEmpty = errors.New("it is empty")
 // normalize rewrites a value so that pflag reads it correctly. pflag itself reads 010 as 8, and
 // keeps blanks.
 func normalize(kind, value string) (string, error) {
+	if isInteger(kind) {
+		return decimal(strings.TrimSpace(value))
+	}
 	switch kind {
 	case "bool":
 		return strings.ToLower(strings.TrimSpace(value)), nil
-	case "int", "uint32":
-		return decimal(strings.TrimSpace(value))
 	case "duration", "string":
 		return strings.TrimSpace(value), nil
 	case "intSlice", "stringSlice":
@@ -72,9 +80,79 @@ func normalize(kind, value string) (string, error) {
 	return value, nil
 }
 
+// isInteger reports whether kind is one of pflag's types for a single whole number.
+func isInteger(kind string) bool {
+	kind = strings.TrimRight(kind, "0123456789")
+	return kind == "int" || kind == "uint"
+}
+
 func decimal(text string) (string, error) {
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+		return strconv.FormatUint(n, 10), nil
+	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	return strconv.FormatInt(n, 10), err
+}
+
+// Decimal makes the integer options of fs read decimal numbers, also with zeros in front. It is
+// for programs that let pflag parse the command line, and so do not use [Set].
+func Decimal(fs *pflag.FlagSet) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		if isInteger(f.Value.Type()) {
+			f.Value = decimalValue{f.Value}
+		}
+	})
+}
+
+type decimalValue struct{ pflag.Value }
+
+func (v decimalValue) Set(text string) error {
+	text, err := decimal(strings.TrimSpace(text))
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(text)
+}
+
+// RefuseEmpty returns an error if an option was given with an empty text or an empty list. Such
+// a value usually comes from a shell variable that is not set, so it must not select the default.
+// The options named in except may be empty.
+func RefuseEmpty(fs *pflag.FlagSet, except ...string) (err error) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		kind, text := f.Value.Type(), f.Value.String()
+		empty := kind == "string" && text == "" || kind == "stringSlice" && text == "[]"
+		if err == nil && f.Changed && empty && !slices.Contains(except, f.Name) {
+			err = fmt.Errorf("--%s is empty: give a value; is a variable not set?", f.Name)
+		}
+	})
+	return err
+}
+
+// Unquote removes the blanks and quotes around the value of a variable. A shell would have removed
+// them. But some programs, for example docker run --env-file, read variables without a shell.
+func Unquote(v string) string {
+	v = strings.TrimSpace(v)
+	if n := len(v); n > 1 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
+		return v[1 : n-1]
+	}
+	return v
+}
+
+// IsPathList reports whether a path is really a list of paths, such as "/srv /data" or
+// "/srv:/data". A name in a path may end in a separator, but only if that file exists.
+func IsPathList(path string) bool {
+	for i, r := range path {
+		if !strings.ContainsRune(",;: \t\r\n", r) {
+			continue
+		}
+		if rest := path[i+1:]; rest == "" || rest[0] == '/' || strings.HasPrefix(rest, "~/") {
+			name, _, _ := strings.Cut(rest, "/")
+			if _, err := os.Lstat(path[:i+1] + name); errors.Is(err, os.ErrNotExist) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Fields splits a list. Commas, semicolons, blanks and line ends separate its entries. A
@@ -104,3 +182,22 @@ func Quote(text string) string {
 	}
 	return strconv.Quote(text)
 }
+
+// Printable escapes the control characters and the invalid UTF-8 in a message, so that a terminal
+// does not obey them. Newlines and tabs stay.
+func Printable(message string) string {
+	var b strings.Builder
+	for message != "" {
+		r, n := utf8.DecodeRuneInString(message)
+		if isControl(r) && r != '\n' && r != '\t' || r == utf8.RuneError && n == 1 {
+			b.WriteString(strings.Trim(strconv.Quote(message[:n]), `"`))
+		} else {
+			b.WriteString(message[:n])
+		}
+		message = message[n:]
+	}
+	return b.String()
+}
+
+// isControl reports whether r is a control character, or changes the direction of the text.
+func isControl(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Bidi_Control) }
