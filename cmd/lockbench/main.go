@@ -77,7 +77,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "lockbench: interrupted")
 		return 128 + int(by.Signal)
 	}
-	fmt.Fprintf(stderr, "lockbench: %s\n", strings.ReplaceAll(err.Error(), "\n", "; "))
+	fmt.Fprintf(stderr, "lockbench: %s\n", getopt.Printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
 	switch {
 	case errors.Is(err, errMissed):
 		return exitMissed
@@ -147,7 +147,17 @@ Exit status:
 			}
 		}),
 		hidden("idle", "Do nothing", func(ctx context.Context) { <-ctx.Done() }))
+	readDecimal(root)
 	return root
+}
+
+// readDecimal makes the integer options of a command and its subcommands read 010 as 10.
+func readDecimal(c *cobra.Command) {
+	getopt.Decimal(c.Flags())
+	getopt.Decimal(c.PersistentFlags())
+	for _, sub := range c.Commands() {
+		readDecimal(sub)
+	}
 }
 
 // Bounds of the options.
@@ -169,6 +179,9 @@ type measurement interface {
 func (p *program) complete(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if err := getopt.RefuseEmpty(c.Flags()); err != nil {
+			return err
+		}
 		if err := m.validate(); err != nil {
 			return err
 		}

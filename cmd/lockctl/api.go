@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -173,13 +174,14 @@ func show[T any](cmd *cobra.Command, p *program, path string, query url.Values, 
 	if err := json.Indent(&b, bytes.TrimSpace(answer), "", "  "); err != nil {
 		return v, err
 	}
-	b.WriteByte('\n')
-	_, err = p.out.Write(b.Bytes())
+	_, err = fmt.Fprintln(p.out, getopt.EscapeJSON(b.Bytes()))
 	return v, err
 }
 
 func (p *program) printJSON(v any) error {
-	out := json.NewEncoder(p.out)
-	out.SetIndent("", "  ")
-	return out.Encode(v)
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err == nil {
+		_, err = fmt.Fprintln(p.out, getopt.EscapeJSON(text))
+	}
+	return err
 }

@@ -48,8 +48,6 @@ must be started with --checkpointable.`,
 			switch {
 			case given("pid") && s.PID <= 1:
 				return fmt.Errorf("--pid %d: process numbers that can be saved begin at 2", s.PID)
-			case given("lock") && s.Lock == "":
-				return errors.New("--lock: the name of the lock is empty")
 			case run && (stop || kill || s.Suspend), stop && (kill || s.Suspend):
 				return errors.New("--run, --stop and --kill exclude each other; with --suspend, the job is always killed")
 			}
@@ -103,9 +101,6 @@ needs CRIU.`,
   lockctl restart --node n2 --file /shared/render.ckpt --relocate /srv/a=/srv/b`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("lock") && s.Lock == "" {
-				return errors.New("--lock: the name of the lock is empty")
-			}
 			if len(relocations) > checkpoint.MaxRelocations {
 				return fmt.Errorf("--relocate is given %d times, but at most %d are possible", len(relocations), checkpoint.MaxRelocations)
 			}

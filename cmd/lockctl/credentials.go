@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
@@ -35,7 +36,7 @@ func (c credentials) files() keys.Files {
 // acts in that role, and does not look for an admin socket. A key in the environment does not
 // count, because it is mainly for lockersh.
 func (c credentials) chosen() bool {
-	return c.keyFile != "" || c.tokenFile != "" || os.Getenv("LOCKERD_TOKEN") != ""
+	return c.keyFile != "" || c.tokenFile != "" || getopt.Unquote(os.Getenv("LOCKERD_TOKEN")) != ""
 }
 
 // token returns the user's token. Without one, its Text is empty.
@@ -43,7 +44,7 @@ func (c credentials) token() (t keys.Token, err error) {
 	if c.tokenFile != "" {
 		return keys.ReadToken(c.tokenFile)
 	}
-	if text := os.Getenv("LOCKERD_TOKEN"); text != "" {
+	if text := getopt.Unquote(os.Getenv("LOCKERD_TOKEN")); text != "" {
 		if t, err = keys.ParseToken(text); err != nil {
 			err = fmt.Errorf("LOCKERD_TOKEN: %w", err)
 		}
@@ -167,8 +168,6 @@ func (p *program) useAdminSocket(cmd *cobra.Command) error {
 		return errors.New("--addr and --admin exclude each other")
 	case given("addr"), p.chosen() && !given("admin"):
 		return nil
-	case p.admin == "":
-		return errors.New("--admin is empty: give the path of lockerd's admin socket")
 	}
 	if _, err := os.Stat(p.admin); err != nil && !given("admin") && p.files() != (keys.Files{}) {
 		return nil

@@ -160,8 +160,6 @@ func (p *program) carryOut(cmd *cobra.Command, f *freezeOptions, action string, 
 		return errors.New("give either --node or --all-nodes")
 	case slices.Contains(f.nodes, ""):
 		return errors.New("--node: the name of a node is empty")
-	case cmd.Flags().Changed("lock") && f.lock == "":
-		return errors.New("--lock: the name of the lock is empty")
 	case strings.Contains(f.lock, ":"):
 		// In lockersh, a:b means either of these locks. A freeze needs one specific lock, to keep
 		// out the other users of that lock.

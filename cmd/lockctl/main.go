@@ -94,7 +94,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		}
 		return 128 + int(stopped.Signal)
 	}
-	fmt.Fprintf(stderr, "lockctl: %v\n", err)
+	fmt.Fprintf(stderr, "lockctl: %s\n", getopt.Printable(err.Error()))
 	var start startError
 	switch {
 	case errors.As(err, &start):
@@ -199,7 +199,7 @@ signal n ended the command. Otherwise:
 	}
 	root.SetFlagErrorFunc(flagError)
 	root.SetVersionTemplate("Version: {{.Version}}\n")
-	addr := os.Getenv("LOCKERD_HTTP")
+	addr := getopt.Unquote(os.Getenv("LOCKERD_HTTP"))
 	if addr == "" || addr == "off" {
 		addr = defaultAddr
 	}
@@ -218,8 +218,11 @@ signal n ended the command. Otherwise:
 		if given("admin") {
 			p.socket = p.admin
 		}
-		if given("key-file") && p.keyFile == "" || given("token-file") && p.tokenFile == "" {
-			return errors.New("--key-file or --token-file is empty: give the name of a file")
+		if lock := cmd.Flags().Lookup("lock"); given("lock") && lock.Value.String() == "" {
+			return errors.New("--lock: the name of the lock is empty")
+		}
+		if err := getopt.RefuseEmpty(cmd.Flags(), "reason"); err != nil {
+			return err
 		}
 		if p.local && !local.Overridden() {
 			return p.useLocalServer(cmd)
@@ -231,6 +234,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
+	readDecimal(root)
 	return root
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer"
+	"github.com/lockerd/lockerd/getopt"
 )
 
 // Each node reports a cause for its thaw. The cause is causeAsked if the node thawed because the
@@ -133,7 +134,7 @@ func (o *order) frozenUntilRequest(before string, byID bool) error {
 // When lockerd runs as a system service, its socket is in /run, because the service's user has no
 // $XDG_RUNTIME_DIR.
 func adminSocket(uid int, getenv func(string) string) string {
-	if v := getenv("LOCKERD_ADMIN"); v != "" && v != "off" {
+	if v := getopt.Unquote(getenv("LOCKERD_ADMIN")); v != "" && v != "off" {
 		return v
 	}
 	dir := getenv("XDG_RUNTIME_DIR")

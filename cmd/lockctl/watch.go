@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/spf13/cobra"
 )
 
@@ -125,7 +126,7 @@ func (p *program) printEvent(line []byte) error {
 		return err
 	}
 	if p.json {
-		_, err := fmt.Fprintf(p.out, "%s\n", line)
+		_, err := fmt.Fprintf(p.out, "%s\n", getopt.EscapeJSON(line))
 		return err
 	}
 	now := time.Now().Format("15:04:05.000")

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/getopt"
+)
+
+// eachFlag calls do for every option of every command.
+func eachFlag(do func(*cobra.Command, *pflag.Flag)) {
+	var walk func(*cobra.Command)
+	walk = func(c *cobra.Command) {
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) { do(c, f) })
+		for _, sub := range c.Commands() {
+			walk(sub)
+		}
+	}
+	walk(newRoot(&getopt.Output{Writer: io.Discard}, io.Discard))
+}
+
+func TestIntegerOptionsAreDecimal(t *testing.T) {
+	eachFlag(func(c *cobra.Command, f *pflag.Flag) {
+		if !strings.HasPrefix(strings.TrimPrefix(f.Value.Type(), "u"), "int") {
+			return
+		}
+		if err := f.Value.Set("010"); err != nil || strings.Trim(f.Value.String(), "[]") != "10" {
+			t.Errorf("%s --%s 010 is read as %s, %v", c.CommandPath(), f.Name, f.Value, err)
+		}
+	})
+}
+
+func TestEmptyOptionsAreRefused(t *testing.T) {
+	for _, option := range []string{"--connect", "--lockerd"} {
+		var errs strings.Builder
+		code := run(t.Context(), []string{"pairs", "--clients", "0", option, ""}, io.Discard, &errs)
+		if code != exitUsage || !strings.Contains(errs.String(), option+" is empty") {
+			t.Errorf("%s: exit code %d, error %q; want that the option is empty", option, code, &errs)
+		}
+	}
+}
