@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -133,8 +136,10 @@ func parse(args []string) (*options, error) {
 	for _, mount := range mounts {
 		o.order.Targets = append(o.order.Targets, freezer.FileSystem(mount))
 	}
-	o.protect = append(o.protect, cmp.Or(os.Getenv("LOCKERD_DATA_DIR"), "/var/lib/lockerd"))
-	for _, p := range o.protect {
+	if i := slices.IndexFunc(o.protect, getopt.IsPathList); i >= 0 {
+		return nil, fmt.Errorf("--protect %s does not exist, and looks like a list: give --protect once for each directory", getopt.Quote(o.protect[i]))
+	}
+	for _, p := range append(o.protect, dataDir()) {
 		dir, err := freezing.Path(p)
 		if err != nil {
 			return nil, fmt.Errorf("--protect %s: %w", p, err)
@@ -142,4 +147,13 @@ func parse(args []string) (*options, error) {
 		o.order.Protect = append(o.order.Protect, dir)
 	}
 	return o, o.order.Validate()
+}
+
+// dataDir returns the data directory of lockerd. It reads the variable as lockerd does.
+func dataDir() string {
+	dir := strings.TrimSpace(getopt.Unquote(os.Getenv("LOCKERD_DATA_DIR")))
+	if rest, ok := strings.CutPrefix(dir, "~/"); ok && os.Getenv("HOME") != "" {
+		return filepath.Join(os.Getenv("HOME"), rest)
+	}
+	return cmp.Or(dir, "/var/lib/lockerd")
 }
