@@ -239,6 +239,9 @@ func (o *options) validateExecutors(uid int) error {
 		if !filepath.IsAbs(p) {
 			return usagef("--protect %s: wants an absolute path, which begins with /", p)
 		}
+		if getopt.IsPathList(p) {
+			return usagef("--protect %s does not exist, and looks like a list: separate paths with commas", getopt.Quote(p))
+		}
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/spf13/pflag"
 )
 
 // env returns a function like os.Getenv. The arguments are names and values in turn. HOME is
@@ -166,6 +168,10 @@ func TestBadOptionsAreExplained(t *testing.T) {
 		{"--hook-timeout soon", "hook-timeout"},
 		{"--hook-timeout 0s", "--hook-timeout 0s: wants more than 0"},
 		{"--hook-timeout 1h", "at most 30s"},
+		{"--protect /srv:/data", "separate paths with commas"},
+		{"--protect /srv;/data", "separate paths with commas"},
+		{"--protect /srv\t/data", "separate paths with commas"},
+		{"--advertise [::] --insecure", "not an address that other nodes can connect to"},
 		{"--protect data", "--protect data: wants an absolute path"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
@@ -315,6 +321,53 @@ func TestUnknownVariablesAreFound(t *testing.T) {
 	})
 	if strings.Join(got, " ") != "LOCKERD_DATADIR LOCKERD_JION" {
 		t.Errorf("got unknown variables %q, want LOCKERD_DATADIR and LOCKERD_JION", got)
+	}
+}
+
+func TestVariablesThatAreNotReadAreFound(t *testing.T) {
+	for _, name := range []string{"LOCKERD_data_dir", "LOCKERD_DATA-DIR", "lockerd_data_dir", "LOCKERD_IDLE_EXIT"} {
+		if got := unknownVariables(flags(&options{}), []string{name + "=1"}); len(got) != 1 {
+			t.Errorf("%s is not reported", name)
+		}
+	}
+}
+
+func TestEmptyOptionsAreRefused(t *testing.T) {
+	flags(&options{}).VisitAll(func(f *pflag.Flag) {
+		if f.NoOptDefVal == "" {
+			_, _, err := parse([]string{"--" + f.Name, ""}, env())
+			wantUsage(t, err, "--"+f.Name)
+		}
+	})
+}
+
+func TestAdvertiseMayHaveBrackets(t *testing.T) {
+	for given, want := range map[string]string{"[2001:db8::1]": "2001:db8::1", "[2001:db8::1]:9": "[2001:db8::1]:9"} {
+		if o, _, err := parse([]string{"--advertise", given}, env()); err != nil || o.advertise != want {
+			t.Errorf("%s: got %+v, %v; want %s", given, o, err, want)
+		}
+	}
+}
+
+func TestErrorsAreShortAndPrintable(t *testing.T) {
+	var errs strings.Builder
+	run([]string{"--join", "\x1b[2J\u009b" + strings.Repeat("x", 100_000)}, env(), nil, &errs, &errs)
+	if got := errs.String(); len(got) > 3000 || !strings.Contains(got, `--join \x1b[2J\u009b`) || !strings.HasSuffix(got, "wants host:port\n") {
+		t.Errorf("got %d bytes: %.100q; want a short line with the option, the escaped value and the advice", len(got), got)
+	}
+}
+
+// systemd must keep restarting a service, and must not stop it because of an out-of-memory kill.
+func TestUnitsKeepRunning(t *testing.T) {
+	for _, unit := range []string{"lockerd.service", "pidstatd.service"} {
+		text, err := os.ReadFile("../../deploy/" + unit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		head, service, _ := strings.Cut(string(text), "[Service]")
+		if !strings.Contains(head, "\nStartLimitIntervalSec=0\n") || !strings.Contains(service, "\nOOMPolicy=continue\n") {
+			t.Errorf("%s needs StartLimitIntervalSec=0 in [Unit] and OOMPolicy=continue in [Service]", unit)
+		}
 	}
 }
 

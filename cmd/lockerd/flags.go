@@ -118,6 +118,9 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	case len(words) > 0:
 		return nil, nil, usagef("unexpected argument %s: lockerd takes only options", getopt.Quote(words[0]))
 	}
+	if err := getopt.RefuseEmpty(fs); err != nil {
+		return nil, nil, usageError{err}
+	}
 	fs.Visit(func(f *pflag.Flag) { o.set[f.Name] = "--" + f.Name })
 	switch {
 	case o.local:
@@ -138,7 +141,7 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 			return nil, nil, err
 		}
 	}
-	if v := unquoted(getenv("IPCLOCKER_PORT")); v != "" && !fromKubernetes(v) && o.set["port"] == "" && o.set["path"] == "" {
+	if v := getopt.Unquote(getenv("IPCLOCKER_PORT")); v != "" && !fromKubernetes(v) && o.set["port"] == "" && o.set["path"] == "" {
 		o.port, o.set["port"] = v, "IPCLOCKER_PORT"
 	}
 	return o, fs, o.complete(getenv)
@@ -152,11 +155,16 @@ func (o *options) settlePath() {
 	}
 }
 
+// variableOf returns the name of the variable that sets an option.
+func variableOf(option string) string {
+	return "LOCKERD_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
+}
+
 func fromEnvironment(o *options, fs *pflag.FlagSet, getenv func(string) string) error {
 	var err error
 	fs.VisitAll(func(f *pflag.Flag) {
-		name := "LOCKERD_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-		v := unquoted(getenv(name))
+		name := variableOf(f.Name)
+		v := getopt.Unquote(getenv(name))
 		if flagOnly[f.Name] || o.set[f.Name] != "" || v == "" || err != nil || fromKubernetes(v) {
 			return
 		}
@@ -169,31 +177,24 @@ func fromEnvironment(o *options, fs *pflag.FlagSet, getenv func(string) string) 
 	return err
 }
 
-// unquoted removes the quotes around a value. A shell would have removed them. But some
-// programs, for example docker run --env-file, read the variables from a file without a shell.
-func unquoted(v string) string {
-	v = strings.TrimSpace(v)
-	if n := len(v); n > 1 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
-		return v[1 : n-1]
-	}
-	return v
-}
-
 // fromKubernetes reports whether Kubernetes has set a value. If a service is called lockerd or
 // ipclocker, all pods of its namespace get variables like LOCKERD_PORT=tcp://10.96.0.12:1751.
 func fromKubernetes(v string) bool { return strings.HasPrefix(v, "tcp://") }
 
-// unknownVariables returns the names of the LOCKERD_* variables that are not options. It
-// leaves out the variables that Kubernetes sets, and those in otherVariables.
+// unknownVariables returns the names of the LOCKERD_* variables that lockerd does not read,
+// including names in the wrong case. It leaves out the variables that Kubernetes sets, and those
+// in otherVariables.
 func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
+	read := map[string]bool{}
+	fs.VisitAll(func(f *pflag.Flag) { read[variableOf(f.Name)] = !flagOnly[f.Name] })
 	var list []string
 	for _, v := range environ {
 		name, value, _ := strings.Cut(v, "=")
-		option, ok := strings.CutPrefix(name, "LOCKERD_")
+		option, ok := strings.CutPrefix(strings.ToUpper(name), "LOCKERD_")
 		if !ok || otherVariables[option] || fromKubernetes(value) || strings.HasPrefix(option, "SERVICE_") || strings.HasPrefix(option, "PORT_") {
 			continue
 		}
-		if fs.Lookup(strings.ToLower(strings.ReplaceAll(option, "_", "-"))) == nil {
+		if !read[name] {
 			list = append(list, name)
 		}
 	}
@@ -212,7 +213,10 @@ var otherVariables = map[string]bool{
 
 // complete fills in the defaults that depend on the host, the user and the environment.
 func (o *options) complete(getenv func(string) string) error {
-	o.host = strings.Trim(o.host, "[]") // an IPv6 address may be given in brackets
+	o.host = strings.Trim(o.host, "[]")      // an IPv6 address may be given in brackets
+	if strings.HasSuffix(o.advertise, "]") { // with a port, the brackets must stay
+		o.advertise = strings.Trim(o.advertise, "[]")
+	}
 	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -25,6 +26,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/executor"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -201,32 +203,56 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	return code
 }
 
-// webLimit closes idle connections while the HTTP port and the admin socket together have more
-// than maxWeb/2 connections. Otherwise idle connections could use up the limit maxWeb, and new
-// clients would have to wait.
+// webLimit keeps unused connections from using up the limit maxWeb, which would make new clients
+// wait. It closes idle connections while the HTTP port and the admin socket together have more than
+// maxWeb/2 connections. At the limit, it also closes the oldest connection to the HTTP port that
+// has not yet sent a request.
 type webLimit struct {
 	setKeepAlives func(bool) // http.Server.SetKeepAlivesEnabled
 
 	mu      sync.Mutex
 	open    int
 	crowded bool
+	silent  []net.Conn // connections to the HTTP port before their first request, oldest first
 }
 
-func (l *webLimit) note(_ net.Conn, s http.ConnState) {
+// keptSilent is the number of the newest silent connections that webLimit never closes. Their
+// requests may be on the way.
+const keptSilent = 32
+
+func (l *webLimit) note(c net.Conn, s http.ConnState) {
+	if oldest := l.count(c, s); oldest != nil {
+		_ = oldest.Close() // frees a slot; the server then reports StateClosed
+	}
+}
+
+// count records the new state of a connection. It returns a connection to close, or nil.
+func (l *webLimit) count(c net.Conn, s http.ConnState) (oldest net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if i := slices.Index(l.silent, c); i >= 0 {
+		l.silent = slices.Delete(l.silent, i, i+1)
+	}
 	switch s {
 	case http.StateNew:
 		l.open++
+		if _, admin := c.(*net.UnixConn); !admin {
+			l.silent = append(l.silent, c)
+		}
+		if l.open >= maxWeb && len(l.silent) > keptSilent {
+			oldest = l.silent[0]
+			l.silent = slices.Delete(l.silent, 0, 1)
+		}
 	case http.StateHijacked, http.StateClosed:
 		l.open--
 	default:
-		return
+		return nil
 	}
 	if crowded := l.open > maxWeb/2; crowded != l.crowded {
 		l.crowded = crowded
 		l.setKeepAlives(!crowded) // setKeepAlives(false) also closes the connections that are idle now
 	}
+	return oldest
 }
 
 // webNames returns the host names under which browsers and scripts may call the HTTP port.
@@ -296,7 +322,16 @@ func printError(w io.Writer, err error) int {
 	return exitServe
 }
 
-func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+// oneLine returns an error as one line without control characters. It cuts the middle out of a
+// very long line, because the option is named at the beginning and the advice is at the end.
+func oneLine(err error) string {
+	const keep = 1000 // bytes at each end
+	line := strings.ReplaceAll(err.Error(), "\n", "; ")
+	if len(line) > 2*keep {
+		line = line[:keep] + "..." + line[len(line)-keep:]
+	}
+	return getopt.Printable(line)
+}
 
 // diskFailed says whether err is an error of the disk.
 func diskFailed(err error) bool {
