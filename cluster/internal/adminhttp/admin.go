@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // maxServerName is the longest server name in a request, in bytes. It leaves room for a host
@@ -38,7 +39,7 @@ func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
 	leader, err := p.node.Transfer(ctx, req.To)
-	p.log.Info("transfer", "to", req.To, "who", who.String(), "from", who.From, "leader", leader, "error", err)
+	p.log.Info("transfer", "to", transport.Excerpt(req.To), "who", who.String(), "from", who.From, "leader", leader, "error", forLog(err))
 	if err != nil {
 		failAdmin(w, err)
 		return
@@ -68,7 +69,7 @@ func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
 	s, err := p.node.Remove(ctx, req.Node, req.Force)
-	p.log.Info("remove", "node", req.Node, "force", req.Force, "who", who.String(), "from", who.From, "id", s.ID, "error", err)
+	p.log.Info("remove", "node", transport.Excerpt(req.Node), "force", req.Force, "who", who.String(), "from", who.From, "id", s.ID, "error", forLog(err))
 	if err != nil {
 		failAdmin(w, err)
 		return

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // maxOrderStreams is how many requests may follow orders at the same time: one for each order
@@ -60,7 +62,7 @@ func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	id, err := p.node.OpenOrder(ctx, req, by)
 	cancel()
 	asked := []any{
-		"action", req.Action, "by", by, "nodes", req.Nodes, "all", req.All,
+		"action", transport.Excerpt(req.Action), "by", by, "nodes", transport.ExcerptList(req.Nodes), "all", req.All,
 		"timeout_ms", req.TimeoutMS, "within_ms", req.WithinMS, "attached", req.Attached, "fence", req.Fence,
 		"who", who.String(), "from", who.From,
 	}
@@ -133,7 +135,10 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	list, err := p.node.Thaw(ctx, req, by)
-	asked := []any{"action", req.Action, "by", by, "order", req.ID, "node", req.Node, "all", req.All, "who", who.String(), "from", who.From}
+	asked := []any{
+		"action", transport.Excerpt(req.Action), "by", by, "order", req.ID, "node", transport.Excerpt(req.Node), "all", req.All,
+		"who", who.String(), "from", who.From,
+	}
 	if err != nil {
 		p.logFailure("thaw", err, asked)
 		failAdmin(w, err)
@@ -151,5 +156,21 @@ func (p *webPort) logFailure(what string, err error, asked []any) {
 	if no := Refusal(""); errors.As(err, &no) {
 		text = what + " refused"
 	}
-	p.log.Warn(text, append(asked, "reason", err)...)
+	p.log.Warn(text, append(asked, "reason", forLog(err))...)
+}
+
+// maxLoggedError is how many bytes of an error the log shows. An error needs more room than
+// transport.Excerpt gives, because it also says what to do.
+const maxLoggedError = 500
+
+// forLog shortens an error that may quote the request, and makes it printable.
+func forLog(err error) error {
+	if err == nil {
+		return nil
+	}
+	text := err.Error()
+	if len(text) > maxLoggedError {
+		text = fmt.Sprintf("%s... (%d bytes)", strings.ToValidUTF8(text[:maxLoggedError], ""), len(text))
+	}
+	return errors.New(transport.Printable(text))
 }
