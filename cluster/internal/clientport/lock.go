@@ -38,6 +38,11 @@ var (
 
 // lock executes LOCK, and reports whether the session goes on.
 func (s *session) lock(q transport.Request) bool {
+	return s.lockUntil(q, time.Time{})
+}
+
+// lockUntil is lock with a deadline for the wait. If end is zero, the wait limit of q starts now.
+func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 	s.last = nil
 	if len(q.Locks) == 0 {
 		if !q.Block {
@@ -49,8 +54,8 @@ func (s *session) lock(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	s.waitEnd = time.Time{}
-	if q.Wait > 0 {
+	s.waitEnd = end
+	if end.IsZero() && q.Wait > 0 {
 		s.waitEnd = time.Now().Add(q.Wait)
 	}
 	h := &sessionHold{request: q, arrived: time.Now()}
@@ -337,11 +342,8 @@ func (s *session) waitWhileStopped(h *sessionHold, p fsm.Process) bool {
 			return false
 		}
 	}
-	if !end.IsZero() {
-		q.Wait = max(time.Until(end), time.Millisecond)
-	}
 	q.Age += time.Since(h.arrived)
-	return s.lock(q)
+	return s.lockUntil(q, end)
 }
 
 // holder returns the owner of the first busy lock of a request, or "" if the node cannot tell.
