@@ -184,8 +184,11 @@ func (c *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 	if err == nil {
 		_, err = io.ReadFull(r, sum[:])
 	}
-	if err == nil && (state.Size() != meta.Size ||
-		binary.BigEndian.Uint32(sum[:]) != metaSum(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex)) {
+	switch {
+	case err != nil:
+	case state.Size() != meta.Size:
+		err = fmt.Errorf("it gives a size of %d bytes, but %s has %d", meta.Size, stateFile, state.Size())
+	case binary.BigEndian.Uint32(sum[:]) != metaSum(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex):
 		err = errors.New("the checksum is wrong")
 	}
 	if err != nil {

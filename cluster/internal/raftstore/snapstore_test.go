@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -102,6 +103,39 @@ func TestSnapshotsAreChecked(t *testing.T) {
 		}
 		if err := os.WriteFile(path, sound, 0o600); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+func TestDamagedMetadataSayWhatIsWrong(t *testing.T) {
+	dir := t.TempDir()
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, 3, hclog.NewNullLogger())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &checkedSnapshots{files, filepath.Join(dir, snapshotDir)}
+	_, trans := raft.NewInmemTransport("")
+	sink, err := s.Create(1, 1205, 7, raft.Configuration{}, 1100, trans)
+	if err == nil {
+		err = sink.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(s.dir, sink.ID(), metaFile)
+	sound, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ from, to, want string }{
+		{fmt.Sprint(`"Size":`, sumSize), `"Size":99`, fmt.Sprintf("a size of 99 bytes, but %s has %d", stateFile, sumSize)},
+		{`"Term":7`, `"Term":8`, "the checksum is wrong"},
+	} {
+		if err := os.WriteFile(path, bytes.Replace(sound, []byte(c.from), []byte(c.to), 1), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := s.Open(sink.ID()); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("with %s: got %v, want %q", c.to, err, c.want)
 		}
 	}
 }
