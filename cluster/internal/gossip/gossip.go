@@ -184,7 +184,7 @@ func Open(c Config) (*Gossip, error) {
 	conf.Delegate = g
 	conf.Events = g
 	conf.Conflict = g
-	conf.Logger = log.New(memberlistLog{g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), g.log, c.Refused}, "", 0)
+	conf.Logger = log.New(&memberlistLog{out: g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), debug: g.log, refused: c.Refused}, "", 0)
 	if g.conf = conf; c.Keys != nil {
 		choices := g.choices()
 		if g.sending = choices[0]; c.Insecure {

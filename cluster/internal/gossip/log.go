@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"io"
 	"regexp"
+	"slices"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 )
@@ -13,7 +15,18 @@ type memberlistLog struct {
 	out     io.Writer
 	debug   hclog.Logger
 	refused func(from, why string) // nil for a node without keys
+
+	unresolved sync.Map // its keys are the join addresses that the log has reported as unresolved
 }
+
+// routineLines has a part of each line that memberlist repeats while a node does not answer.
+var routineLines = []string{
+	"Suspect ", "Marking ", "Refuting ", "Failed UDP ping", "Failed fallback", "Got ping for unexpected", "Push/Pull with", "Was able to connect",
+}
+
+// unresolved matches the line that memberlist logs at each attempt to join a name that does not
+// resolve.
+var unresolved = regexp.MustCompile(`memberlist: failed to resolve (\S+)`)
 
 // undecrypted matches the lines that memberlist logs when it cannot decrypt a packet or a
 // connection. memberlist reports these failures only in its log (ingestPacket and handleConn in
@@ -21,18 +34,26 @@ type memberlistLog struct {
 var undecrypted = regexp.MustCompile(`memberlist: (?:Decrypt packet failed|failed to receive): (.*(?:crypt|too small).*) from=(\S+)`)
 
 // Write implements io.Writer. Each call is a line.
-func (l memberlistLog) Write(line []byte) (int, error) {
+func (l *memberlistLog) Write(line []byte) (int, error) {
 	if m := undecrypted.FindSubmatch(line); m != nil && l.refused != nil {
 		l.refused(string(m[2]), string(m[1]))
 		return len(line), nil
 	}
-	for _, routine := range []string{"Suspect ", "Marking ", "Refuting ", "Failed UDP ping", "Failed fallback", "Got ping for unexpected", "Push/Pull with", "Was able to connect"} {
-		if bytes.Contains(line, []byte(routine)) {
-			l.debug.Debug(string(bytes.TrimSpace(line)))
-			return len(line), nil
-		}
+	if l.isRoutine(line) {
+		l.debug.Debug(string(bytes.TrimSpace(line)))
+		return len(line), nil
 	}
 	return l.out.Write(line)
+}
+
+// isRoutine reports whether a line belongs at debug level. The first line about each unresolved
+// name keeps its level: if another join address answers, no other line reports that name.
+func (l *memberlistLog) isRoutine(line []byte) bool {
+	if m := unresolved.FindSubmatch(line); m != nil {
+		_, reported := l.unresolved.LoadOrStore(string(m[1]), true)
+		return reported
+	}
+	return slices.ContainsFunc(routineLines, func(part string) bool { return bytes.Contains(line, []byte(part)) })
 }
 
 // logGone logs that a node has left or no longer answers. memberlist does not tell which: it
