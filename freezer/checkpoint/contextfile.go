@@ -230,12 +230,15 @@ func (c *contextReader) unpack(dir string) error {
 		c.expectPadding(p.Size)
 		last = p.Name
 	}
-	end := c.blocks.pad + 2*blockSize // tar ends with zeros
+	if _, err := io.CopyN(io.Discard, c.blocks, c.blocks.pad); err != nil {
+		return partError(last, err)
+	}
+	const end = 2 * blockSize // tar ends with zeros
 	c.blocks.pad = end
 	n, err := io.CopyBuffer(onlyWriter{io.Discard}, onlyReader{c.blocks}, buf)
 	switch {
 	case errors.Is(err, errPadding):
-		return damaged(last, "another member follows")
+		return damaged("the end", "it has other bytes than zeros")
 	case err != nil:
 		return partError("the end", err)
 	case n < end:

@@ -95,6 +95,22 @@ func TestErrorNamesTheDamagedPart(t *testing.T) {
 	}
 }
 
+// The error tells damaged padding after the last member from a damaged end of the archive.
+func TestErrorNamesDamageAfterTheLastMember(t *testing.T) {
+	whole := exampleContext(t, false)
+	for fromEnd, want := range map[int]string{
+		2*blockSize + 1: "pages-1.img: the bytes after it are not zero",
+		2 * blockSize:   "the end: it has other bytes than zeros",
+		1:               "the end: it has other bytes than zeros",
+	} {
+		bad := bytes.Clone(whole)
+		bad[len(bad)-fromEnd] = 1
+		if _, err := Inspect(bytes.NewReader(bad), true); !errors.Is(err, ErrDamaged) || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("byte %d from the end changed: got error %v, want %q", fromEnd, err, want)
+		}
+	}
+}
+
 func TestLaterFormatsAreRefused(t *testing.T) {
 	later := bytes.Replace(exampleContext(t, false), []byte("lockerd context 1 "), []byte("lockerd context 2 "), 1)
 	_, err := Inspect(bytes.NewReader(later), true)
