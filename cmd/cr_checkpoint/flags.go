@@ -116,15 +116,15 @@ func flags(o *options) *pflag.FlagSet {
 	act.Alone("session", "", "the same as --sid", scope(checkpoint.Session))
 
 	act.Alone("cwd", "c", "save in context.ID in the working directory (default)", func() { o.file, o.fd = "", -1 })
-	fs.StringVarP(&o.file, "file", "f", "", "save in `FILE`")
+	act.With("file", "f", "FILE", "save in FILE", fileName(&o.file))
 	act.With("fd", "F", "N", "write to the open file descriptor N; it may be a pipe", getopt.Descriptor(&o.fd))
 	fs.StringVarP(&o.dir, "dir", "d", "", "save one file per process in `DIR` (not implemented; BLCR has not implemented it either)")
 
 	policy := func(exclusive bool) func() { return func() { o.order.Exclusive, o.backup = exclusive, "" } }
 	act.Alone("atomic", "", "replace FILE in one step (default)", policy(false))
 	act.With("backup", "", "NAME", "replace FILE in one step, and keep the old file as NAME (default: FILE.~1~, FILE.~2~ and so on)", func(text string) error {
-		o.order.Exclusive, o.backup = false, text
-		return nil
+		o.order.Exclusive = false
+		return fileName(&o.backup)(text)
 	}).NoOptDefVal = numbered
 	act.Alone("clobber", "", "the same as --atomic", policy(false))
 	act.Alone("noclobber", "", "fail if FILE exists", policy(true))
@@ -172,6 +172,18 @@ func flags(o *options) *pflag.FlagSet {
 	act.Alone("kmsg-error", "", "print CRIU's messages if the checkpoint fails", kmsg(kmsgError))
 	act.Alone("kmsg-warning", "", "print CRIU's messages if the checkpoint fails, and its warnings if the checkpoint succeeds", kmsg(kmsgWarning))
 	return fs
+}
+
+// fileName returns a function that stores the name of a file in *to. The function refuses an
+// empty name, which usually comes from an unset variable.
+func fileName(to *string) func(text string) error {
+	return func(text string) error {
+		if text == "" {
+			return errors.New("it must be the name of a file")
+		}
+		*to = text
+		return nil
+	}
 }
 
 // parse reads a command line. If parse returns an error, the options that it read before the
