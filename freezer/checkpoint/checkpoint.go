@@ -217,10 +217,11 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	outer, err := outerPipes(all, before, o.Reconnect)
+	outer, broken, err := outerPipes(all, before, o.Reconnect)
 	if err != nil {
 		return nil, err
 	}
+	seen := risks{pipes: broken, tmpdirs: tmpdirs(before)}
 	if k, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen()); err != nil {
 		return nil, err
 	}
@@ -252,6 +253,10 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	}
 	r.Manifest.Target, r.Manifest.TCP, r.Manifest.Locks, r.Manifest.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
 	r.Manifest.Asker, r.Manifest.Suspended, r.Manifest.Streams = o.Asker, o.Suspended, outer
+	if o.File != "" {
+		seen.local = localFiles(r.Manifest.Files, filepath.Dir(o.File), isLocal)
+	}
+	r.Manifest.risks = seen
 	if o.User != nil {
 		if err := o.User.checkMayRead(private.images(), r.Manifest); err != nil {
 			return nil, err

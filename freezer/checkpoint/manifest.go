@@ -41,6 +41,8 @@ type Manifest struct {
 	Suspended bool       `json:"suspended,omitempty"` // the cluster keeps the locks for the file
 	Asker     *Asker     `json:"asker,omitempty"`
 	Parts     []Part     `json:"parts"`
+
+	risks risks // not stored in the file
 }
 
 // Process describes a checkpointed process.

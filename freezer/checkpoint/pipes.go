@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -13,15 +14,19 @@ import (
 
 // A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The
 // job would see a false end of its input, or die of SIGPIPE. So such a job is refused before
-// any of its processes is ended, unless the restart is to give it new streams. Only the
-// standard streams are checked, because programs inherit other pipes without knowing it, for
-// example from a build tool.
+// any of its processes is ended, unless the restart is to give it new streams. Above
+// descriptor 2, programs also inherit pipes that they never use, for example from a CI system.
+// There, only pipes that probably carry the job's data are refused (see outerPipe.carriesData).
+// [Manifest.Advice] names the others.
 
 // pipeEnd is one end of a pipe or FIFO, which is identified by its inode.
 type pipeEnd struct {
 	dev, ino uint64
 	write    bool
 }
+
+// opposite returns the other end of the same pipe.
+func (e pipeEnd) opposite() pipeEnd { return pipeEnd{e.dev, e.ino, !e.write} }
 
 // pipeEnds returns the pipe ends that a process has open, each with its lowest descriptor.
 func pipeEnds(pid int) map[pipeEnd]int {
@@ -57,51 +62,107 @@ func pipeEnds(pid int) map[pipeEnd]int {
 	return ends
 }
 
-// outerPipes lists the members' standard streams that are pipes from or to processes outside
-// the checkpoint. If reconnect is false, any such stream is an error. If it is true, such a
-// stream is an error only if the job itself has both ends of the pipe open.
-func outerPipes(all table, members []process, reconnect bool) ([]Stream, error) {
+// outerPipe is a pipe end of the job whose opposite end is open outside the checkpoint.
+type outerPipe struct {
+	pipeEnd
+	pid, fd int   // the job's lowest descriptor for this end
+	both    bool  // the job has the opposite end too
+	peers   []int // the outside processes that have the opposite end
+	sharers []int // the outside processes that have the same end
+}
+
+// findOuterPipes returns the members' pipes from or to other processes, ordered by descriptor.
+func findOuterPipes(all table, members []process) (found []*outerPipe) {
 	inside := make(map[int]bool, len(members))
-	type user struct{ pid, fd int }
-	used := make(map[pipeEnd]user)
-	ends := make(map[pipeEnd]bool) // open at any descriptor, not only at 0 to 2
+	used := make(map[pipeEnd]*outerPipe)
 	for _, p := range members {
 		inside[p.pid] = true
 		for end, fd := range pipeEnds(p.pid) {
-			ends[end] = true
-			if old, ok := used[end]; fd < len(streams) && (!ok || fd < old.fd) {
-				used[end] = user{p.pid, fd}
+			if old := used[end]; old == nil || fd < old.fd {
+				used[end] = &outerPipe{pipeEnd: end, pid: p.pid, fd: fd}
 			}
 		}
 	}
 	if len(used) == 0 {
-		return nil, nil
+		return nil
 	}
-	var found []Stream
 	for pid, p := range all {
 		if inside[pid] || !p.lives() {
 			continue
 		}
 		for end := range pipeEnds(pid) {
-			other := end
-			other.write = !end.write
-			u, ok := used[other]
-			if !ok {
-				continue
+			if u := used[end]; u != nil {
+				u.sharers = append(u.sharers, pid)
 			}
-			what := fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint",
-				streams[u.fd], u.pid, map[bool]string{true: "to", false: "from"}[other.write], nameOf(pid), pid)
-			switch s := (Stream{FD: u.fd, Pipe: uint32(end.ino)}); {
-			case !reconnect:
-				return nil, fail(Env, syscall.EOPNOTSUPP, "%s, so a restart would break this pipe: %w", what, ErrPipe)
-			case ends[end]:
-				return nil, fail(Env, syscall.EOPNOTSUPP, "%s, and the job uses both of its ends: use a file instead, as with >>LOG 2>&1", what)
-			case !slices.Contains(found, s):
-				found = append(found, s)
+			if u := used[end.opposite()]; u != nil {
+				u.peers = append(u.peers, pid)
 			}
 		}
 	}
-	return found, nil
+	for _, u := range used {
+		if len(u.peers) > 0 {
+			u.both = used[u.opposite()] != nil
+			found = append(found, u)
+		}
+	}
+	slices.SortFunc(found, func(a, b *outerPipe) int { return a.fd - b.fd })
+	return found
+}
+
+// carriesData guesses whether the job needs a pipe that is not one of its standard streams.
+func (p *outerPipe) carriesData(all table) bool {
+	if p.both { // as with make's jobserver; the job gets neither an end of input nor SIGPIPE
+		return false
+	}
+	if p.write {
+		// Write ends often leak, and SIGPIPE is at least no silent failure. But the only writer
+		// of a FIFO has probably opened it by its name.
+		link, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.pid, p.fd))
+		return err == nil && !strings.HasPrefix(link, "pipe:") && len(p.sharers) == 0
+	}
+	// If a writer has a descendant outside the job that only reads the pipe, the pipe is meant
+	// for that descendant. The runner of a CI system controls its worker in this way.
+	for _, reader := range p.sharers {
+		if !slices.Contains(p.peers, reader) && slices.ContainsFunc(p.peers, func(writer int) bool { return all.descends(reader, writer) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// String describes the pipe in a message.
+func (p *outerPipe) String() string {
+	name, way := fmt.Sprintf("descriptor %d", p.fd), "from"
+	if p.fd < len(streams) {
+		name = streams[p.fd]
+	}
+	if p.write {
+		way = "to"
+	}
+	peer := slices.Min(p.peers)
+	return fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint", name, p.pid, way, nameOf(peer), peer)
+}
+
+// outerPipes checks the members' pipes from or to processes outside the checkpoint. It returns
+// the standard streams that a restart has to replace, and the other descriptors whose pipes a
+// restart breaks. If reconnect is false, any such standard stream is an error. If it is true,
+// such a stream is an error only if the job itself has both ends of the pipe open.
+func outerPipes(all table, members []process, reconnect bool) (replaced []Stream, broken []int, err error) {
+	for _, p := range findOuterPipes(all, members) {
+		switch standard := p.fd < len(streams); {
+		case !standard && p.carriesData(all):
+			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: use a file instead; if the job does not use the descriptor, start the job with %d<&-", p, p.fd)
+		case !standard:
+			broken = append(broken, p.fd)
+		case !reconnect:
+			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: %w", p, ErrPipe)
+		case p.both:
+			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, and the job uses both of its ends: use a file instead, as with >>LOG 2>&1", p)
+		default:
+			replaced = append(replaced, Stream{FD: p.fd, Pipe: uint32(p.ino)})
+		}
+	}
+	return replaced, slices.Compact(broken), nil
 }
 
 // ErrPipe says what to do with a job that has a pipe from or to another process.

@@ -2,8 +2,11 @@ package checkpoint
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -53,6 +56,66 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// Above descriptor 2, a pipe is refused if it probably carries the job's data. The other pipes
+// to outside processes are only named. In each script, the command job is the whole job.
+func TestPipesAtOtherDescriptors(t *testing.T) {
+	t.Parallel()
+	const prelude = `mkfifo f; job() { exec sh -c 'echo $$; exec sleep 1000'; }; `
+	for _, c := range []struct {
+		name, script, refusal string
+		broken                []int
+	}{
+		{name: "reads a pipe", script: `sleep 1000 | job 3<&0 </dev/null`, refusal: "is a pipe from"},
+		{name: "reads a FIFO", script: `sleep 1000 >f & job 3<f`, refusal: "is a pipe from"},
+		{name: "reads a FIFO of its shell", script: `sleep 1000 >f & exec 3<f; job & wait`, refusal: "is a pipe from"},
+		{name: "is fed by its shell", script: `exec 4<>f; sleep 1000 & (exec 3<f 4<&-; job) & wait`, refusal: "is a pipe from"},
+		{name: "writes a FIFO", script: `sleep 1000 <f & job 3>f`, refusal: "is a pipe to"},
+		{name: "writer has ended", script: `echo a >f & exec 3<f; wait; job`},
+		{name: "jobserver", script: `exec 3<>f; job & wait`, broken: []int{3}},
+		{name: "leaked write end", script: `exec 4>&1; job 3>&1 >&4 | sleep 1000`, broken: []int{3}},
+		{name: "leaked control pipe", script: `(exec 3<f; job & wait) & exec 4>f; wait`, broken: []int{3}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			j := startScript(t, prelude+c.script)
+			// The outside processes may still be opening and closing their descriptors.
+			var broken []int
+			var err error
+			await(t, "the expected result", func() bool {
+				all, e := readTable()
+				if e != nil {
+					t.Fatal(e)
+				}
+				_, broken, err = outerPipes(all, []process{all[j.number()]}, true)
+				if c.refusal == "" {
+					return err == nil && slices.Equal(broken, c.broken)
+				}
+				return errors.Is(err, syscall.EOPNOTSUPP) && strings.Contains(err.Error(), fmt.Sprintf("descriptor 3 of process %d %s", j.number(), c.refusal))
+			}, func() string { return fmt.Sprintf("got the broken descriptors %v, error %v", broken, err) })
+		})
+	}
+}
+
+// Restart marks its process before it reads the file, and removes the mark at its end. The test
+// is not parallel, because other restarts would mark this process too.
+func TestRestartMarksItsProcessAsRestoring(t *testing.T) {
+	marked := false
+	probe := readerFunc(func([]byte) (int, error) {
+		marked = isRestoring(os.Getpid())
+		return 0, io.EOF
+	})
+	if _, err := Restart(t.Context(), Plan{Reader: probe, CRIU: needCRIU(t)}); !errors.Is(err, ErrDamaged) {
+		t.Fatalf("got error %v, want %v", err, ErrDamaged)
+	}
+	if after := isRestoring(os.Getpid()); !marked || after {
+		t.Errorf("marked during the restart: %v, after it: %v; want true, false", marked, after)
+	}
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // A cr_restart that is still restoring its job cannot be checkpointed. The old file stays.
 func TestRestartingJobIsNotCheckpointed(t *testing.T) {

@@ -2,36 +2,126 @@ package checkpoint
 
 import (
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // temporary lists directories that are cleaned up automatically: by programs such as
 // systemd-tmpfiles(8), or at the next boot.
-var temporary = []string{"/tmp/", "/var/tmp/", "/dev/shm/"}
+var temporary = []string{"/tmp", "/var/tmp", "/dev/shm"}
 
-// adviceNames is the largest number of files that Advice names.
+// risks is what [Manifest.Advice] needs besides the stored manifest. Only the host of the
+// checkpoint can find it out.
+type risks struct {
+	tmpdirs []string // see tmpdirs
+	local   []string // see localFiles
+	pipes   []int    // descriptors whose pipes a restart breaks
+}
+
+// adviceNames is the largest number of names in one list of Advice.
 const adviceNames = 3
 
 // Advice says what to do so that the job can be restarted from its checkpoint later. It names
-// the files in temporary directories that the job had open. It is empty if there are none.
+// the files in temporary directories that the job had open. For a manifest from [Checkpoint],
+// it also names files that other hosts lack, and pipes that a restart breaks. It is empty if
+// there is nothing to name.
 func (m *Manifest) Advice() string {
-	var names []string
+	var cleaned, own, local, pipes []string
 	for _, f := range m.Files {
-		if f.Modified.IsZero() { // the file was already deleted, so the checkpoint has its content
+		name := strings.Trim(strconv.QuoteToGraphic(f.Path), `"`)
+		contains := func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") }
+		switch {
+		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint has its content
+		case slices.ContainsFunc(temporary, contains):
+			cleaned = append(cleaned, name)
+		case slices.ContainsFunc(m.risks.tmpdirs, contains):
+			own = append(own, name)
+		case slices.Contains(m.risks.local, f.Path):
+			local = append(local, name)
+		}
+	}
+	for _, fd := range m.risks.pipes {
+		pipes = append(pipes, strconv.Itoa(fd))
+	}
+	var parts []string
+	add := func(format string, names []string) {
+		if len(names) == 0 {
+			return
+		}
+		list := strings.Join(names[:min(len(names), adviceNames)], ", ")
+		if more := len(names) - adviceNames; more > 0 {
+			list += fmt.Sprintf(" and %d more", more)
+		}
+		parts = append(parts, fmt.Sprintf(format, list))
+	}
+	add("a restart needs %s: keep them from being cleaned up, or have the job use another directory, for example by setting TMPDIR", cleaned)
+	add("a restart needs %s: keep the job's TMPDIR, which a batch system may remove when the job ends", own)
+	add("a restart needs %s, which only this host has: for a restart on another host, use a shared file system", local)
+	add("a restart breaks the pipe to or from an outside process at descriptor %s: if the job needs it, use a file instead", pipes)
+	return strings.Join(parts, "; ")
+}
+
+// maxEnviron is the largest size of an environment that execve(2) accepts, in bytes.
+const maxEnviron = 6 << 20
+
+// tmpdirs returns the values of TMPDIR that the processes were started with. They are
+// absolute and without symbolic links, like the paths in the images.
+func tmpdirs(members []process) (dirs []string) {
+	for _, p := range members {
+		proc := "/proc/" + strconv.Itoa(p.pid)
+		f, err := os.Open(proc + "/environ")
+		if err != nil {
+			continue // the process has ended
+		}
+		text, _ := io.ReadAll(io.LimitReader(f, maxEnviron))
+		_ = f.Close()
+		_, rest, _ := strings.Cut("\x00"+string(text), "\x00TMPDIR=")
+		dir, _, _ := strings.Cut(rest, "\x00")
+		if dir == "" {
 			continue
 		}
-		if slices.ContainsFunc(temporary, func(dir string) bool { return strings.HasPrefix(f.Path, dir) }) {
-			names = append(names, strings.Trim(strconv.QuoteToGraphic(f.Path), `"`))
+		if !filepath.IsAbs(dir) {
+			dir = proc + "/cwd/" + dir
+		}
+		if dir, err := filepath.EvalSymlinks(dir); err == nil && !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
 		}
 	}
-	if len(names) == 0 {
-		return ""
+	return dirs
+}
+
+// localFiles returns the files that the job writes on a disk of this host, if the checkpoint's
+// directory is not on such a disk. Files that the job only reads are left out, because most of
+// them are programs and libraries that every host has.
+func localFiles(files []File, dir string, local func(path string) bool) (paths []string) {
+	if local(dir) {
+		return nil
 	}
-	text := strings.Join(names[:min(len(names), adviceNames)], ", ")
-	if more := len(names) - adviceNames; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
+	for _, f := range files {
+		if !f.Written || !local(f.Path) {
+			continue
+		}
+		if st, err := os.Stat(f.Path); err == nil && st.Mode().IsRegular() {
+			paths = append(paths, f.Path)
+		}
 	}
-	return fmt.Sprintf("a restart needs %s: keep them from being cleaned up, or have the job use another directory, for example by setting TMPDIR", text)
+	return paths
+}
+
+// zfsMagic is the type of ZFS in statfs(2). The kernel's headers lack it.
+const zfsMagic = 0x2fc12fc1
+
+// isLocal reports whether a path is on one of the usual file systems that belong to one host.
+func isLocal(path string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(path, &st) == nil && slices.Contains([]uint32{
+		unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, zfsMagic,
+		unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC,
+	}, uint32(st.Type))
 }

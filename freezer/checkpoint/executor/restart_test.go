@@ -160,9 +160,9 @@ type counting struct {
 // lockName is a lock that no other program uses. So its fence file is free, too.
 var lockName = fmt.Sprintf("executor-test-%d", os.Getpid())
 
-// startCounting starts a job and checkpoints it to a file. Then the job gets the signal sig, if
-// that is not 0.
-func startCounting(t *testing.T, sig syscall.Signal, environ ...string) *counting {
+// needCRIU skips a test if we are not root, or if there is no CRIU. If LOCKERD_REQUIRE_CRIU is
+// set, the test fails instead.
+func needCRIU(t *testing.T) {
 	t.Helper()
 	skip := t.Skip
 	if os.Getenv("LOCKERD_REQUIRE_CRIU") != "" {
@@ -174,6 +174,13 @@ func startCounting(t *testing.T, sig syscall.Signal, environ ...string) *countin
 	if _, err := checkpoint.Find(t.Context()); err != nil {
 		skip(err)
 	}
+}
+
+// startCounting starts a job and checkpoints it to a file. Then the job gets the signal sig, if
+// that is not 0.
+func startCounting(t *testing.T, sig syscall.Signal, environ ...string) *counting {
+	t.Helper()
+	needCRIU(t)
 	j := &counting{t: t, dir: t.TempDir()}
 	j.file = filepath.Join(j.dir, "job.ckpt")
 	c := exec.Command("sh", "-c", `test -z "$LOCKERSH_FENCE_FILE" || exec 9<"$LOCKERSH_FENCE_FILE"
