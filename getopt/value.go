@@ -107,6 +107,9 @@ func Decimal(fs *pflag.FlagSet) {
 type decimalValue struct{ pflag.Value }
 
 func (v decimalValue) Set(text string) error {
+	if strings.HasPrefix(text, "0x") { // hexadecimal cannot be a mistake for decimal
+		return v.Value.Set(text)
+	}
 	text, err := decimal(strings.TrimSpace(text))
 	if err != nil {
 		return err

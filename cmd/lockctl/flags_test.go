@@ -36,7 +36,7 @@ func TestIntegerOptionsAreDecimal(t *testing.T) {
 
 func TestEmptyOptionsAreRefused(t *testing.T) {
 	eachFlag(func(c *cobra.Command, f *pflag.Flag) {
-		if kind := f.Value.Type(); kind != "string" && kind != "stringSlice" || f.Name == "reason" {
+		if kind := f.Value.Type(); kind != "string" && kind != "stringSlice" {
 			return
 		}
 		root := newRoot(&getopt.Output{Writer: io.Discard}, io.Discard)
@@ -47,7 +47,11 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 		if err = c.ParseFlags([]string{"--" + f.Name, ""}); err == nil {
 			err = root.PersistentPreRunE(c, nil)
 		}
-		if err == nil || !strings.Contains(err.Error(), "--"+f.Name) || !strings.Contains(err.Error(), "is empty") {
+		if f.Name == "reason" || f.Name == "by" || f.Name == "lock" && (c.Name() == "locks" || c.Name() == "watch") {
+			if err != nil && strings.Contains(err.Error(), "is empty") {
+				t.Errorf("%s --%s: got %v, want that the option may be empty", c.CommandPath(), f.Name, err)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), "--"+f.Name) || !strings.Contains(err.Error(), "is empty") {
 			t.Errorf("%s --%s: got %v, want that the option is empty", c.CommandPath(), f.Name, err)
 		}
 	})

@@ -218,10 +218,11 @@ signal n ended the command. Otherwise:
 		if given("admin") {
 			p.socket = p.admin
 		}
-		if lock := cmd.Flags().Lookup("lock"); given("lock") && lock.Value.String() == "" {
+		filters := cmd.Name() == "locks" || cmd.Name() == "watch" // an empty filter selects all locks
+		if given("lock") && !filters && cmd.Flags().Lookup("lock").Value.String() == "" {
 			return errors.New("--lock: the name of the lock is empty")
 		}
-		if err := getopt.RefuseEmpty(cmd.Flags(), "reason"); err != nil {
+		if err := getopt.RefuseEmpty(cmd.Flags(), "by", "lock", "reason"); err != nil {
 			return err
 		}
 		if p.local && !local.Overridden() {

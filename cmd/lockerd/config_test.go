@@ -334,8 +334,16 @@ func TestVariablesThatAreNotReadAreFound(t *testing.T) {
 
 func TestEmptyOptionsAreRefused(t *testing.T) {
 	flags(&options{}).VisitAll(func(f *pflag.Flag) {
-		if f.NoOptDefVal == "" {
-			_, _, err := parse([]string{"--" + f.Name, ""}, env())
+		if f.NoOptDefVal != "" {
+			return
+		}
+		_, _, err := parse([]string{"--" + f.Name, ""}, env())
+		switch f.Name {
+		case "admin", "advertise", "hooks", "name", "pidstat-port":
+			if err != nil {
+				t.Errorf("--%s: got %v, want the default", f.Name, err)
+			}
+		default:
 			wantUsage(t, err, "--"+f.Name)
 		}
 	})

@@ -118,7 +118,7 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	case len(words) > 0:
 		return nil, nil, usagef("unexpected argument %s: lockerd takes only options", getopt.Quote(words[0]))
 	}
-	if err := getopt.RefuseEmpty(fs); err != nil {
+	if err := getopt.RefuseEmpty(fs, mayBeEmpty...); err != nil {
 		return nil, nil, usageError{err}
 	}
 	fs.Visit(func(f *pflag.Flag) { o.set[f.Name] = "--" + f.Name })
@@ -154,6 +154,10 @@ func (o *options) settlePath() {
 		o.set["path"] = o.set["port"]
 	}
 }
+
+// mayBeEmpty lists the options for which an empty value selects the default. Existing units may
+// rely on that, and the default does not send clients to another lock table.
+var mayBeEmpty = []string{"admin", "advertise", "hooks", "name", "pidstat-port"}
 
 // variableOf returns the name of the variable that sets an option.
 func variableOf(option string) string {
