@@ -256,6 +256,10 @@ func read(args []string) (*settings, error) {
 	if s.Asked() {
 		return s, nil
 	}
+	// --for has a message of its own.
+	if err := getopt.RefuseEmpty(fs, "for", "on-lost-run"); err != nil {
+		return nil, err
+	}
 	s.locker = client.Options{
 		Port:         r.port,
 		ConnectTries: r.connectTries,

@@ -120,6 +120,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stdout, "Version: %s\n", product.Version)
 		return 0
 	}
+	// With an empty --host, pidwatch would watch a process of this host that has the same pid.
+	if fs.Changed("host") && o.host == "" {
+		return complain(stderr, misuse("--host is empty: give the host of the process, or leave the option out"))
+	}
 	o.hasPID, o.hasForeground = fs.Changed("pid"), fs.Changed("foreground")
 	t, err := o.task(context.Background())
 	if err != nil {

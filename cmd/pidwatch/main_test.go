@@ -401,6 +401,7 @@ func TestErrorsComeBeforeTheCommand(t *testing.T) {
 		err  string
 	}{
 		{"touch MARK", 64, "%Error: --pid not specified\n"},
+		{"--host= --pid 1 touch MARK", 64, "%Error: --host is empty"},
 		{"--pid 1", 64, "%Error: No command specified\n"},
 		{"--pid 1 --foreground 1 touch MARK", 64, "%Error: --foreground option does not take additional command arguments\n"},
 		{"--pid x touch MARK", 64, `%Error: --pid "x": a pid must be a number`},
