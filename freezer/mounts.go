@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,6 +110,9 @@ func findMount(mounts []mount, fd int) (m *mount, position int, root bool, err e
 // never be frozen, with colons between them.
 const protectVariable = "FREEZER_PROTECT"
 
+// wrongSeparator matches a list of paths that has another separator than the colon.
+var wrongSeparator = regexp.MustCompile(`[,;\s](/|$)`)
+
 // alwaysProtected lists the directories that the system and the guard need.
 var alwaysProtected = []string{"/", "/usr", "/var", "/run", "/tmp"}
 
@@ -123,6 +127,9 @@ func protected(mounts []mount, more []string) (map[uint64]string, error) {
 	for _, dir := range named {
 		if !filepath.IsAbs(dir) {
 			return nil, fmt.Errorf("%w: %s: %q is not an absolute path", ErrOrder, protectVariable, dir)
+		}
+		if _, err := os.Lstat(dir); err != nil && wrongSeparator.MatchString(dir) {
+			return nil, fmt.Errorf("%w: %s: %q does not exist, and looks like a list: separate paths with colons", ErrOrder, protectVariable, dir)
 		}
 	}
 	dirs := slices.Concat(alwaysProtected, named, more)
