@@ -83,10 +83,10 @@ func TestCommandDiesBeforeItsLeaseEnds(t *testing.T) {
 			{name: "lockersh_stopped", on: other, waits: lead, act: func(h *holder) error { return h.Process.Signal(syscall.SIGSTOP) }},
 			{name: "lockersh_stopped_unseen", on: lead, waits: other, alone: true, act: func(h *holder) error { return syscall.Kill(h.pid, syscall.SIGSTOP) }},
 			{name: "lockersh_killed", on: other, waits: lead, act: func(h *holder) error { return h.Process.Kill() }, code: 137},
-			{name: "guard_killed", on: other, waits: lead, act: killGuard, code: 76, says: "its guard was killed"},
+			{name: "guard_killed", on: other, waits: lead, act: killGuard, code: 76, says: "the guard was killed"},
 			{name: "lockersh_stopped_untraceable", on: other, waits: lead, of: untraceable, act: func(h *holder) error { return h.Process.Signal(syscall.SIGSTOP) }},
 			{name: "lockersh_killed_untraceable", on: other, waits: lead, of: untraceable, act: func(h *holder) error { return h.Process.Kill() }, code: 137},
-			{name: "guard_killed_untraceable", on: other, waits: lead, of: untraceable, act: killGuard, code: 76, says: "its guard was killed"},
+			{name: "guard_killed_untraceable", on: other, waits: lead, of: untraceable, act: killGuard, code: 76, says: "the guard was killed"},
 		} {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()

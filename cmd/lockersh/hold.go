@@ -209,9 +209,9 @@ func (h *lockedCommand) watch() {
 		case <-gone:
 			gone = nil
 			if h.guard.expired() {
-				fmt.Fprintf(os.Stderr, "lockersh: lockersh was stopped or hung until the lease of %s was almost over, so its guard has killed the command\n", h.shownNames())
+				fmt.Fprintf(os.Stderr, "lockersh: the guard has killed the command, because the lease of %s was almost over; lockersh had been stopped, or was hanging\n", h.shownNames())
 			} else {
-				fmt.Fprintln(os.Stderr, "lockersh: its guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
+				fmt.Fprintln(os.Stderr, "lockersh: the guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
 			}
 			h.onLost.start(lostVariables(h.lock, client.CauseLease, h.job.PID()))
 			h.endCommand()
