@@ -285,8 +285,18 @@ func TestCommandGetsEachSignalOnce(t *testing.T) {
 	if s := l.next(); s != "ready" {
 		t.Fatalf("got %q, want %q", s, "ready")
 	}
-	all := append(slices.Collect(forwarded()), syscall.SIGCONT, syscall.SIGWINCH)
-	all = slices.DeleteFunc(all, func(s syscall.Signal) bool { return s == syscall.SIGTERM || s == lastSignal })
+	// docs/lockersh.md lists the signals that are not passed on. This test needs SIGTERM and the
+	// last signal for itself, and SIGTSTP would stop the command.
+	except := []syscall.Signal{
+		syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGCHLD, syscall.SIGURG,
+		syscall.SIGPIPE, syscall.SIGPROF, 32, 33, 34, syscall.SIGTERM, syscall.SIGTSTP,
+	}
+	var all []syscall.Signal
+	for s := syscall.Signal(1); s < lastSignal; s++ {
+		if !slices.Contains(except, s) && !signal.Ignored(s) {
+			all = append(all, s)
+		}
+	}
 	// Send all signals once before any signal is repeated: the kernel merges two pending
 	// signals with the same number into one.
 	for _, to := range []int{cmd.Process.Pid, -cmd.Process.Pid, cmd.Process.Pid} {

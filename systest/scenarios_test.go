@@ -58,6 +58,8 @@ const (
 var scenarios = []scenario{
 	{name: "the job ends by itself", job: `echo out; echo err >&2; exit 7`, status: 7, out: "out\nerr\n"},
 	{name: "the job kills itself by a signal", job: `kill -SEGV $$`, status: 139},
+	{name: "KILL ends the job, but not its child", job: `sleep 77 & kill -KILL $$`, status: 137, alive: "sleep", held: true},
+	{name: "TERM ends the job, but not its child", job: `sleep 77 & kill -TERM $$`, status: 143, alive: "sleep", held: true},
 	{name: "there is no such program", program: []string{"./no-such-program"}, caller: `"$@" 2>/dev/null`, status: 127, flock: "its exit status is 69"},
 	{name: "the program cannot be executed", program: []string{"/etc/passwd"}, caller: `"$@" 2>/dev/null`, status: 126, flock: "its exit status is 69"},
 
@@ -130,10 +132,10 @@ func TestCommandsBehaveAsWithoutALock(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			for _, w := range ways {
+				if w.name == "under flock" && c.flock != "" || w.name == "under lockersh" && c.lockersh != "" {
+					continue // the field says why
+				}
 				t.Run(w.name, func(t *testing.T) {
-					if w.name == "under flock" && c.flock != "" || w.name == "under lockersh" && c.lockersh != "" {
-						return // the field says why
-					}
 					t.Parallel()
 					p := newSubject(t, f.Nodes[0])
 					p.run(t, &c, w.wrap(p.dir))
