@@ -253,13 +253,13 @@ func TestProtectedFSIsRefused(t *testing.T) {
 	if _, err := FreezeFS(t.Context(), bind, time.Second); !errors.Is(err, ErrOrder) || !strings.Contains(err.Error(), protectVariable) {
 		t.Errorf("a relative path in %s: got %v, want %v", protectVariable, err, ErrOrder)
 	}
-	// If the protected data is on a loop device, the file system with the image is refused too.
 	for _, separator := range []string{",", " ", "; ", "\n"} {
 		t.Setenv(protectVariable, "/etc"+separator+point)
 		if _, err := FreezeFS(t.Context(), bind, time.Second); !errors.Is(err, ErrOrder) {
 			t.Fatalf("the separator %q in %s: got %v, want %v", separator, protectVariable, err, ErrOrder)
 		}
 	}
+	// If the protected data is on a loop device, the file system with the image is refused too.
 	t.Setenv(protectVariable, "")
 	o.Protect = []string{point + "/lost+found"}
 	for _, mkfs := range [][]string{{"mkfs.ext4", "-q", "-F"}, {"mkfs.btrfs", "-q"}} {

@@ -29,12 +29,12 @@ func TestAdviceNamesTemporaryFiles(t *testing.T) {
 }
 
 // Advice names each file once, with the first reason that applies.
-func TestAdviceNamesWhatTheHostHasSeen(t *testing.T) {
+func TestAdviceNamesLocalFilesAndPipes(t *testing.T) {
 	m := &Manifest{risks: risks{tmpdirs: []string{"/scratch/7"}, local: []string{"/scratch/7/a", "/var/b"}, pipes: []int{3, 9}}}
 	for _, path := range []string{"/scratch/7/a", "/scratch/77", "/var/b"} {
 		m.Files = append(m.Files, File{Path: path, Modified: time.Now()})
 	}
-	for _, want := range []string{"needs /scratch/7/a: keep the job's TMPDIR", "needs /var/b, which only this host has", "at descriptor 3, 9:"} {
+	for _, want := range []string{"needs /scratch/7/a: keep the job's TMPDIR", "needs /var/b, which only this host has", "(descriptors: 3, 9)"} {
 		if got := m.Advice(); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q in it", got, want)
 		}

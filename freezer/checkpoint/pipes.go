@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,7 +69,7 @@ type outerPipe struct {
 	pid, fd int   // the job's lowest descriptor for this end
 	both    bool  // the job has the opposite end too
 	peers   []int // the outside processes that have the opposite end
-	sharers []int // the outside processes that have the same end
+	sharers []int // the outside processes that have the same end, except lockersh and its children
 }
 
 // findOuterPipes returns the members' pipes from or to other processes, ordered by descriptor.
@@ -91,7 +92,7 @@ func findOuterPipes(all table, members []process) (found []*outerPipe) {
 			continue
 		}
 		for end := range pipeEnds(pid) {
-			if u := used[end]; u != nil {
+			if u := used[end]; u != nil && !isLockersh(pid) && !isLockersh(p.parent) {
 				u.sharers = append(u.sharers, pid)
 			}
 			if u := used[end.opposite()]; u != nil {
@@ -109,14 +110,21 @@ func findOuterPipes(all table, members []process) (found []*outerPipe) {
 	return found
 }
 
+// isLockersh reports whether a process runs lockersh or lockersh-checkpoint. These programs stay
+// outside the checkpoint and have all descriptors of their job, but never use them.
+func isLockersh(pid int) bool {
+	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	return strings.HasPrefix(filepath.Base(program), "lockersh")
+}
+
 // carriesData guesses whether the job needs a pipe that is not one of its standard streams.
 func (p *outerPipe) carriesData(all table) bool {
 	if p.both { // as with make's jobserver; the job gets neither an end of input nor SIGPIPE
 		return false
 	}
 	if p.write {
-		// Write ends often leak, and SIGPIPE is at least no silent failure. But the only writer
-		// of a FIFO has probably opened it by its name.
+		// Write ends often leak, and a job that gets SIGPIPE does not fail silently. But the only
+		// writer of a FIFO has probably opened it by its name.
 		link, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.pid, p.fd))
 		return err == nil && !strings.HasPrefix(link, "pipe:") && len(p.sharers) == 0
 	}

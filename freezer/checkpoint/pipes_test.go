@@ -61,7 +61,8 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 // to outside processes are only named. In each script, the command job is the whole job.
 func TestPipesAtOtherDescriptors(t *testing.T) {
 	t.Parallel()
-	const prelude = `mkfifo f; job() { exec sh -c 'echo $$; exec sleep 1000'; }; `
+	const prelude = `mkfifo f; job() { exec sh -c 'echo $$; exec sleep 1000'; }; ` +
+		`wrapped() { cp /bin/sh lockersh; exec ./lockersh -c 'sh -c "echo \$\$; exec sleep 1000" & sleep 1000'; }; `
 	for _, c := range []struct {
 		name, script, refusal string
 		broken                []int
@@ -71,6 +72,8 @@ func TestPipesAtOtherDescriptors(t *testing.T) {
 		{name: "reads a FIFO of its shell", script: `sleep 1000 >f & exec 3<f; job & wait`, refusal: "is a pipe from"},
 		{name: "is fed by its shell", script: `exec 4<>f; sleep 1000 & (exec 3<f 4<&-; job) & wait`, refusal: "is a pipe from"},
 		{name: "writes a FIFO", script: `sleep 1000 <f & job 3>f`, refusal: "is a pipe to"},
+		{name: "writes a FIFO under lockersh", script: `sleep 1000 <f & wrapped 3>f`, refusal: "is a pipe to"},
+		{name: "is fed by the parent of lockersh", script: `(exec 3<f; wrapped) & exec 4>f; wait`, refusal: "is a pipe from"},
 		{name: "writer has ended", script: `echo a >f & exec 3<f; wait; job`},
 		{name: "jobserver", script: `exec 3<>f; job & wait`, broken: []int{3}},
 		{name: "leaked write end", script: `exec 4>&1; job 3>&1 >&4 | sleep 1000`, broken: []int{3}},

@@ -63,7 +63,7 @@ func (m *Manifest) Advice() string {
 	add("a restart needs %s: keep them from being cleaned up, or have the job use another directory, for example by setting TMPDIR", cleaned)
 	add("a restart needs %s: keep the job's TMPDIR, which a batch system may remove when the job ends", own)
 	add("a restart needs %s, which only this host has: for a restart on another host, use a shared file system", local)
-	add("a restart breaks the pipe to or from an outside process at descriptor %s: if the job needs it, use a file instead", pipes)
+	add("a restart breaks the pipes to outside processes (descriptors: %s): if the job needs them, use files instead", pipes)
 	return strings.Join(parts, "; ")
 }
 
