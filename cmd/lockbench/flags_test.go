@@ -34,12 +34,13 @@ func TestIntegerOptionsAreDecimal(t *testing.T) {
 	})
 }
 
-func TestEmptyOptionsAreRefused(t *testing.T) {
-	for _, option := range []string{"--connect", "--lockerd"} {
+// With an empty --connect, lockbench would measure its own servers instead of the user's.
+func TestEmptyConnectIsRefused(t *testing.T) {
+	for option, refused := range map[string]bool{"--connect": true, "--lockerd": false} {
 		var errs strings.Builder
 		code := run(t.Context(), []string{"pairs", "--clients", "0", option, ""}, io.Discard, &errs)
-		if code != exitUsage || !strings.Contains(errs.String(), option+" is empty") {
-			t.Errorf("%s: exit code %d, error %q; want that the option is empty", option, code, &errs)
+		if code != exitUsage || strings.Contains(errs.String(), option+" is empty") != refused {
+			t.Errorf("%s: exit code %d, error %q; want it refused as empty: %v", option, code, &errs, refused)
 		}
 	}
 }

@@ -179,7 +179,7 @@ type measurement interface {
 func (p *program) complete(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if err := getopt.RefuseEmpty(c.Flags(), "lockerd"); err != nil {
+		if err := getopt.RefuseEmpty(c.Flags(), "lockerd", "lockersh"); err != nil {
 			return err
 		}
 		if err := m.validate(); err != nil {

@@ -349,6 +349,12 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 	})
 }
 
+func TestPathMayBeEmptyBesideAPort(t *testing.T) {
+	if o, _, err := parse([]string{"--path", "", "--port", "9"}, env()); err != nil || o.port != "9" {
+		t.Errorf("got %+v, %v; want the port 9", o, err)
+	}
+}
+
 func TestAdvertiseMayHaveBrackets(t *testing.T) {
 	for given, want := range map[string]string{"[2001:db8::1]": "2001:db8::1", "[2001:db8::1]:9": "[2001:db8::1]:9"} {
 		if o, _, err := parse([]string{"--advertise", given}, env()); err != nil || o.advertise != want {

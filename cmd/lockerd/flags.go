@@ -118,7 +118,7 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	case len(words) > 0:
 		return nil, nil, usagef("unexpected argument %s: lockerd takes only options", getopt.Quote(words[0]))
 	}
-	if err := getopt.RefuseEmpty(fs, mayBeEmpty...); err != nil {
+	if err := getopt.RefuseEmpty(fs, o.mayBeEmpty()...); err != nil {
 		return nil, nil, usageError{err}
 	}
 	fs.Visit(func(f *pflag.Flag) { o.set[f.Name] = "--" + f.Name })
@@ -157,7 +157,13 @@ func (o *options) settlePath() {
 
 // mayBeEmpty lists the options for which an empty value selects the default. Existing units may
 // rely on that, and the default does not send clients to another lock table.
-var mayBeEmpty = []string{"admin", "advertise", "hooks", "name", "pidstat-port"}
+func (o *options) mayBeEmpty() []string {
+	names := []string{"admin", "advertise", "hooks", "name", "pidstat-port"}
+	if o.port != "" || o.path != "" { // the other option says where clients are served
+		names = append(names, "port", "path")
+	}
+	return names
+}
 
 // variableOf returns the name of the variable that sets an option.
 func variableOf(option string) string {

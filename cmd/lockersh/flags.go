@@ -256,8 +256,12 @@ func read(args []string) (*settings, error) {
 	if s.Asked() {
 		return s, nil
 	}
-	// --for has a message of its own.
-	if err := getopt.RefuseEmpty(fs, "for", "on-lost-run"); err != nil {
+	// Later checks refuse an empty --for or --on-lost-run, with messages of their own.
+	except := []string{"for", "on-lost-run"}
+	if r.hosts != "" || r.path != "" { // the server is named, so the other options may be empty
+		except = append(except, "dhost", "port", "path")
+	}
+	if err := getopt.RefuseEmpty(fs, except...); err != nil {
 		return nil, err
 	}
 	s.locker = client.Options{

@@ -49,7 +49,7 @@ func TestStoppedWaiterKeepsItsWaitLimit(t *testing.T) {
 
 // Many clients send a long line without a newline. The server refuses the lines that do not fit
 // into its memory, and still serves short requests.
-func TestLongLinesShareOneMemory(t *testing.T) {
+func TestOneMemoryLimitCoversAllConnections(t *testing.T) {
 	t.Parallel()
 	const surplus = 20
 	s, addr := startTestServer(t, nodetest.New(t), "unix", nil)
