@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,19 @@ import (
 	"testing"
 	"time"
 )
+
+// fakeCRIU writes a script, and returns its path. No other test may fork meanwhile: the child
+// would have the file open for writing, and execve(2) would fail with ETXTBSY.
+func fakeCRIU(t *testing.T, script string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "criu")
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(path, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
 
 // busyCRIU is a fake CRIU that is always busy. Several processes create files in the private
 // directory again and again. The script's first argument is that directory. The second one is a
@@ -42,10 +56,7 @@ func TestAbortedCRIULeavesNothing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
-			program, begun := filepath.Join(t.TempDir(), "criu"), filepath.Join(t.TempDir(), "begun")
-			if err := os.WriteFile(program, []byte(busyCRIU), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			program, begun := fakeCRIU(t, busyCRIU), filepath.Join(t.TempDir(), "begun")
 			private, err := newPrivateDir(dir)
 			if err != nil {
 				t.Fatal(err)
@@ -89,10 +100,7 @@ func TestAbortedCRIULeavesNothing(t *testing.T) {
 func TestKilledRequesterLeavesNothing(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	program, goOn := filepath.Join(t.TempDir(), "criu"), filepath.Join(t.TempDir(), "go")
-	if err := os.WriteFile(program, []byte("#!/bin/sh\nread -r never <\"$1\"\nexit 1\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	program, goOn := fakeCRIU(t, "#!/bin/sh\nread -r never <\"$1\"\nexit 1\n"), filepath.Join(t.TempDir(), "go")
 	if err := syscall.Mkfifo(goOn, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -119,18 +127,31 @@ func TestKilledRequesterLeavesNothing(t *testing.T) {
 
 func fileExists(path string) bool { _, err := os.Stat(path); return err == nil }
 
+// heldCRIU starts the real CRIU only when the file $HOLD is gone. Until then, the probe process
+// of a preflight stays alive, so a slow test cannot miss it.
+const heldCRIU = `#!/bin/sh
+[ "$1" = --version ] || while [ -e "$HOLD" ]; do sleep 0.01; done
+exec "$REAL_CRIU" "$@"
+`
+
 // If a preflight is killed, its processes end, and the next preflight can remove the files
 // that it left.
 func TestFilesOfAKilledPreflightAreRemoved(t *testing.T) {
 	t.Parallel()
-	needCRIU(t)
-	dir := t.TempDir()
+	criu, dir, hold := needCRIU(t), t.TempDir(), t.TempDir()
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env = append(os.Environ(), roleVariable+"=preflight", "TMPDIR="+dir, "GORACE=atexit_sleep_ms=0")
+	cmd.Env = append(os.Environ(), roleVariable+"=preflight", "TMPDIR="+dir, "GORACE=atexit_sleep_ms=0",
+		CRIUVariable+"="+fakeCRIU(t, heldCRIU), "REAL_CRIU="+criu.Path, "HOLD="+hold)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	kill := func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}
+	defer kill()
 	probe := 0
 	await(t, "the probe process of the preflight", func() bool {
 		for _, pid := range tree(cmd.Process.Pid) {
@@ -140,8 +161,10 @@ func TestFilesOfAKilledPreflightAreRemoved(t *testing.T) {
 		}
 		return probe != 0
 	})
-	_ = cmd.Process.Kill()
-	_ = cmd.Wait()
+	if err := os.Remove(hold); err != nil {
+		t.Fatal(err)
+	}
+	kill()
 	await(t, "the probe to end", func() bool {
 		p, err := readProcess(probe)
 		return err != nil || !p.lives()
@@ -163,5 +186,6 @@ func preflighter([]string) {
 	for err == nil {
 		err = c.Preflight(context.Background())
 	}
+	fmt.Fprintln(os.Stderr, "preflight:", err)
 	os.Exit(1)
 }
