@@ -125,8 +125,7 @@ func (p *outerPipe) carriesData(all table) bool {
 	if p.write {
 		// Write ends often leak, and a job that gets SIGPIPE does not fail silently. But the only
 		// writer of a FIFO has probably opened it by its name.
-		link, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.pid, p.fd))
-		return err == nil && !strings.HasPrefix(link, "pipe:") && len(p.sharers) == 0
+		return p.isNamed() && len(p.sharers) == 0
 	}
 	// If a writer has a descendant outside the job that only reads the pipe, the pipe is meant
 	// for that descendant. The runner of a CI system controls its worker in this way.
@@ -136,6 +135,15 @@ func (p *outerPipe) carriesData(all table) bool {
 		}
 	}
 	return true
+}
+
+// isNamed reports whether the pipe is a FIFO, and the job still has it open. The job runs, so
+// it may have used the descriptor for another file since the scan.
+func (p *outerPipe) isNamed() bool {
+	path := fmt.Sprintf("/proc/%d/fd/%d", p.pid, p.fd)
+	link, err := os.Readlink(path)
+	var st unix.Stat_t
+	return err == nil && !strings.HasPrefix(link, "pipe:") && unix.Stat(path, &st) == nil && st.Dev == p.dev && st.Ino == p.ino
 }
 
 // String describes the pipe in a message.
