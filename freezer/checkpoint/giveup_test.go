@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -40,19 +41,31 @@ func inSigreturn(pid int) bool {
 	return err == nil && strings.HasPrefix(string(text), fmt.Sprint(unix.SYS_RT_SIGRETURN, " "))
 }
 
-// findByInnerPID finds the descendant that has the given pid in its own pid namespace. It
-// returns 0 if there is none. See proc_pid_status(5).
-func findByInnerPID(number int) (pid int) {
-	all, _ := readTable()
-	for pid := range all {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		_, rest, _ := strings.Cut(string(text), "\nNSpid:\t")
-		line, _, _ := strings.Cut(rest, "\n")
-		if words := strings.Fields(line); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) && all.descends(pid, os.Getpid()) {
+// findByInnerPID returns the candidate that has the given pid in its own pid namespace, or 0 if
+// there is none. See proc_pid_status(5).
+func findByInnerPID(candidates []int, number int) (pid int) {
+	for _, pid := range candidates {
+		if words := strings.Fields(statusWord(pid, "NSpid")); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {
 			return pid
 		}
 	}
 	return 0
+}
+
+// quickTree is like tree, but stays fast on a machine with many processes. It may miss a
+// process while others end (proc_tid_children(5)).
+func quickTree(root int) []int {
+	pids := []int{root}
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", root))
+	for _, file := range files {
+		text, _ := os.ReadFile(file)
+		for word := range strings.FieldsSeq(string(text)) {
+			if child, err := strconv.Atoi(word); err == nil {
+				pids = append(pids, quickTree(child)...)
+			}
+		}
+	}
+	return pids
 }
 
 // If a restart is cancelled, the job has not run at all. This also holds at the last moment,
@@ -104,7 +117,7 @@ func TestCancelledRestartNeverRunsTheJob(t *testing.T) {
 				pid := r.Manifest.Root
 				if p.NewPIDs {
 					for pid = 0; pid == 0 && ctx.Err() == nil; {
-						pid = findByInnerPID(r.Manifest.Root)
+						pid = findByInnerPID(quickTree(os.Getpid()), r.Manifest.Root)
 					}
 				}
 				hit := false
@@ -123,7 +136,7 @@ func TestCancelledRestartNeverRunsTheJob(t *testing.T) {
 				}
 				for _, saved := range r.Manifest.Processes {
 					reapAll([]int{saved.PID})
-					if p.NewPIDs && findByInnerPID(saved.PID) != 0 || !p.NewPIDs && exists(saved.PID) {
+					if p.NewPIDs && findByInnerPID(tree(os.Getpid()), saved.PID) != 0 || !p.NewPIDs && exists(saved.PID) {
 						t.Fatalf("process %d still exists", saved.PID)
 					}
 				}
