@@ -142,7 +142,7 @@ func Unquote(v string) string {
 }
 
 // IsPathList reports whether a path is really a list of paths, such as "/srv /data" or
-// "/srv:/data". A name in a path may end in a separator, but only if that file exists.
+// "/srv:/data". If a directory called "/srv:" exists, the second example is a single path.
 func IsPathList(path string) bool {
 	for i, r := range path {
 		if !strings.ContainsRune(",;: \t\r\n", r) {
@@ -187,7 +187,7 @@ func Quote(text string) string {
 }
 
 // Printable escapes the control characters and the invalid UTF-8 in a message, so that a terminal
-// does not obey them. Newlines and tabs stay.
+// does not obey them. Unlike transport.Printable, it adds no quotes and keeps newlines and tabs.
 func Printable(message string) string {
 	var b strings.Builder
 	for message != "" {

@@ -42,7 +42,7 @@ func inSigreturn(pid int) bool {
 }
 
 // findByInnerPID returns the candidate that has the given pid in its own pid namespace, or 0 if
-// there is none. See proc_pid_status(5).
+// no candidate has it. See proc_pid_status(5).
 func findByInnerPID(candidates []int, number int) (pid int) {
 	for _, pid := range candidates {
 		if words := strings.Fields(statusWord(pid, "NSpid")); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {

@@ -123,8 +123,8 @@ func (p *outerPipe) carriesData(all table) bool {
 		return false
 	}
 	if p.write {
-		// Write ends often leak, and a job that gets SIGPIPE does not fail silently. But the only
-		// writer of a FIFO has probably opened it by its name.
+		// Jobs often inherit a write end by accident, and SIGPIPE is a visible failure. But if
+		// the job is the only writer of a FIFO, it has probably opened the FIFO on purpose.
 		return p.isNamed() && len(p.sharers) == 0
 	}
 	// If a writer has a descendant outside the job that only reads the pipe, the pipe is meant

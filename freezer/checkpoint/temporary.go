@@ -16,8 +16,8 @@ import (
 // systemd-tmpfiles(8), or at the next boot.
 var temporary = []string{"/tmp", "/var/tmp", "/dev/shm"}
 
-// risks is what [Manifest.Advice] needs besides the stored manifest. Only the host of the
-// checkpoint can find it out.
+// risks lists things that a restart may lack, for [Manifest.Advice]. The list is made during
+// the checkpoint, and is not stored in the file.
 type risks struct {
 	tmpdirs []string // see tmpdirs
 	local   []string // see localFiles
