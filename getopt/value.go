@@ -94,14 +94,27 @@ func decimal(text string) (string, error) {
 	return strconv.FormatInt(n, 10), err
 }
 
-// Decimal makes the integer options of fs read decimal numbers, also with zeros in front. It is
-// for programs that let pflag parse the command line, and so do not use [Set].
-func Decimal(fs *pflag.FlagSet) {
-	fs.VisitAll(func(f *pflag.Flag) {
-		if isInteger(f.Value.Type()) {
-			f.Value = decimalValue{f.Value}
-		}
-	})
+// Command is the part of *cobra.Command that [Decimal] needs. With it, programs that do not use
+// cobra need not link it.
+type Command[C any] interface {
+	Flags() *pflag.FlagSet
+	PersistentFlags() *pflag.FlagSet
+	Commands() []C
+}
+
+// Decimal makes the integer options of a command and its subcommands read 010 as 10. It is for
+// programs that let cobra parse the command line, and so do not use [Set].
+func Decimal[C Command[C]](c C) {
+	for _, fs := range []*pflag.FlagSet{c.Flags(), c.PersistentFlags()} {
+		fs.VisitAll(func(f *pflag.Flag) {
+			if isInteger(f.Value.Type()) {
+				f.Value = decimalValue{f.Value}
+			}
+		})
+	}
+	for _, sub := range c.Commands() {
+		Decimal(sub)
+	}
 }
 
 type decimalValue struct{ pflag.Value }

@@ -9,6 +9,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// command is a [Command] without subcommands and persistent options.
+type command struct{ fs *pflag.FlagSet }
+
+func (c command) Flags() *pflag.FlagSet         { return c.fs }
+func (command) PersistentFlags() *pflag.FlagSet { return new(pflag.FlagSet) }
+func (command) Commands() []command             { return nil }
+
 func TestEveryIntegerTypeIsDecimal(t *testing.T) {
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	fs.Int8("a", 0, "")
@@ -21,7 +28,7 @@ func TestEveryIntegerTypeIsDecimal(t *testing.T) {
 		}
 	})
 	usage := fs.FlagUsages()
-	Decimal(fs)
+	Decimal(command{fs})
 	if got := fs.FlagUsages(); got != usage {
 		t.Errorf("Decimal changed the help to %q, want %q", got, usage)
 	}

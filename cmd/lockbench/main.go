@@ -147,17 +147,8 @@ Exit status:
 			}
 		}),
 		hidden("idle", "Do nothing", func(ctx context.Context) { <-ctx.Done() }))
-	readDecimal(root)
+	getopt.Decimal(root)
 	return root
-}
-
-// readDecimal makes the integer options of a command and its subcommands read 010 as 10.
-func readDecimal(c *cobra.Command) {
-	getopt.Decimal(c.Flags())
-	getopt.Decimal(c.PersistentFlags())
-	for _, sub := range c.Commands() {
-		readDecimal(sub)
-	}
 }
 
 // Bounds of the options.

@@ -88,12 +88,3 @@ func flagError(cmd *cobra.Command, err error) error {
 	}
 	return err
 }
-
-// readDecimal makes the integer options of a command and its subcommands read 010 as 10.
-func readDecimal(c *cobra.Command) {
-	getopt.Decimal(c.Flags())
-	getopt.Decimal(c.PersistentFlags())
-	for _, sub := range c.Commands() {
-		readDecimal(sub)
-	}
-}

@@ -235,7 +235,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
-	readDecimal(root)
+	getopt.Decimal(root)
 	return root
 }
 
