@@ -19,6 +19,9 @@ import (
 func Set(fs *pflag.FlagSet, f *pflag.Flag, value string) error {
 	kind := f.Value.Type()
 	text, err := normalize(kind, value)
+	if value == "" && f.Annotations[emptyList] != nil {
+		err = nil
+	}
 	if err == nil {
 		if err = fs.Set(f.Name, text); err == nil {
 			return nil
@@ -32,6 +35,16 @@ func Set(fs *pflag.FlagSet, f *pflag.Flag, value string) error {
 		err = invalid.Unwrap() // without pflag's text, which names the option again
 	}
 	return fmt.Errorf("%s: %w", Quote(value), err)
+}
+
+// emptyList is the annotation that [AllowEmptyList] sets.
+const emptyList = "empty list"
+
+// AllowEmptyList makes [Set] accept "" for the named lists of words. That value adds no entry.
+func AllowEmptyList(fs *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		_ = fs.SetAnnotation(name, emptyList, []string{}) // fails only for an unknown name
+	}
 }
 
 // accepted describes the valid values of each type of pflag, for error messages.

@@ -71,8 +71,7 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 			return usagef("%s: unknown key %q: a key must be the name of an option, see lockerd --help", where, key)
 		}
 		v, err := tomlValue(doc[key], kindOf(flag))
-		emptyList := v == "" && kindOf(flag) == "stringSlice" // getopt.Set refuses it; every list is empty by default
-		if err == nil && o.set[key] == "" && !emptyList {
+		if err == nil && o.set[key] == "" {
 			err = getopt.Set(fs, flag, v)
 			o.set[key] = key + " in " + path
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -339,7 +340,7 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 		}
 		_, _, err := parse([]string{"--" + f.Name, ""}, env())
 		switch f.Name {
-		case "admin", "advertise", "hooks", "name", "pidstat-port":
+		case "admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect":
 			if err != nil {
 				t.Errorf("--%s: got %v, want the default", f.Name, err)
 			}
@@ -347,6 +348,26 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 			wantUsage(t, err, "--"+f.Name)
 		}
 	})
+}
+
+// A unit that all servers share often has --join=${JOIN}, which is empty on the first server.
+func TestJoinMayBeEmptyIfAnotherOptionAsksForANewCluster(t *testing.T) {
+	for _, args := range [][]string{
+		{"--bootstrap-expect", "1"},
+		{"--bootstrap-expect", "3"},
+		{"--gossip", "off"},
+		{"--config", configFile(t, "bootstrap-expect = 3")},
+	} {
+		if o, _, err := parse(append(args, "--join="), env()); err != nil || len(o.join) > 0 {
+			t.Errorf("%q: got %+v, %v; want no node to join", args, o, err)
+		}
+	}
+}
+
+func TestEmptyValueAddsNothingToAList(t *testing.T) {
+	if o, _, err := parse([]string{"--join", "", "--join", "a:1", "--join="}, env()); err != nil || !slices.Equal(o.join, []string{"a:1"}) {
+		t.Errorf("got %+v, %v; want only a:1", o, err)
+	}
 }
 
 func TestPathMayBeEmptyBesideAPort(t *testing.T) {

@@ -93,6 +93,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.version, "version", false, "print the version")
 	fs.BoolVar(&o.help, "help", false, "print this text")
 	getopt.Original(fs, "help", "version", "debug", "host", "port", "path", "nofork")
+	getopt.AllowEmptyList(fs, "join", "http-names", "executors", "protect")
 	return fs
 }
 
@@ -144,6 +145,10 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	if v := getopt.Unquote(getenv("IPCLOCKER_PORT")); v != "" && !fromKubernetes(v) && o.set["port"] == "" && o.set["path"] == "" {
 		o.port, o.set["port"] = v, "IPCLOCKER_PORT"
 	}
+	// Without this check, a server that was meant to join would form a cluster of its own.
+	if o.set["join"] == "--join" && len(o.join) == 0 && o.expect == 0 && o.gossip != off {
+		return nil, nil, usagef("--join is empty: give an address, or give --bootstrap-expect to form a new cluster")
+	}
 	return o, fs, o.complete(getenv)
 }
 
@@ -158,7 +163,8 @@ func (o *options) settlePath() {
 // mayBeEmpty lists the options for which an empty value selects the default. Existing units may
 // rely on that, and the default does not send clients to another lock table.
 func (o *options) mayBeEmpty() []string {
-	names := []string{"admin", "advertise", "hooks", "name", "pidstat-port"}
+	names := []string{"admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect"}
+	names = append(names, "join")     // parse checks it after it has read all sources
 	if o.port != "" || o.path != "" { // the other option says where clients are served
 		names = append(names, "port", "path")
 	}
