@@ -107,8 +107,8 @@ func decimal(text string) (string, error) {
 	return strconv.FormatInt(n, 10), err
 }
 
-// Command is the part of *cobra.Command that [Decimal] needs. With it, programs that do not use
-// cobra need not link it.
+// Command is the part of *cobra.Command that [Decimal] needs. The interface keeps cobra out of
+// the other programs.
 type Command[C any] interface {
 	Flags() *pflag.FlagSet
 	PersistentFlags() *pflag.FlagSet

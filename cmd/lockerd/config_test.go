@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,7 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/cluster"
 )
 
 // env returns a function like os.Getenv. The arguments are names and values in turn. HOME is
@@ -370,9 +374,42 @@ func TestEmptyValueAddsNothingToAList(t *testing.T) {
 	}
 }
 
-func TestPathMayBeEmptyBesideAPort(t *testing.T) {
-	if o, _, err := parse([]string{"--path", "", "--port", "9"}, env()); err != nil || o.port != "9" {
-		t.Errorf("got %+v, %v; want the port 9", o, err)
+func TestJoinMayBeEmptyForAServerWithData(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"--join=", "--data-dir", dir}
+	_, _, err := parse(args, env())
+	wantUsage(t, err, "--join is empty")
+
+	peer, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	node, err := cluster.Open(t.Context(), cluster.Config{Name: "n1", DataDir: dir, PeerListener: peer, Logger: hclog.NewNullLogger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := node.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := parse(args, env()); err != nil {
+		t.Errorf("after the first start: %v", err)
+	}
+}
+
+func TestPortOrPathMayBeEmptyBesideTheOther(t *testing.T) {
+	for _, c := range []struct {
+		args, env  []string
+		port, path string
+	}{
+		{args: []string{"--path=", "--port", "9"}, port: "9"},
+		{args: []string{"--path="}, env: []string{"LOCKERD_PORT", "9"}, port: "9"},
+		{args: []string{"--path=", "--config", configFile(t, "port = 9")}, port: "9"},
+		{args: []string{"--port=", "--path", "/s"}, path: "/s"},
+		{args: []string{"--port="}, env: []string{"LOCKERD_PATH", "/s"}, path: "/s"},
+	} {
+		if o, _, err := parse(c.args, env(c.env...)); err != nil || o.port != c.port || o.path != c.path {
+			t.Errorf("%q with %q: got %+v, %v; want the port %q and the path %q", c.args, c.env, o, err, c.port, c.path)
+		}
 	}
 }
 

@@ -145,30 +145,51 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	if v := getopt.Unquote(getenv("IPCLOCKER_PORT")); v != "" && !fromKubernetes(v) && o.set["port"] == "" && o.set["path"] == "" {
 		o.port, o.set["port"] = v, "IPCLOCKER_PORT"
 	}
-	// Without this check, a server that was meant to join would form a cluster of its own.
-	if o.set["join"] == "--join" && len(o.join) == 0 && o.expect == 0 && o.gossip != off {
-		return nil, nil, usagef("--join is empty: give an address, or give --bootstrap-expect to form a new cluster")
+	if err := o.complete(getenv); err != nil {
+		return nil, nil, err
 	}
-	return o, fs, o.complete(getenv)
+	return o, fs, o.checkEmpty()
 }
 
-// settlePath marks --path as set if --port is set. So a path from a later source cannot override
-// the port.
+// settlePath marks --path as set if --port has a value. So a path from a later source cannot
+// override the port.
 func (o *options) settlePath() {
-	if o.set["path"] == "" {
+	if o.set["path"] == "" && o.port != "" {
 		o.set["path"] = o.set["port"]
 	}
 }
 
-// mayBeEmpty lists the options for which an empty value selects the default. Existing units may
-// rely on that, and the default does not send clients to another lock table.
+// mayBeEmpty lists the options that may have an empty value on the command line. Existing units
+// may rely on that. For most of them, the default cannot send clients to another lock table.
+// checkEmpty checks the others.
 func (o *options) mayBeEmpty() []string {
 	names := []string{"admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect"}
-	names = append(names, "join")     // parse checks it after it has read all sources
-	if o.port != "" || o.path != "" { // the other option says where clients are served
-		names = append(names, "port", "path")
+	if !o.local {
+		names = append(names, "port", "path", "join")
 	}
 	return names
+}
+
+// checkEmpty refuses an empty --port, --path or --join if the default could give clients a
+// second lock table. It runs after all sources have been read.
+func (o *options) checkEmpty() error {
+	given := func(name string) bool { return o.set[name] == "--"+name }
+	for _, name := range []string{"port", "path"} {
+		if given(name) && o.port == "" && o.path == "" {
+			return usagef("--%s is empty: give a value; is a variable not set?", name)
+		}
+	}
+	asksForNewCluster := o.expect != 0 || o.gossip == off
+	if given("join") && len(o.join) == 0 && !o.agent && !asksForNewCluster && !hasIdentity(o.dataDir) {
+		return usagef("--join is empty, and this server is new: give an address; is a variable not set? The first server of a cluster needs no --join")
+	}
+	return nil
+}
+
+// hasIdentity reports whether a server has used the data directory before.
+func hasIdentity(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, "node.json"))
+	return err == nil
 }
 
 // variableOf returns the name of the variable that sets an option.
