@@ -31,7 +31,8 @@ func (c *CRIU) Preflight(ctx context.Context) (err error) {
 		return classed(err, "try CRIU")
 	}
 	defer private.remove()
-	cmd, address, err := startProbe()
+	deadline, _ := ctx.Deadline()
+	cmd, address, err := startProbe(deadline)
 	if err != nil {
 		return classed(err, "start a process to try CRIU with")
 	}
@@ -59,8 +60,8 @@ func (c *CRIU) Preflight(ctx context.Context) (err error) {
 }
 
 // startProbe starts the process that Preflight checkpoints, and returns the address that the
-// process listens at.
-func startProbe() (cmd *exec.Cmd, address string, err error) {
+// process listens at. If the process has not reported it by the deadline, startProbe kills it.
+func startProbe(deadline time.Time) (cmd *exec.Cmd, address string, err error) {
 	port, theirs, err := os.Pipe()
 	if err != nil {
 		return nil, "", err
@@ -78,6 +79,7 @@ func startProbe() (cmd *exec.Cmd, address string, err error) {
 	if err != nil {
 		return nil, "", err
 	}
+	_ = port.SetReadDeadline(deadline) // pipes support deadlines; see os.File.SetDeadline
 	line, err := bufio.NewReader(port).ReadString('\n')
 	if err != nil {
 		_ = cmd.Process.Kill()
