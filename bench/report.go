@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 )
 
-// results has the turns of all systems at each kind of work.
+// results holds all measurements: one for each kind of work, system and round.
 type results struct {
 	about   string
 	work    []string // the handoffs are last

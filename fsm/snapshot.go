@@ -122,7 +122,9 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	    renewed since; else 1
 //	uvarint format; only with version 3
 //	uvarint count, uvarint ids of revoked tokens, rising; only from format 3 on
-//	uvarints: floor and end of the settling after a Recover, or zeros; only from format 4 on
+//	uvarint floor that a Recover set for fences, tickets and incarnations, or 0; only from
+//	    format 4 on
+//	uvarint time when settling ends, or 0; only from format 4 on
 //	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarint count, histories by name; only from format 5 on
 //	uvarints: Now, last fence, last ticket, last incarnation

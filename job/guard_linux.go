@@ -20,8 +20,8 @@ const maxGuardLine = 256
 
 // StartGuard starts a guard for the command of a later job. That job must use the parameter id
 // as its mark; see [Mark]. The id is a word without commas. The guard's name in the process
-// table ends with title. Call StartGuard before Prepare: after Prepare, orphaned processes
-// become our children.
+// table ends with title. Call StartGuard before Prepare. The guard starts as an orphan, so that
+// it is not our child. Prepare makes us a subreaper, and we would then adopt the guard.
 func StartGuard(id, title string) (*Guard, error) {
 	file, err := Detach(guardName, id, title)
 	if err != nil {

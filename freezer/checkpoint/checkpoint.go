@@ -35,9 +35,10 @@ type Order struct {
 	// File is kept.
 	Exclusive bool
 	Backup    string
-	// Signal is sent to all processes when the file is on the disk. They stay frozen until
-	// then. With SIGTERM, processes that catch it get SIGKILL instead (see signalAll). With 0
-	// or SIGCONT, they run on as soon as CRIU has written their images.
+	// Signal is sent to all processes when the file is on the disk. If Signal is 0 or SIGCONT,
+	// the processes run on as soon as CRIU has written their images. With any other signal, they
+	// stay frozen until it is sent. A process that catches SIGTERM gets SIGKILL instead of
+	// SIGTERM (see signalAll).
 	Signal   syscall.Signal
 	TCP      TCP
 	Compress bool // with zstd
@@ -57,9 +58,9 @@ type Order struct {
 	// Suspended says that the cluster keeps the processes' locks while the processes exist
 	// only in File.
 	Suspended bool
-	// User is the owner of the new file; nil means root. All processes must belong to this
-	// user, and the file is written with this user's rights. The images are then in Scratch,
-	// not beside File. The unfinished file is beside File, with ".part" after its name.
+	// User is the owner of the new file; nil means root. If User is set, all processes must
+	// belong to this user, and the file is written with this user's rights. In that case the
+	// images are in Scratch, and the unfinished file is File with ".part" after its name.
 	User *User
 	// Scratch is a directory with room for the processes' memory. Users other than root must
 	// not be able to rename or remove root's files in it. "" means os.TempDir. Scratch is not
@@ -156,8 +157,9 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 }
 
 // explainFull turns an error about a full disk or quota into one that names the directory and
-// says what to do. It does so only for the images and for File. Other errors, such as those from
-// Writer or Safe, stay unchanged. The parameter in is the parent of the private directory.
+// says what to do. It does so only for the images and for File. If File is set and User is nil,
+// an error without a path counts as one of those. Other errors, such as those from Writer, stay
+// unchanged. The parameter in is the parent of the private directory.
 func (o *Order) explainFull(err error, in string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {

@@ -88,10 +88,9 @@ func mark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save. Normally it returns its argument root. But
-// that process may only be waiting for a restarted job, and be marked to be left out (see
-// [Job.Mark]). Then rootToSave returns the job's eldest process. It fails if any other process
-// to save is marked with OmitAlways.
+// rootToSave returns the eldest process to save. Normally it returns its argument root. If root
+// waits for a restarted job, and is marked to be left out (see [Job.Mark]), rootToSave returns
+// the job's eldest process. It fails if any other process to save is marked with OmitAlways.
 func rootToSave(all table, root int) (int, error) {
 	for pid, p := range all {
 		if pid != os.Getpid() && p.lives() && all.descends(pid, root) && isRestoring(pid) {

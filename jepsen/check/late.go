@@ -8,9 +8,9 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// These constants say how late a hold may end when no fault is in the way. A hold limit or the
-// death of a process takes effect within a fraction of a second; the rest of the time is for a
-// busy machine.
+// The first two constants say how late a hold may end when no fault is in the way. A hold limit
+// or the death of a process takes effect within a fraction of a second; the rest of the time is
+// for a busy machine.
 //
 // On a host without a node, it takes longer until the death of a process is noticed. The
 // leader polls such hosts once a second. It ignores answers about holds younger than five
@@ -107,14 +107,14 @@ type deadline struct {
 	grace time.Duration
 	why   string
 
-	// If the deadline comes from the lease of a stopped owner, until is when that owner continued.
-	// The deadline does not count if the owner continued before the hold had to end. For all
-	// other deadlines, until is Forever.
+	// For the lease of a stopped owner, this field is the time when that owner continued. The
+	// deadline does not count if the owner continued before the hold had to end. For all other
+	// deadlines, the field is Forever.
 	until time.Duration
 }
 
-// deadlines lists the deadlines of the hold that the acquire p got. The time in began is an upper
-// bound for the start of the hold.
+// deadlines lists the deadlines of one hold. The parameter p is the acquire operation that got
+// the hold. The parameter began is an upper bound for the start of the hold.
 func deadlines(s *runData, p history.Pair, began time.Duration, died map[string]time.Duration, stops map[string][]interval) []deadline {
 	slowest := func(d time.Duration) time.Duration { return time.Duration(float64(d) * max(s.End.Hasten, 1)) }
 	var all []deadline

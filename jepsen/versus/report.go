@@ -115,17 +115,17 @@ func (r CounterReport) Print(w io.Writer) error {
 	if err := aligned(w, rows, 1); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "\nUsed, one after the other:\n")
+	fmt.Fprintf(w, "\nThe test ran these systems, one after the other:\n")
 	for _, c := range r.Columns {
 		fmt.Fprintf(w, "  %s: %s\n", c.Title, says(c.Missing, c.About))
 	}
 	fmt.Fprintf(w, "  %s\n", r.Machine)
 	_, why := r.Verdict()
 	_, err := fmt.Fprintf(w, `
-A holder is stopped between its read and its write. The test stops the command together
-with its lock client, like a closed laptop lid, the migration of a virtual machine, a
-frozen cgroup or SIGSTOP to a job. If only the command stops, the lock client keeps the
-lock. A lease that has expired does not protect the file. A fence does (etcd:
+A holder is stopped between its read and its write. The test stops both the command and
+its lock client. The same happens when a laptop's lid closes, a virtual machine migrates,
+a cgroup is frozen, or a job gets SIGSTOP. If only the command stops, the lock client
+keeps the lock. A lease that has expired does not protect the file. A fence does (etcd:
 ETCD_LOCK_REV, lockersh: LOCKER_FENCE), if the storage compares it at each write. A plain
 file compares nothing.
 
@@ -223,7 +223,7 @@ func (r DeathReport) Print(w io.Writer) error {
 	if ratios := r.ratios(); len(ratios) > 0 {
 		fmt.Fprintf(w, "\nRatios of this run's medians:\n%s\n", strings.Join(ratios, "\n"))
 	}
-	fmt.Fprintf(w, "\nUsed, one after the other:\n")
+	fmt.Fprintf(w, "\nThe test ran these systems, one after the other:\n")
 	for _, s := range r.Systems {
 		fmt.Fprintf(w, "  %s: %s\n", s.Title, says(s.Missing, s.About))
 	}

@@ -299,7 +299,8 @@ func (s *Server) openPorts(open bool) {
 	}
 }
 
-// ClosedPort is the address of a port that clients cannot connect to now; nil if all are open.
+// ClosedPort returns the address of a port that is closed until it can be reopened, or nil.
+// Ports that Move has closed do not count.
 func (s *Server) ClosedPort() net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()

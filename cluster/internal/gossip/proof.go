@@ -17,7 +17,8 @@ const (
 )
 
 // needsProof reports whether a member says that it is a server at an address that this node has
-// not checked. A known server that now gives no address needs a proof too. The caller holds g.mu.
+// not checked. It also returns true if a known server now gives no address, as an agent does. So
+// gossip alone cannot take a server's address away. The caller holds g.mu.
 func (g *Gossip) needsProof(m Member) bool {
 	return g.Prove != nil && m.ID != g.ID && m.Addr != g.lastAddr[m.ID]
 }

@@ -25,7 +25,7 @@ type Remote interface {
 }
 
 // errThisHost says that no question is sent for a host name, because the name resolves to this
-// host.
+// host, or to no single host.
 var errThisHost = errors.New("the name means this host")
 
 // pidstats is a Remote that speaks the pidstat protocol, by one socket.
@@ -61,13 +61,14 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // watches is true, this node watches the processes of its own host.
 //
 // A name may resolve to a loopback address, for example localhost, or a host's own name in its
-// /etc/hosts. Such a name means a different host on each host, so this node would ask the wrong
-// pidstatd. The result is errThisHost.
+// /etc/hosts. Each host resolves such a name to itself, so this node might ask the wrong
+// pidstatd. The result is errThisHost, as it is for an unspecified or multicast address.
 //
 // A name may also resolve to another address of this host. If watches is false, that address may
-// be asked. If watches is true, the result is errThisHost. There are two reasons. If the name is a
-// known name of this host, the node already watches the process. Any other name may belong to a
-// container that uses the host's address but has its own pids.
+// be asked. If watches is true, the result is errThisHost, because the question is either needless
+// or unsafe. It is needless for a known name of this host: the node already watches the process.
+// It is unsafe for any other name, which may belong to a container that uses the host's address
+// but has its own pids.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
 	for _, a := range found {
