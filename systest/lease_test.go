@@ -65,9 +65,12 @@ func (m members) script() string {
 // before another client gets the lock. The other client must get it, even if lockersh cannot
 // renew the lease, is stopped, or is killed.
 func TestCommandDiesBeforeItsLeaseEnds(t *testing.T) {
-	if !inside(t, syscall.CLONE_NEWNET) {
+	// The test and lockersh both read the whole process table, and the test times that. A pid
+	// namespace hides the other processes of the machine, which may be thousands.
+	if !inside(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWNS|syscall.CLONE_NEWPID) {
 		return
 	}
+	ownProc(t)
 	beat(t)
 	f := start(t, farm.Options{Servers: 3, Agents: 1, Hosts: true})
 	lead := leader(t, f)
