@@ -60,7 +60,8 @@ func (k *descendantFinder) find() []process {
 // findLocked does what find does, for a caller that has locked mu. If the parameter stop is
 // true, findLocked sends SIGSTOP to the processes that it can find only by a mark or a file.
 // So they cannot fork and exit before they are killed. Before it searches for the file, it also
-// stops all other processes that it has found.
+// stops all other processes that it has found. If stop is true and the wrapper lives, findLocked
+// kills the wrapper's descendants before it searches for the others.
 func (k *descendantFinder) findLocked(stop bool) (found []process) {
 	for i := range searches {
 		if i > 0 {
@@ -92,6 +93,12 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 		if all := descendantsOf(k.wrapperPID); !exited(k.wrapper) {
 			add(all...)
 			searchFile = false
+			if stop {
+				// The searches below read the process table several more times. On a host with
+				// thousands of processes, the lease would end first. No process gets lost by
+				// an early kill, because the wrapper adopts the orphans.
+				k.send(found, syscall.SIGKILL)
+			}
 		}
 	}
 	if k.root > 0 && !exited(k.fd) {
@@ -237,13 +244,20 @@ func (k *descendantFinder) hasFileOpen(pid int) bool {
 	return false
 }
 
-// signal sends a signal to the command and its descendants, and returns their number. It opens
-// a pidfd for every process before it signals the first one, and keeps the pidfd until the
-// process has ended. Otherwise it could lose children whose parent dies first.
+// signal sends a signal to the command and its descendants, and returns their number.
 func (k *descendantFinder) signal(s syscall.Signal) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	found := k.findLocked(s == syscall.SIGKILL)
+	k.send(found, s)
+	// A process that has changed parents since the search may have got no signal. It still
+	// counts, and the next call finds it.
+	return len(found)
+}
+
+// send opens a pidfd for every process before it signals the first one, and keeps the pidfd until
+// the process has ended. Otherwise it could lose children whose parent dies first.
+func (k *descendantFinder) send(found []process, s syscall.Signal) {
 	var fds []int
 	for _, p := range found {
 		if fd, ok := k.pidfdOf(p); ok {
@@ -253,9 +267,6 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 	for _, fd := range fds {
 		_ = unix.PidfdSendSignal(fd, s, nil, 0)
 	}
-	// A process that has changed parents since the search may have got no signal. It still
-	// counts, and the next call finds it.
-	return len(found)
 }
 
 // pidfdOf returns the pidfd of a process that was found, and keeps it in pidfds. ok is false if

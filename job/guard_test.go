@@ -423,3 +423,36 @@ func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 		}
 	}
 }
+
+// The searches for marks and files are slow on a host with thousands of processes. So the
+// descendants of a living wrapper must die during the search, and not only after it.
+func TestDescendantsOfTheWrapperDieDuringTheSearch(t *testing.T) {
+	wrapper := exec.Command("sh", "-c", "sleep 1000 & echo $!; wait $!; echo $?")
+	wrapper.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out, err := wrapper.StdoutPipe()
+	if err == nil {
+		err = wrapper.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		_ = syscall.Kill(-wrapper.Process.Pid, syscall.SIGKILL)
+		_ = wrapper.Wait()
+	}()
+	var child, status int
+	if _, err := fmt.Fscanln(out, &child); err != nil {
+		t.Fatal(err)
+	}
+	pidfd, err := unix.PidfdOpen(wrapper.Process.Pid, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(pidfd)
+	k := &descendantFinder{fd: -1, wrapper: pidfd, wrapperPID: wrapper.Process.Pid}
+	k.findOnce(true)
+	await(t, "the wrapper's child to end", func() bool { return hasEnded(child) })
+	if _, err := fmt.Fscanln(out, &status); err != nil || status != 128+int(syscall.SIGKILL) {
+		t.Errorf("the child ended with the status %d, %v; want that of SIGKILL", status, err)
+	}
+}
