@@ -159,9 +159,9 @@ func (o *options) settlePath() {
 	}
 }
 
-// mayBeEmpty lists the options that may have an empty value on the command line. Existing units
-// may rely on that. For most of them, the default cannot send clients to another lock table.
-// checkEmpty checks the others.
+// mayBeEmpty lists the options that may have an empty value on the command line, because existing
+// units may pass one. For --port, --path and --join, checkEmpty decides later. The defaults of the
+// other options cannot send clients to another lock table.
 func (o *options) mayBeEmpty() []string {
 	names := []string{"admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect"}
 	if !o.local {
