@@ -95,8 +95,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			searchFile = false
 			if stop {
 				// The searches below read the process table several more times. On a host with
-				// thousands of processes, the lease would end first. The children of
-				// the killed processes can still be found, because the wrapper adopts them.
+				// thousands of processes, the lease would end first. The wrapper adopts
+				// the children of the killed processes, so they can be found as long as it lives.
 				k.send(found, syscall.SIGKILL)
 			}
 		}
