@@ -16,7 +16,9 @@ import (
 
 const (
 	// ownConns is how many unshared connections the Lockers of this process may have to one
-	// server, in total. Each further connection is a stream of one shared connection.
+	// server, in total. Each further connection is a stream of one shared connection. The limit
+	// counts separately for each place. It does not apply if the server refuses streams, or if
+	// Options.Dial is set.
 	ownConns = 4
 
 	// unusedTime is how long the shared connection stays open without a stream.

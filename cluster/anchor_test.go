@@ -164,9 +164,9 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 				}
 				proc.anchor(t, res.Fence)
 				proc.die(t)
-				// One report of a death covers all holds of the process that the node knows.
-				// The nodes learned of the hold of lock a first. So once lock b is released,
-				// they have decided whether to report the hold of lock a too.
+				// Wait until lock "b" is released. A node reports all known holds of a dead
+				// process together, and it learned of "a" before "b". So by then it has also
+				// decided whether to report "a".
 				b := other.fence(ctx, t)
 				for _, n := range f.nodes {
 					if n.isAnchored(res.Fence) != (n == f.nodes[i]) {
@@ -194,8 +194,8 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 
 func (n *Node) isAnchored(f fsm.Fence) bool { return len(n.liveness.Anchored([]fsm.Fence{f})) > 0 }
 
-// TestAnchorClosesWithItsHold makes anchors for four cases: a hold that is not granted yet, holds
-// that end in several ways, holds that have ended already, and a process of another host.
+// TestAnchorClosesWithItsHold makes anchors for a hold that is not granted yet, holds that end
+// in several ways, holds that have ended already, a renewed hold, and a process of another host.
 func TestAnchorClosesWithItsHold(t *testing.T) {
 	f := newFarm(t, 1)
 	n := f.nodes[0]

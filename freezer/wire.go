@@ -16,7 +16,7 @@ import (
 // at most maxOrder bytes if it has an order, and else at most maxMessage.
 //
 //	to the guard    {"op":"prepare","order":{...}}  from the requester, before the freeze
-//	                {"op":"freeze","order":{...}}   the same order, once
+//	                {"op":"freeze","order":{...}}   only once; after prepare, it repeats that order
 //	                {"op":"thaw"}
 //	                {"op":"extend","timeout":NANOS}  from now; less than 0: no deadline
 //	                {"op":"state"}
@@ -26,10 +26,11 @@ import (
 //	                {"op":"frozen","report":{...}}
 //	                {"op":"state","state":{...}}     also the answer to extend
 //	                {"op":"failed","code":"...","error":"...","report":{...}}
-//	                {"op":"thawed","code":"...","error":"..."}  at the end, to all
+//	                {"op":"thawed","code":"...","error":"...","report":{...}}  at the end, to all
 //
-// The guard answers every message except renew, in the order of the messages. The message
-// "thawed" may come at any time, and is always the last one.
+// The guard answers every message except renew. While it is still freezing, it answers state and
+// extend at once with "failed". After "frozen", the answers come in the order of the messages.
+// The message "thawed" may come at any time, and no message follows it.
 type message struct {
 	Op      string        `json:"op"`
 	Order   *Order        `json:"order,omitempty"`

@@ -61,7 +61,8 @@ func (s *script) proposal() Proposal {
 	return p
 }
 
-// command makes a plain command, and may add the parts of FormatRuns: see the field extras.
+// command makes a command. It may add fields that need FormatRuns: rarely by default, and often
+// if s.extras is set.
 func (s *script) command() Command {
 	c := s.plainCommand()
 	if !s.extras && len(s.b)%16 != 0 {

@@ -11,9 +11,11 @@ import (
 // magic begins every encoded snapshot.
 const magic = "lkdtable"
 
-// While the cluster uses format 1, a snapshot has version 2 if some hold has a suspension, and
-// otherwise version 1, so that releases that do not know suspensions can read it. From format 2
-// on, every snapshot has version 3.
+// A snapshot has the lowest version that fits its contents, so that older programs can read it:
+//
+//   - version 1: the cluster uses format 1, and no hold has a suspension
+//   - version 2: the cluster uses format 1, and some hold has a suspension
+//   - version 3: the cluster uses format 2 or later
 const (
 	versionSuspended = 2
 	versionFormat    = 3

@@ -2,8 +2,8 @@ package pidprobe
 
 import "context"
 
-// Await waits until a process of this host has ended, and then returns nil. The kernel reports
-// the end, so Await does not poll. If Await fails, it returns [ErrPID], the context's error,
+// Await waits until a process of this host has ended, and then returns nil. It uses a pidfd,
+// and polls only if it cannot get one. If Await fails, it returns [ErrPID], the context's error,
 // or the reason why it cannot wait. To wait for many processes, use a [Watcher].
 func Await(ctx context.Context, p Process) error {
 	dead := make(chan struct{})

@@ -65,8 +65,8 @@ var hostname = sync.OnceValue(func() string {
 	return h
 })
 
-// Exists asks whether a process exists on a host. It asks up to five times, and waits a second
-// for each answer. The error is [ErrPID], [ErrNoHost], [ErrNoAnswer] or the context's.
+// Exists asks whether a process exists on a host. It waits a second for each answer, and gives up
+// after five timeouts. The error is [ErrPID], [ErrNoHost], [ErrNoAnswer] or the context's.
 // [Unknown] without an error means that the host answered that it cannot tell.
 func (c *Client) Exists(ctx context.Context, host string, pid int32) (Verdict, error) {
 	if pid < 1 {

@@ -10,10 +10,10 @@ import (
 )
 
 // Locate finds a process by its pid in a pid namespace below ours, such as a container's. The
-// parameter namespace is the inode number of that pid namespace. (Inside that namespace, [Here]
-// returns this number after the slash.) The pid in the result is valid in our own namespace. The
-// error is [ErrDead] if no process of the given namespace has the pid p.PID, and [ErrUnsure] if
-// Locate cannot tell.
+// parameter namespace is the inode number of that pid namespace. Inside that namespace, [Here]
+// returns "BOOTID/INODE"; pass the INODE part. The pid in the result is valid in our own
+// namespace. The error is [ErrDead] if no process of the given namespace has the pid p.PID, and
+// [ErrUnsure] if Locate cannot tell.
 func Locate(p Process, namespace string) (Process, error) {
 	switch {
 	case p.PID < 1:

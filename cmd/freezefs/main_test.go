@@ -477,7 +477,7 @@ func TestUnmountedFileSystemIsThawedByID(t *testing.T) {
 	}
 }
 
-func TestRefusedGuardDirectoryIsNotLeft(t *testing.T) {
+func TestRefusedGuardDirectoryIsNotLeftBehind(t *testing.T) {
 	point := newFS(t)
 	freezefs, _ := programs()
 	dir := filepath.Join(point, "run") // refused, because it is on a disk

@@ -37,7 +37,7 @@ func TestAdminSocketDefault(t *testing.T) {
 	}
 }
 
-func TestAdminSocketInUseIsAnErrorOnlyIfGiven(t *testing.T) {
+func TestBusyAdminSocketIsAnErrorOnlyWithAdminOption(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "admin")
 	listen := func(set map[string]string) (a *adminPort, log string, err error) {
 		var text strings.Builder

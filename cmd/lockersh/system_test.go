@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOtherSystemsRefuseOptionsThatTheyCannotKeep(t *testing.T) {
+func TestUnsupportedOptionsAreRefusedOnMacOSAndFreeBSD(t *testing.T) {
 	for _, c := range []struct {
 		args           string
 		macOS, freeBSD string // the option that the refusal names; empty if there is none

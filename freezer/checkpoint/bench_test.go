@@ -21,9 +21,9 @@ import (
 
 var benchSizes = flag.String("megabytes", "10,100", "memory of the processes in BenchmarkCheckpoint, in megabytes")
 
-// leastRounds is the smallest number of rounds for a median. A random delay of a process then
-// matters only if it happens in most rounds. In that case the machine is overloaded, and CRIU
-// alone is delayed too.
+// leastRounds is the smallest number of rounds for a median. With this many, one or two slow
+// rounds do not decide the median. If most rounds are slow, the machine is overloaded, and the
+// baseline (plain CRIU) is slow too.
 const leastRounds = 5
 
 // fixedTime is the part of a checkpoint's time that does not depend on the size: the
@@ -43,7 +43,7 @@ const fixedTime = 50 * time.Millisecond
 //   - safe: the time from when the images are complete until the file is on the disk. The
 //     limit is twice the disk's time plus fixedTime. A longer time means that something other
 //     than the disk is the bottleneck.
-//   - disk: the time to write the file's size to the same disk, with fsync.
+//   - disk: the time to write and fsync a file of the same size on the same disk.
 //   - hash: the time of the checksum. The limit is half of the disk's time.
 func BenchmarkCheckpoint(b *testing.B) {
 	c := needCRIU(b)

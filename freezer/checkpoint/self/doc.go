@@ -11,7 +11,7 @@
 // The file is a context file of package checkpoint. cr_restart(1) starts the program from it.
 // The program continues in the same call, which returns a second time. The program can be
 // restarted from the same file several times, and the call returns in each copy. To tell the
-// copies apart, use [Ask]: it returns a different word in each.
+// copies apart, use [Ask]: the field Restart of its result differs for each restart.
 //
 // # Protocol
 //
@@ -32,10 +32,9 @@
 // and means either end of the pipe. PATH is absolute, the rest of the line, and at most
 // [MaxPath] bytes long. If the request has the word "exit", all processes of the job are
 // killed when the file is safe. The program keeps both ends of the pipe open until it has read
-// an answer. If the server is killed, no answer comes, so the program may stop waiting. But
-// even then it must keep the pipe open, because the server may only be slow. Otherwise the
-// program could open another pipe with the same descriptor number, and the late answer would
-// go there.
+// an answer. The program may stop waiting, because a killed server never answers. It must still
+// keep the pipe open, because a slow server may answer later. Otherwise the program could open
+// another pipe with the same descriptor number, and the late answer would go there.
 //
 // The process that restarts the program writes "restored". The file contains nothing of the
 // server, and a restart does not need the server.
@@ -56,6 +55,7 @@
 // # Invariants
 //
 // The server drops a caller that does not send its request and close the connection within
-// [Options.Patience]. A server makes one checkpoint at a time. If a caller is not allowed to ask
-// for a checkpoint, the server opens no file for it, and writes into no pipe.
+// [Options.Patience]. A server makes one checkpoint at a time. It opens no file and writes into
+// no pipe for a caller outside the job. The same holds for a caller that is neither root nor the
+// owner of the job's eldest process.
 package self
