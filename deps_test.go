@@ -239,6 +239,7 @@ var layers = map[string]layer{
 		why:     "it only asks the kernels of macOS and FreeBSD about processes",
 	},
 	"internal/services": {why: "it only reads services(5), for several packages"},
+	"internal/testns":   {why: "only tests use it"},
 	"internal/testsig":  {why: "only tests use it"},
 	"getopt": {
 		modules: []string{"github.com/spf13/pflag", "golang.org/x/sys"},

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testns"
 	"github.com/lockerd/lockerd/internal/testsig"
 )
 
@@ -46,6 +47,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "signals" {
 		os.Exit(printSignals())
 	}
+	testns.Enter()
 	testsig.Default()
 	os.Exit(m.Run())
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/testns"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -26,6 +27,7 @@ import (
 func TestMain(m *testing.M) {
 	switch kind := os.Getenv("PIDWATCH_TEST_MAIN"); kind {
 	case "":
+		testns.Enter()
 		testsig.Default()
 		os.Exit(m.Run())
 	case "pidwatch":
