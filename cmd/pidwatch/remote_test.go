@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,15 +23,14 @@ type remote struct {
 	addr  string
 }
 
-var remotes atomic.Int32 // how many were made
-
 func newRemote(t *testing.T) *remote {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create a network namespace")
 	}
-	// Names and addresses must differ from those of other remotes, even in other processes.
-	id := os.Getpid()*8 + int(remotes.Add(1)&7)
+	// Names and addresses must differ from those of other remotes, even in other processes. The
+	// pid does not help: testns gives the tests the same pid in every run.
+	id := rand.Int32()
 	r := &remote{t: t, netns: fmt.Sprintf("pidwatch-%d", id), addr: fmt.Sprintf("198.%d.%d.%d", 18+id>>14&1, id>>6&255, id<<2&255|2)}
 	ourAddr := fmt.Sprintf("198.%d.%d.%d", 18+id>>14&1, id>>6&255, id<<2&255|1)
 	ourLink, itsLink := fmt.Sprintf("pw%dn", id), fmt.Sprintf("pw%df", id)
