@@ -49,7 +49,7 @@ func TestMain(m *testing.M) {
 	}
 	testns.Enter()
 	testsig.Default()
-	os.Exit(m.Run())
+	testns.Exit(m.Run())
 }
 
 func wrap(graceText string, argv []string) int {

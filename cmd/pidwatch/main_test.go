@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	case "":
 		testns.Enter()
 		testsig.Default()
-		os.Exit(m.Run())
+		testns.Exit(m.Run())
 	case "pidwatch":
 		main()
 	default:

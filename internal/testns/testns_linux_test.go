@@ -1,0 +1,58 @@
+package testns
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// With scriptVariable, this program stands for a test program whose only test is that script.
+const scriptVariable = "TESTNS_SCRIPT"
+
+func TestMain(m *testing.M) {
+	script := os.Getenv(scriptVariable)
+	if script == "" {
+		os.Exit(m.Run())
+	}
+	patience = 0
+	Enter()
+	fmt.Printf("parent %d\n", os.Getppid())
+	test := exec.Command("/bin/sh", "-c", script)
+	test.Stdout = os.Stdout
+	_ = test.Run()
+	Exit(test.ProcessState.ExitCode())
+}
+
+func TestResultIsThatOfARunWithoutNamespace(t *testing.T) {
+	if os.Geteuid() != 0 || exec.Command("unshare", "--pid", "--mount-proc", "--fork", "true").Run() != nil {
+		t.Skip("cannot create a pid namespace")
+	}
+	refusing := t.TempDir()
+	if err := os.Symlink("/bin/false", filepath.Join(refusing, "unshare")); err != nil {
+		t.Fatal(err)
+	}
+	path := os.Getenv("PATH")
+	for _, c := range []struct {
+		name, path, script string
+		status             int
+		output             string
+	}{
+		{"pass", path, "exit 0", 0, "parent 1\n"},
+		{"failure", path, "exit 3", 3, "parent 1\n"},
+		{"leaked process", path, "sleep 600 &", 1, "keep their output open"},
+		{"unshare is missing", t.TempDir(), "exit 3", 3, "without a pid namespace"},
+		{"unshare is refused", refusing, "exit 3", 3, "without a pid namespace"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			cmd := exec.Command(os.Args[0])
+			cmd.Env = append(os.Environ(), "PATH="+c.path, scriptVariable+"="+c.script)
+			out, err := cmd.CombinedOutput()
+			if cmd.ProcessState.ExitCode() != c.status || !strings.Contains(string(out), c.output) {
+				t.Errorf("got %v and %q, want status %d and %q", err, out, c.status, c.output)
+			}
+		})
+	}
+}
