@@ -28,8 +28,8 @@ func newRemote(t *testing.T) *remote {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create a network namespace")
 	}
-	// Names and addresses must differ from those of other remotes, even in other processes. The
-	// pid does not help: testns gives the tests the same pid in every run.
+	// A random id makes it unlikely that another remote, even in another process, has the same
+	// names or addresses. The pid would not do: with testns, it is the same in every run.
 	id := rand.Int32()
 	r := &remote{t: t, netns: fmt.Sprintf("pidwatch-%d", id), addr: fmt.Sprintf("198.%d.%d.%d", 18+id>>14&1, id>>6&255, id<<2&255|2)}
 	ourAddr := fmt.Sprintf("198.%d.%d.%d", 18+id>>14&1, id>>6&255, id<<2&255|1)

@@ -32,6 +32,7 @@ func Enter() {
 	// --kill-child implies --fork (unshare(1)). The shell is the init of the namespace, and
 	// reaps orphans. The final exit keeps the shell from replacing itself with the tests.
 	argv := []string{"unshare", "--pid", "--mount-proc", "--kill-child", "sh", "-c", `"$@"; exit $?`, "sh"}
+	// Try it with true first: after Exec, there is no way back.
 	trial := exec.Command(argv[0], append(argv[1:], "true")...)
 	trial.Stderr = os.Stderr
 	err := trial.Run()
@@ -41,9 +42,10 @@ func Enter() {
 	fmt.Fprintln(os.Stderr, "the tests run without a pid namespace:", err)
 }
 
-// Exit ends a test program that called Enter. It fails if another process keeps the program's
-// output open. Normally go test reports such a leak ("Test I/O incomplete" in cmd/go), but the
-// end of the namespace would kill the process first (pid_namespaces(7)).
+// Exit ends a test program that called Enter. If the tests passed in a namespace, it waits until
+// no other process has their output pipe open, and fails after two minutes. Normally go test
+// reports such a leak ("Test I/O incomplete" in cmd/go), but the end of the namespace would kill
+// the process first (pid_namespaces(7)).
 func Exit(status int) {
 	if status != 0 || os.Getenv(insideVariable) == "" {
 		os.Exit(status)

@@ -7,17 +7,23 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 // With scriptVariable, this program stands for a test program whose only test is that script.
 const scriptVariable = "TESTNS_SCRIPT"
+
+// leak is a script that leaves a process behind.
+const leak = "sleep 600 &"
 
 func TestMain(m *testing.M) {
 	script := os.Getenv(scriptVariable)
 	if script == "" {
 		os.Exit(m.Run())
 	}
-	patience = 0
+	if script == leak {
+		patience = 0
+	}
 	Enter()
 	fmt.Printf("parent %d\n", os.Getppid())
 	test := exec.Command("/bin/sh", "-c", script)
@@ -27,7 +33,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestResultIsThatOfARunWithoutNamespace(t *testing.T) {
-	if os.Geteuid() != 0 || exec.Command("unshare", "--pid", "--mount-proc", "--fork", "true").Run() != nil {
+	if os.Geteuid() != 0 || exec.Command("unshare", "--pid", "--mount-proc", "--kill-child", "true").Run() != nil {
 		t.Skip("cannot create a pid namespace")
 	}
 	refusing := t.TempDir()
@@ -42,13 +48,15 @@ func TestResultIsThatOfARunWithoutNamespace(t *testing.T) {
 	}{
 		{"pass", path, "exit 0", 0, "parent 1\n"},
 		{"failure", path, "exit 3", 3, "parent 1\n"},
-		{"leaked process", path, "sleep 600 &", 1, "keep their output open"},
-		{"unshare is missing", t.TempDir(), "exit 3", 3, "without a pid namespace"},
+		{"leaked process", path, leak, 1, "keep their output open"},
+		{"process that ends late", path, "(sleep 0.2; echo late) &", 0, "late\n"},
+		{"unshare is missing", t.TempDir(), "exit 0", 0, "without a pid namespace"},
 		{"unshare is refused", refusing, "exit 3", 3, "without a pid namespace"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cmd := exec.Command(os.Args[0])
 			cmd.Env = append(os.Environ(), "PATH="+c.path, scriptVariable+"="+c.script)
+			cmd.WaitDelay = 30 * time.Second
 			out, err := cmd.CombinedOutput()
 			if cmd.ProcessState.ExitCode() != c.status || !strings.Contains(string(out), c.output) {
 				t.Errorf("got %v and %q, want status %d and %q", err, out, c.status, c.output)
