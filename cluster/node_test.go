@@ -109,19 +109,20 @@ func (f *farm) leader() *Node {
 	return f.leaderOf(f.nodes)
 }
 
-// leaderOf waits until one of the nodes leads, and returns it.
+// leaderOf waits until one of the nodes leads and all of them have a route to a leader. It
+// returns the leader. After a slow start, a node has used up its NoLeaderGrace, so it fails a
+// request at once if it has not heard of the leader yet.
 func (f *farm) leaderOf(nodes []*Node) *Node {
 	f.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
-		for _, n := range nodes {
-			if n.leading.Load() != nil {
-				return n
-			}
+		leader := slices.IndexFunc(nodes, func(n *Node) bool { return n.leading.Load() != nil })
+		if leader >= 0 && !slices.ContainsFunc(nodes, func(n *Node) bool { return n.pending.leaderless() > 0 }) {
+			return nodes[leader]
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	f.t.Fatal("no leader within 20 s")
+	f.t.Fatal("no leader that all nodes know within 20 s")
 	return nil
 }
 
