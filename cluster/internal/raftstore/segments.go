@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
@@ -180,7 +181,7 @@ func (e *logEnd) get() (uint64, error) {
 	}
 	index := binary.BigEndian.Uint64(b)
 	switch {
-	case n == 0 || isZero(b): // a power failure may leave a file with its size, but without content
+	case n == 0 || len(trimZeros(b)) == 0: // a power failure may leave a file with its size, but without content
 		return 0, nil
 	case binary.BigEndian.Uint32(b[8:]) != crc32.Checksum(b[:8], castagnoli):
 		return 0, Damaged(e.f.Name(), errors.New("its checksum is wrong"))
@@ -256,11 +257,12 @@ func (*segmentMeta) Close() error { return nil }
 
 var errNotHere = errors.New("terms and votes are not stored with the log")
 
-func isZero(b []byte) bool {
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
+// trimZeros returns b without the zeros at its end. A new segment is almost all zeros, so it
+// first drops whole blocks, which is much faster than single bytes.
+func trimZeros(b []byte) []byte {
+	block := make([]byte, 4096)
+	for bytes.HasSuffix(b, block) {
+		b = b[:len(b)-len(block)]
 	}
-	return true
+	return bytes.TrimRight(b, "\x00")
 }

@@ -89,16 +89,16 @@ func (m *segmentMeta) checkEnd(path string, last uint64) error {
 // this append may be only in the kernel's memory. The previous lockerd may have ended before the
 // kernel wrote the append to the disk. Or that write failed, and lockerd ended because of it.
 func cleanEnd(path string, b []byte, last, end int) error {
-	rest := b[end:]
-	if at := laterAppend(rest); !isZero(rest) && at > 0 {
-		return Damaged(path, fmt.Errorf("the entries at byte %d cannot be read, but those at byte %d can", end, end+at))
+	rest := trimZeros(b[end:])
+	if len(rest) > 0 {
+		// Search with the zeros, because an append may end with some.
+		if at := laterAppend(b[end:]); at > 0 {
+			return Damaged(path, fmt.Errorf("the entries at byte %d cannot be read, but those at byte %d can", end, end+at))
+		}
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
-	}
-	for len(rest) > 0 && rest[len(rest)-1] == 0 {
-		rest = rest[:len(rest)-1]
 	}
 	clear(rest)
 	_, err = f.WriteAt(b[last:end+len(rest)], int64(last))
