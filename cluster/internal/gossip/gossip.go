@@ -110,6 +110,9 @@ type Gossip struct {
 
 	sending string // id of the key that encrypts; only for keepKeyed
 
+	announcing  sync.Mutex  // held while Announce broadcasts
+	announceDue atomic.Bool // a call of Announce waits for its turn
+
 	replacing sync.Mutex // held while list is replaced or closed
 	stopped   bool       // list has been shut down
 	closed    bool
@@ -235,13 +238,6 @@ func (g *Gossip) size() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return max(len(g.members), 1)
-}
-
-// Announce tells the others that something about this node has changed.
-func (g *Gossip) Announce() {
-	if err := g.list.Load().UpdateNode(leaveTimeout); err != nil {
-		g.log.Debug("cannot tell the other nodes about a change of this node", "error", err)
-	}
 }
 
 // Close tells the other members that this node leaves, and stops gossip.

@@ -3,7 +3,10 @@ package gossip
 import (
 	"bytes"
 	"fmt"
+	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -56,5 +59,36 @@ func TestRestartedAgentIsLoggedAsBackAndLeavesNothing(t *testing.T) {
 	log.Reset()
 	if g.NotifyLeave(&memberlist.Node{Name: "old"}); log.Len() > 0 || len(g.lost) > 0 {
 		t.Errorf("logged %q and remembers %d lost nodes, want nothing for an agent that runs", &log, len(g.lost))
+	}
+}
+
+// Several parts of a node call Announce, each after its own change. The last change must win.
+func TestConcurrentAnnouncementsLeaveTheNewestData(t *testing.T) {
+	var changes atomic.Int64
+	g, err := Open(Config{
+		Log: hclog.NewNullLogger(), Context: t.Context(), ID: "a", Bind: "127.0.0.1:0",
+		Cluster: func() string { return "" },
+		Self: func() Member {
+			defer runtime.Gosched() // let another call overtake this one
+			return Member{ID: "a", Name: fmt.Sprint("n", changes.Load())}
+		},
+		Deaths: func() []fsm.ProcessGone { return nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.Close()
+	for range 200 {
+		var calls sync.WaitGroup
+		for range 8 {
+			calls.Go(func() {
+				changes.Add(1)
+				g.Announce()
+			})
+		}
+		calls.Wait()
+		if got, want := g.All()[0].Name, fmt.Sprint("n", changes.Load()); got != want {
+			t.Fatalf("the node is known as %s, want %s", got, want)
+		}
 	}
 }
