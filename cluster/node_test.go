@@ -110,8 +110,8 @@ func (f *farm) leader() *Node {
 }
 
 // leaderOf waits until one of the nodes leads and all of them have a route to a leader. It
-// returns the leader. After a slow start, a node has used up its NoLeaderGrace, so it fails a
-// request at once if it has not heard of the leader yet.
+// returns the leader. After a slow start, a node may have used up its NoLeaderGrace. It then fails
+// a request at once if it has not heard of the leader yet.
 func (f *farm) leaderOf(nodes []*Node) *Node {
 	f.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -122,7 +122,7 @@ func (f *farm) leaderOf(nodes []*Node) *Node {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	f.t.Fatal("no leader that all nodes know within 20 s")
+	f.t.Fatal("after 20 s, no node leads, or some node has no route to a leader")
 	return nil
 }
 

@@ -91,7 +91,7 @@ func (m *segmentMeta) checkEnd(path string, last uint64) error {
 func cleanEnd(path string, b []byte, last, end int) error {
 	rest := trimZeros(b[end:])
 	if len(rest) > 0 {
-		// Search with the zeros, because an append may end with some.
+		// Search the untrimmed bytes, because an append may end in zeros.
 		if at := laterAppend(b[end:]); at > 0 {
 			return Damaged(path, fmt.Errorf("the entries at byte %d cannot be read, but those at byte %d can", end, end+at))
 		}
