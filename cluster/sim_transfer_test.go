@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -50,6 +51,10 @@ func TestSimulatedTransfers(t *testing.T) {
 				moving.Go(func() { c.transfer(c.nodes[p.ID], p.ID) })
 			}
 			moving.Wait()
+			// Let the heartbeats of earlier terms end. If one is refused after its sender leads
+			// again, Raft makes the sender step down (the case verifyCh in Raft.leaderLoop).
+			synctest.Wait()
+			c.leader()
 			// All servers are fine, so this must succeed.
 			began := time.Now()
 			if leader, err := c.pick(c.rng).Transfer(ctx, to); err != nil || leader != to {
@@ -59,8 +64,7 @@ func TestSimulatedTransfers(t *testing.T) {
 			if took := time.Since(began); took > 2*time.Second {
 				t.Errorf("round %d: the transfer took %v, want at most 2 s", round, took)
 			}
-			// The new leader must lead by now. (If this fails, Raft may have finished an
-			// earlier transfer late.)
+			// The new leader must lead by now.
 			if c.nodes[to].leading.Load() == nil {
 				t.Errorf("round %d: the answer was that %s leads, but it does not", round, to)
 			}
