@@ -219,25 +219,13 @@ func (n *Node) watchLeader() {
 	t := time.NewTicker(pingInterval)
 	defer t.Stop()
 	for {
-		n.setLeader(n.elected())
+		leader, term := raftnet.Leader(n.raft, raft.Server{ID: raft.ServerID(n.id), Address: raft.ServerAddress(n.addr)})
+		n.setLeader(peerwire.Leader{ID: string(leader.ID), Addr: string(leader.Address), Term: term})
 		select {
 		case <-n.ctx.Done():
 			return
 		case <-ch:
 		case <-t.C:
-		}
-	}
-}
-
-// elected returns the leader that Raft knows, and its term. Raft has no call that reads both at
-// once, so elected reads the term before and after the leader. If the term has not changed, the
-// leader belongs to that term, because Raft forgets a leader before it begins the next term.
-func (n *Node) elected() peerwire.Leader {
-	for {
-		term := n.raft.CurrentTerm()
-		addr, id := n.raft.LeaderWithID()
-		if n.raft.CurrentTerm() == term {
-			return peerwire.Leader{ID: string(id), Addr: string(addr), Term: term}
 		}
 	}
 }
