@@ -86,6 +86,7 @@ func (n *Node) openRaft() error {
 		return errors.Join(fmt.Errorf("start raft in %s: %w", n.cfg.DataDir, err), n.trans.Close())
 	}
 	n.raft, n.entries = r, log
+	n.trans.AnswerHeartbeats(r)
 	n.run(func() { n.watchLeadership(notify) })
 	return nil
 }
@@ -219,7 +220,7 @@ func (n *Node) watchLeader() {
 	t := time.NewTicker(pingInterval)
 	defer t.Stop()
 	for {
-		leader, term := raftnet.Leader(n.raft, raft.Server{ID: raft.ServerID(n.id), Address: raft.ServerAddress(n.addr)})
+		leader, term := raftnet.Leader(n.raft)
 		n.setLeader(peerwire.Leader{ID: string(leader.ID), Addr: string(leader.Address), Term: term})
 		select {
 		case <-n.ctx.Done():

@@ -36,6 +36,7 @@ type Transport struct {
 	layer       *layer
 	ctx         context.Context // of the node
 	currentAddr func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+	requests    chan raft.RPC // to Raft's main loop; the buffer lets a heartbeat wait there
 
 	*Confirmations
 }
@@ -67,7 +68,7 @@ type Config struct {
 // New makes a Transport for Raft. Close the Transport when Raft has ended.
 func New(c Config) *Transport {
 	l := newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise))
-	return &Transport{
+	t := &Transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  l,
 			MaxPool: pool,
@@ -75,7 +76,10 @@ func New(c Config) *Transport {
 			Logger:  c.Log,
 		}),
 		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
+		requests: make(chan raft.RPC, 1),
 	}
+	go t.forward()
+	return t
 }
 
 // address is an address at which other nodes reach this one. This node may not be able to
