@@ -8,8 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
+	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -26,9 +25,6 @@ const (
 	// a node loses nothing. But until the node is given up, every order with AllNodes is
 	// refused.
 	emptyGrace = 10 * time.Second
-
-	// transferPoll is the time between two checks whether Raft has finished a transfer.
-	transferPoll = 5 * time.Millisecond
 )
 
 // watchLeadership receives Raft's notices that this node now leads, or no longer leads. Raft
@@ -85,14 +81,10 @@ func (n *Node) serveTerms(notices <-chan bool) {
 func (n *Node) serveTerm(ctx context.Context) {
 	// Until an entry of this term is applied, the table may lack commands that earlier leaders
 	// have committed and answered.
-	err := n.raft.Barrier(0).Error()
-	for errors.Is(err, raft.ErrLeadershipTransferInProgress) && ctx.Err() == nil {
-		// The transfer belongs to an earlier term. Raft may notice its end only after this
-		// node has become leader again.
-		pause(ctx, transferPoll)
-		err = n.raft.Barrier(0).Error()
-	}
-	if err != nil {
+	if err := raftnet.BeginTerm(ctx, n.raft.Barrier); errors.Is(err, raftnet.ErrTransferStuck) {
+		n.fail(err)
+		return
+	} else if err != nil {
 		n.log.Warn("this node was elected, but cannot begin to lead", "error", err)
 		return
 	}

@@ -1,0 +1,42 @@
+package raftnet
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// transferPoll is the time between two checks whether Raft has finished a transfer.
+	transferPoll = 5 * time.Millisecond
+
+	// transferEnds bounds the wait for the end of a transfer. Its last step is a request. One
+	// attempt can take Timeout to connect and Timeout for the answer.
+	transferEnds = 3 * Timeout
+)
+
+// ErrTransferStuck means that Raft refuses all entries until the server is started again.
+var ErrTransferStuck = errors.New("cannot lead: an earlier transfer of leadership is stuck in Raft (start this server again)")
+
+// BeginTerm commits the first entry of a new leader, and waits until it is applied. The
+// parameter barrier is Raft.Barrier.
+//
+// Raft refuses entries during a transfer of leadership, even one from an earlier term. Such a
+// transfer usually ends soon. But Raft.leadershipTransfer can wait for ever for a goroutine that
+// ended with that term (https://github.com/hashicorp/raft/issues/696). The leader would still
+// send heartbeats, so no other server would take over. BeginTerm then returns ErrTransferStuck.
+func BeginTerm(ctx context.Context, barrier func(time.Duration) raft.Future) error {
+	for range transferEnds / transferPoll { // a pause of this process does not count
+		if err := barrier(0).Error(); !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(transferPoll):
+		}
+	}
+	return ErrTransferStuck
+}
