@@ -6,8 +6,8 @@ import "github.com/hashicorp/raft"
 //
 // That handler would run Raft.appendEntries beside Raft's main loop, and change the term without
 // a lock. A server that has just won an election could then write entries with the term of its
-// successor, and the logs would differ for good (https://github.com/hashicorp/raft/issues/695).
-// A handler that is delayed could also set the term back.
+// successor, and the logs would differ permanently
+// (https://github.com/hashicorp/raft/issues/695). A handler that is delayed could also set the term back.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // Consumer implements raft.Transport. All requests reach Raft through this channel, so only
@@ -26,8 +26,8 @@ func (t *Transport) AnswerHeartbeats(r *raft.Raft) {
 			t.deliver(rpc)
 			return
 		}
-		// Raft gets a copy, so that it starts no election. If Raft is busy, the copy is dropped:
-		// Raft notes the contact with the leader when it has written the leader's entries.
+		// The copy keeps Raft from starting an election. It is dropped if another request is
+		// waiting already. Raft also counts every successful append as contact with the leader.
 		select {
 		case t.requests <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
 		default:
