@@ -86,7 +86,11 @@ func (n *Node) openRaft() error {
 		return errors.Join(fmt.Errorf("start raft in %s: %w", n.cfg.DataDir, err), n.trans.Close())
 	}
 	n.raft, n.entries = r, log
-	n.trans.AnswerHeartbeats(r)
+	n.run(func() {
+		if err := n.trans.Serve(r, log); err != nil {
+			n.fail(err)
+		}
+	})
 	n.run(func() { n.watchLeadership(notify) })
 	return nil
 }

@@ -7,19 +7,15 @@ import "github.com/hashicorp/raft"
 // That handler would run Raft.appendEntries beside Raft's main loop, and change the term without
 // a lock. A server that has just won an election could then write entries with the term of its
 // successor, and the logs would differ permanently
-// (https://github.com/hashicorp/raft/issues/695). A handler that is delayed could also set the term back.
+// (https://github.com/hashicorp/raft/issues/695). A delayed handler could also set the term back.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// Consumer implements raft.Transport. All requests reach Raft through this channel, so only
-// Raft's main loop changes its state.
-func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
-
-// AnswerHeartbeats makes the transport answer the heartbeats of r's current term by itself. The
+// answerHeartbeats makes the transport answer the heartbeats of r's current term by itself. The
 // main loop of r may be waiting for the disk, and a leader steps down if answers are late.
 //
 // The answer says only that this server has not begun a later term. Raft raises its term before
 // it votes (Raft.requestVote, Raft.electSelf), so it is enough to read the term.
-func (t *Transport) AnswerHeartbeats(r *raft.Raft) {
+func (t *Transport) answerHeartbeats(r *raft.Raft) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 		if !ok || r.State() != raft.Follower || req.Term != r.CurrentTerm() {
@@ -34,23 +30,4 @@ func (t *Transport) AnswerHeartbeats(r *raft.Raft) {
 		}
 		rpc.Respond(&raft.AppendEntriesResponse{Term: req.Term, Success: true}, nil)
 	})
-}
-
-// forward passes to Raft the requests that AnswerHeartbeats does not take. It ends with Close.
-func (t *Transport) forward() {
-	for {
-		select {
-		case rpc := <-t.NetworkTransport.Consumer():
-			t.deliver(rpc)
-		case <-t.layer.ctx.Done():
-			return
-		}
-	}
-}
-
-func (t *Transport) deliver(rpc raft.RPC) {
-	select {
-	case t.requests <- rpc:
-	case <-t.layer.ctx.Done():
-	}
 }

@@ -65,10 +65,10 @@ type Config struct {
 	Place func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
 }
 
-// New makes a Transport for Raft. Close the Transport when Raft has ended.
+// New makes a Transport for Raft. Call Serve when Raft has started, and Close when it has ended.
 func New(c Config) *Transport {
 	l := newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise))
-	t := &Transport{
+	return &Transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  l,
 			MaxPool: pool,
@@ -78,8 +78,6 @@ func New(c Config) *Transport {
 		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
 		requests: make(chan raft.RPC, 1),
 	}
-	go t.forward()
-	return t
 }
 
 // address is an address at which other nodes reach this one. This node may not be able to
