@@ -50,6 +50,8 @@ type lockedCommand struct {
 	anchor  *os.File
 	loss    *client.Loss // how the lock was lost, if watch has seen that
 	undo    []func()     // functions to call if the command cannot start, the last one first
+
+	guardGone bool // watch has seen the end of the guard, and has told the user
 }
 
 // hold takes the lock for the command's process, runs the command and releases the lock. Like
@@ -58,6 +60,7 @@ func hold(s *settings) (code int, err error) {
 	h := &lockedCommand{settings: s}
 	defer func() { h.guard.dismiss() }()
 	if code, err := h.start(); err != nil {
+		code, err = h.explainStart(code, err)
 		for _, f := range slices.Backward(h.undo) {
 			f()
 		}
@@ -71,7 +74,7 @@ func hold(s *settings) (code int, err error) {
 	}
 	h.batch.startSignals()
 	h.watch()
-	exit := h.job.Wait()
+	exit := h.explainExit(h.job.Wait())
 	if h.batch != nil && exit.Signaled {
 		// The job's process is a runner, which has started the command (see batchCommand). The
 		// signal may have killed only the runner, and not the command.
@@ -207,9 +210,9 @@ func (h *lockedCommand) watch() {
 			h.reportLoss(loss)
 			h.endCommand()
 		case <-gone:
-			gone = nil
+			gone, h.guardGone = nil, true
 			if h.guard.expired() {
-				fmt.Fprintf(os.Stderr, "lockersh: the guard has killed the command, because the lease of %s was almost over; lockersh had been stopped, or was hanging\n", h.shownNames())
+				fmt.Fprintln(os.Stderr, "lockersh:", h.leaseOver())
 			} else {
 				fmt.Fprintln(os.Stderr, "lockersh: the guard was killed; ending the command, because only the guard can enforce the lease if lockersh hangs")
 			}
@@ -217,6 +220,35 @@ func (h *lockedCommand) watch() {
 			h.endCommand()
 		}
 	}
+}
+
+// leaseOver says why the guard has killed the command.
+func (h *lockedCommand) leaseOver() error {
+	return fmt.Errorf("the guard has killed the command, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", h.shownNames())
+}
+
+// explainStart corrects the result of a failed start if the guard's deadline has passed. The guard
+// has then killed the waiting process and ended, and start has seen only these effects.
+func (h *lockedCommand) explainStart(code int, err error) (int, error) {
+	effect := code == exitInternal || errors.Is(err, job.ErrGateEnded) || errors.Is(err, signalled(syscall.SIGKILL))
+	if effect && h.guard.expired() {
+		return exitLost, h.leaseOver()
+	}
+	return code, err
+}
+
+// explainExit marks the lock as lost if the guard has killed the command. The command ends before
+// the guard does, so watch may not have noticed.
+func (h *lockedCommand) explainExit(exit job.Exit) job.Exit {
+	if !exit.Signaled || exit.Code != 128+int(syscall.SIGKILL) || !h.guard.expired() {
+		return exit
+	}
+	if !h.guardGone && !exit.Lost {
+		fmt.Fprintln(os.Stderr, "lockersh:", h.leaseOver())
+		h.onLost.start(lostVariables(h.lock, client.CauseLease, h.job.PID()))
+	}
+	exit.Lost = true
+	return exit
 }
 
 // endCommand ends the command after a loss. With --checkpoint, the runner first gets SIGTERM,
@@ -378,11 +410,12 @@ func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark str
 	return err
 }
 
-// extend sets the end of the lease. A late call with an earlier end is ignored.
+// extend sets the end of the lease. A late call with an earlier end is ignored. So is a call
+// after the deadline, because the guard may have killed the command already.
 func (g *guard) extend(until time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if until -= g.margin; until > g.until {
+	if until -= g.margin; until > g.until && !g.passed() {
 		g.until = until
 		// If the guard is dead, lockedCommand.watch notices that, and ends the command.
 		_ = g.process.Extend(until)
@@ -398,10 +431,16 @@ func (g *guard) gone() <-chan struct{} {
 
 // expired reports whether the guard's deadline has passed.
 func (g *guard) expired() bool {
+	if g == nil {
+		return false
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return client.Clock() >= g.until
+	return g.passed()
 }
+
+// passed is expired for a caller that holds g.mu.
+func (g *guard) passed() bool { return g.until != 0 && client.Clock() >= g.until }
 
 // killCommand makes the guard kill all processes of the command.
 func (g *guard) killCommand() { g.process.Strike() }
