@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -222,35 +221,6 @@ func (h *lockedCommand) watch() {
 	}
 }
 
-// leaseOver says why the guard has killed the command.
-func (h *lockedCommand) leaseOver() error {
-	return fmt.Errorf("the guard has killed the command, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", h.shownNames())
-}
-
-// explainStart corrects the result of a failed start if the guard's deadline has passed. The guard
-// has then killed the waiting process and ended, and start has seen only these effects.
-func (h *lockedCommand) explainStart(code int, err error) (int, error) {
-	effect := code == exitInternal || errors.Is(err, job.ErrGateEnded) || errors.Is(err, signalled(syscall.SIGKILL))
-	if effect && h.guard.expired() {
-		return exitLost, h.leaseOver()
-	}
-	return code, err
-}
-
-// explainExit marks the lock as lost if the guard has killed the command. The command ends before
-// the guard does, so watch may not have noticed.
-func (h *lockedCommand) explainExit(exit job.Exit) job.Exit {
-	if !exit.Signaled || exit.Code != 128+int(syscall.SIGKILL) || !h.guard.expired() {
-		return exit
-	}
-	if !h.guardGone && !exit.Lost {
-		fmt.Fprintln(os.Stderr, "lockersh:", h.leaseOver())
-		h.onLost.start(lostVariables(h.lock, client.CauseLease, h.job.PID()))
-	}
-	exit.Lost = true
-	return exit
-}
-
 // endCommand ends the command after a loss. With --checkpoint, the runner first gets SIGTERM,
 // whatever --on-lost says. This signal tells the runner that the lock is lost. Without it, the
 // runner would conclude from the command's exit that the job is finished, and would remove the
@@ -367,88 +337,6 @@ func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
 		fmt.Fprintf(os.Stderr, "lockersh: the lock %s has ended with the command's own process, and the processes that it started run without it; --wait-all keeps the lock for them\n", h.shownNames())
 	}
 	return loss.Cause != client.CauseProcess
-}
-
-// guard is the guard process of a lease, with its deadline. It is nil without a lease.
-type guard struct {
-	process *job.Guard
-	margin  time.Duration
-
-	mu    sync.Mutex
-	until time.Duration // the deadline of the guard process
-}
-
-// startGuard starts a guard, which makes sure that the command is dead when the lease ends.
-// The guard kills the command shortly before that. If the lease cannot be renewed, lockersh
-// itself normally kills the command earlier.
-func startGuard(s *settings, id string) (*guard, error) {
-	lease := s.locker.Lease
-	if lease == 0 {
-		return nil, nil
-	}
-	process, err := job.StartGuard(id, "guards the lease of "+s.shownNames())
-	if err != nil {
-		return nil, err
-	}
-	g := &guard{process: process, margin: guardMargin(lease)}
-	s.locker.Hooks.Renewed = g.extend
-	return g, nil
-}
-
-// watch tells the guard which processes to kill, and when the lease ends. It must be called before
-// the command runs. The parameter mark is a second mark, besides the one from newID. The guard uses
-// it to find processes that were restored from a checkpoint. It is empty without --checkpoint.
-func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark string) error {
-	if g == nil {
-		return nil
-	}
-	g.extend(until)
-	err := g.process.Watch(pid, inherited)
-	if err == nil && mark != "" {
-		err = g.process.Mark(mark)
-	}
-	return err
-}
-
-// extend sets the end of the lease. A late call with an earlier end is ignored. So is a call
-// after the deadline, because the guard may have killed the command already.
-func (g *guard) extend(until time.Duration) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if until -= g.margin; until > g.until && !g.passed() {
-		g.until = until
-		// If the guard is dead, lockedCommand.watch notices that, and ends the command.
-		_ = g.process.Extend(until)
-	}
-}
-
-func (g *guard) gone() <-chan struct{} {
-	if g == nil {
-		return nil
-	}
-	return g.process.Gone()
-}
-
-// expired reports whether the guard's deadline has passed.
-func (g *guard) expired() bool {
-	if g == nil {
-		return false
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.passed()
-}
-
-// passed is expired for a caller that holds g.mu.
-func (g *guard) passed() bool { return g.until != 0 && client.Clock() >= g.until }
-
-// killCommand makes the guard kill all processes of the command.
-func (g *guard) killCommand() { g.process.Strike() }
-
-func (g *guard) dismiss() {
-	if g != nil {
-		g.process.Dismiss()
-	}
 }
 
 // newID returns a new mark for one hold. All processes of the command have it in their
