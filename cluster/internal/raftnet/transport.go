@@ -1,5 +1,8 @@
 // Package raftnet is Raft's transport. Each connection begins with the id of the server that
 // it is for, and any other server closes it.
+//
+// The package also works around faults of hashicorp/raft: see Transport.SetHeartbeatHandler,
+// BeginTerm and Serve.
 package raftnet
 
 import (
