@@ -163,7 +163,7 @@ func (d *duty) run() {
 		text, err := prepared.Freeze(d.ctx)
 		freezeDone()
 		if err != nil {
-			d.undo(prepared) // nothing is frozen, but the guard has to end
+			d.undo(prepared) // the guard has to end, and a part may still be frozen
 			if cause, _ := d.ended(); cause != fsm.ThawNone {
 				log.Info("order ended before it was carried out", "cause", cause)
 				d.setReport(fsm.OrderReport{State: fsm.PartThawed, Cause: cause})
@@ -191,9 +191,15 @@ func (d *duty) thaw(prepared Prepared) {
 	select {
 	case <-prepared.Done():
 	default:
-		// The task may also have ended by itself just before it was told to thaw. Then the
-		// host thawed before the order ended, and the report has to say so.
-		own = d.undo(prepared) && causeOf(prepared.Cause()) != fsm.ThawAsked
+		// All or a part may have thawed before the order ended, and the report has to say so.
+		// A failed try to thaw does not prove that everything was still frozen.
+		atOnce := d.undo(prepared)
+		switch prepared.Cause() {
+		case "", "asked":
+			own = false
+		case "failed":
+			own = atOnce // otherwise, it was the requested thaw that failed
+		}
 	}
 	cause, reason := d.ended()
 	r := fsm.OrderReport{State: fsm.PartThawed, Cause: cause}

@@ -12,7 +12,7 @@ import (
 )
 
 // fakeFreeze is a freeze that ends when Thaw succeeds. To imitate a freeze that had ended by
-// itself before the call of Thaw, set failures to 0 and give a cause other than "asked".
+// itself before the call of Thaw, give a cause other than "asked".
 type fakeFreeze struct {
 	cause    string
 	failures int // how many calls of Thaw fail before one succeeds
@@ -48,7 +48,15 @@ func TestNodeReportsWhyItThawed(t *testing.T) {
 			{fakeFreeze{cause: "deadline"}, fsm.ThawDeadline, "because"},
 			{fakeFreeze{cause: "quorum"}, fsm.ThawQuorum, "because"},
 			{fakeFreeze{cause: "guard"}, fsm.ThawGuard, "because"},
-			{fakeFreeze{cause: "guard", failures: 2}, fsm.ThawAsked, ""}, // still frozen when it was told to thaw
+			{fakeFreeze{cause: "failed"}, fsm.ThawGuard, "because"},
+			// Only the requested thaw was difficult.
+			{fakeFreeze{cause: "asked", failures: 2}, fsm.ThawAsked, ""},
+			{fakeFreeze{cause: "failed", failures: 2}, fsm.ThawAsked, ""},
+			// A part had thawed before the request, and the rest thawed later.
+			{fakeFreeze{cause: "guard", failures: 2}, fsm.ThawGuard, "because"},
+			{fakeFreeze{cause: "deadline", failures: 2}, fsm.ThawDeadline, "because"},
+			{fakeFreeze{cause: "quorum", failures: 2}, fsm.ThawQuorum, "because"},
+			{fakeFreeze{cause: "local", failures: 2}, fsm.ThawLocal, "because"},
 		} {
 			d := newDuty(s, &fsm.Order{ID: 99}, 1)
 			s.mu.Lock()
