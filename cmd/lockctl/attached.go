@@ -131,12 +131,12 @@ func (p *program) thawAttached(ctx context.Context, s *orderStream, id uint64) (
 		case o, ok := <-s.orders:
 			switch {
 			case !ok:
-				return last, fmt.Errorf("%w, as far as lockctl knows: order %d: lockctl has lost the connection to its node", errThawed, id)
+				return last, fmt.Errorf("order %d may have %w: lockctl has lost the connection to its node", id, errThawed)
 			case o.State == api.OrderClosed:
 				return o, nil
 			}
 		case <-ctx.Done():
-			return last, fmt.Errorf("%w, as far as lockctl knows: order %d: no node has reported how it ended", errThawed, id)
+			return last, fmt.Errorf("order %d may have %w: no node has reported how the order ended", id, errThawed)
 		}
 	}
 }
@@ -214,6 +214,9 @@ func (s *orderStream) awaitFrozen(ctx context.Context, w *waiting) (o order, err
 	return o, err
 }
 
+// errOrderMayExist warns of an order that lockctl cannot end, because it lacks the order's number.
+var errOrderMayExist = errors.New("the order may exist, and then lasts until its timeout: see lockctl orders")
+
 // freezeAndLeave freezes, prints the order's number, and leaves everything frozen. If a step
 // fails, it thaws again: for example, if it cannot print the number, or cannot check
 // afterwards that the freeze still lasts.
@@ -242,7 +245,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 	s, err := p.openOrder(ctx, req, &waiting{})
 	if err != nil {
 		if errors.Is(err, errNoAnswer) && !errors.As(err, new(unsent)) {
-			fmt.Fprintln(p.errs, "lockctl: the order may exist, and then lasts until its timeout: see lockctl orders")
+			fmt.Fprintln(p.errs, "lockctl:", errOrderMayExist)
 		}
 		return err
 	}
@@ -298,14 +301,14 @@ func (p *program) thawFailed(ctx context.Context, s *orderStream, o order) error
 		select {
 		case first, ok := <-s.orders:
 			if !ok {
-				return errors.New("the order may exist, and then lasts until its timeout: see lockctl orders")
+				return errOrderMayExist
 			}
 			if first.over() {
 				return nil
 			}
 			o = first
 		case <-time.After(p.timeout):
-			return nil
+			return errOrderMayExist
 		}
 	}
 	if err := p.endOrder(ctx, o.ID); err != nil {
