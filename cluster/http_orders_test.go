@@ -180,7 +180,8 @@ func (s *orderFarm) order(ctx context.Context, name, body string) func() (api.Or
 				return o, err
 			}
 			if len(b) > 1 {
-				return o, json.Unmarshal(b, &o)
+				err := json.Unmarshal(b, &o)
+				return o, err
 			}
 		}
 	}

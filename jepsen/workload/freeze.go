@@ -290,7 +290,8 @@ func (s *Site) thaw(ctx context.Context, id uint64) ([]freezeRecord, error) {
 	var all struct {
 		Orders []freezeRecord `json:"orders"`
 	}
-	return all.Orders, json.NewDecoder(resp.Body).Decode(&all)
+	err = json.NewDecoder(resp.Body).Decode(&all)
+	return all.Orders, err
 }
 
 // guardName is the name of the processes that guard freezes.

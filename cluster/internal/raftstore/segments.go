@@ -223,7 +223,8 @@ func (m *segmentMeta) Load(string) (s types.PersistentState, err error) {
 	if crc32.Checksum(f.State, castagnoli) != f.Sum {
 		return s, Damaged(m.path, errors.New("its checksum is wrong"))
 	}
-	return s, json.Unmarshal(f.State, &s)
+	err = json.Unmarshal(f.State, &s)
+	return s, err
 }
 
 // CommitState implements types.MetaStore.
