@@ -13,8 +13,9 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// transferQuery asks the leader to hand over. If To is empty, From is the server that led when
-// the operator asked, and the transfer is complete as soon as another server leads.
+// transferQuery asks the leader to hand over. From is set only if To is empty. It names the
+// server that led when the operator asked. The transfer is then complete as soon as any other
+// server leads.
 type transferQuery struct {
 	To   string `json:"to,omitempty"`
 	From string `json:"from,omitempty"`

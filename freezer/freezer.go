@@ -118,8 +118,8 @@ type Order struct {
 	Lease time.Duration `json:"lease,omitempty"`
 	// Patience is how long a process that was told to stop may stay in uninterruptible sleep
 	// before it counts as unstoppable. For processes in other states, the time limit is the
-	// field Within. Patience is also the time limit to freeze a whole cgroup, but that limit is
-	// at least a second. 0 means DefaultPatience.
+	// field Within. The time limit to freeze a whole cgroup is Patience or one second,
+	// whichever is longer. 0 means DefaultPatience.
 	Patience time.Duration `json:"patience,omitempty"`
 	// Within limits the time to stop processes by signals. Cgroups are limited by Patience, and
 	// file systems take as long as the disk needs. 0 means DefaultWithin.

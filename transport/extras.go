@@ -27,8 +27,9 @@ type Extras struct {
 
 	Record bool // the cluster remembers the hold as a run
 
-	// Once, if not 0, makes the cluster skip the LOCK when there is a recent run with Once. A run
-	// is recent if it began within this time before the request, or if it begins after the request.
+	// If Once is not 0, the cluster skips the LOCK when there is a recent run whose request also
+	// set Once. A run is recent if it began within this time before the request, or if it begins
+	// after the request.
 	Once  time.Duration
 	Retry bool          // with Once: only a run that has succeeded counts
 	Age   time.Duration // with Once: how long ago the client began to ask

@@ -153,8 +153,8 @@ func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 }
 
 // useAdminSocket chooses where to send an order. With --admin, the order goes to that socket.
-// Without --admin, it goes to the default admin socket, except in three cases. The order goes to
-// the HTTP port:
+// Without --admin, it goes to the default admin socket. In three cases it goes to the HTTP port
+// instead:
 //   - if the user has given --addr
 //   - if the user has chosen a role with a token or with --key-file
 //   - if the default socket is missing, and the environment names a key or a certificate

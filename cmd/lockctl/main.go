@@ -164,7 +164,7 @@ signal n ended the command. Otherwise:
    1  refused, or nothing to do; if you gave a command, it was not run
   64  wrong option or argument
   69  no answer: the node cannot be reached, or the cluster has no leader
-  74  the output cannot be written; if it was the number of a freeze, the nodes thaw again
+  74  the output cannot be written; if lockctl cannot print an order's number, the nodes thaw
   76  a freeze ended too early: while its command still ran (lockctl then ended the command),
       or before thaw or fsthaw
  126  the command cannot be executed

@@ -71,7 +71,8 @@ func isOurDir(info os.FileInfo) bool {
 	return info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
-// makeOurs creates a directory that only this user can enter.
+// makeOurs creates a directory that only this user can enter. An existing directory keeps its
+// mode, and must belong to this user.
 func makeOurs(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -54,8 +54,8 @@ type runner struct {
 	// The comment of each field begins with the states in which the field is used.
 	state      state
 	why        syscall.Signal     // asking, saving: the signal that the checkpoint is for
-	askTimeout <-chan time.Time   // asking: fires if the command has not asked in time
-	askedPID   int                // asking: pid of the command's process that was told to ask
+	askTimeout <-chan time.Time   // asking: fires if the command has not requested its checkpoint in time
+	askedPID   int                // asking: the process of the command that was told to request a checkpoint
 	cancel     context.CancelFunc // saving: gives the checkpoint up
 	attempts   chan attempt       // saving: the result of the checkpoint
 
@@ -106,8 +106,8 @@ func (r *runner) run() (code int, err error) {
 		}
 	}
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
-	// for real-time signals with a short delay. The handlers for the three checkpoint signals must
-	// be in place at once, so the loop below installs them.
+	// for real-time signals with a short delay. The three checkpoint signals are real-time signals,
+	// but they need their handlers immediately. So the loop below installs these handlers.
 	r.signals = job.NotifyBut(batch.Save, batch.SaveAndEnd, batch.Drain)
 	for _, s := range []os.Signal{batch.Save, batch.SaveAndEnd, batch.Drain} {
 		if !signal.Ignored(s) {

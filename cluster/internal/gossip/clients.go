@@ -6,8 +6,8 @@ import (
 )
 
 // ClientAddr returns the address of a client port, for Member.Client. In advertise, pass a name or
-// an address of this host. It may include the port for other nodes, which is ignored. If advertise
-// is empty, the result is always the address of the listener.
+// an address of this host. If advertise includes a port, that port is meant for other nodes, and
+// ClientAddr ignores it. If advertise is empty, the result is always the address of the listener.
 //
 // Clients on other hosts cannot connect to a port that listens on a loopback address. For such a
 // port the result is empty, unless advertise is empty, localhost or a loopback address.

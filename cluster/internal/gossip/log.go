@@ -47,7 +47,8 @@ func (l *memberlistLog) Write(line []byte) (int, error) {
 }
 
 // isRoutine reports whether a line belongs at debug level. The first line about each unresolved
-// name keeps its level: if another join address answers, no other line reports that name.
+// name keeps its level, because it may be the only report of that name. This is the case when
+// another join address answers.
 func (l *memberlistLog) isRoutine(line []byte) bool {
 	if m := unresolved.FindSubmatch(line); m != nil {
 		_, reported := l.unresolved.LoadOrStore(string(m[1]), true)

@@ -29,7 +29,7 @@ type duty struct {
 	cancel      context.CancelFunc
 	allReady    chan struct{} // closed when all nodes are ready
 	mustUndo    chan struct{} // closed when this node has to thaw, or to give up what it has prepared
-	prepareTold chan struct{} // closed when the table knows that the order is prepared here, or will never be
+	prepareTold chan struct{} // closed when the table has this node's first report on the order, or when this node stops
 	freezeDone  chan struct{} // closed when the order is frozen here, or will never be
 
 	// Guarded by orders.mu.
@@ -60,11 +60,11 @@ func newDuty(s *Duties, o *fsm.Order, inc fsm.Incarnation) *duty {
 // node hangs.
 const leasePerGrace = 2
 
-// renew tells the guards that the leader has answered. The parameter asked is the time when
-// the question was sent. If the question is older than the grace, the answer says nothing
-// about the present. This happens when the process was stopped meanwhile.
-func (s *Duties) renew(asked time.Time) {
-	if time.Since(asked) > s.Grace {
+// renew tells the guards that the leader has answered a question from this node. If the node
+// sent that question more than Grace ago, the answer says nothing about the present. This happens
+// when the process was stopped meanwhile.
+func (s *Duties) renew(sent time.Time) {
+	if time.Since(sent) > s.Grace {
 		return
 	}
 	var tasks []Prepared
@@ -297,8 +297,8 @@ func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 }
 
 // awaitAllReady waits until all nodes are ready; false means that nothing is to be frozen. The
-// message that all are ready may be old, so the leader must also have answered at least once:
-// see Duties.answered.
+// news that all nodes are ready may be old. So awaitAllReady also waits until the leader has
+// answered a question from askLeader: see Duties.answered.
 func (d *duty) awaitAllReady(prepared Prepared) bool {
 	for _, ch := range [...]<-chan struct{}{d.allReady, d.orders.leaderAnswered()} {
 		select {

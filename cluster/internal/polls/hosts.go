@@ -18,8 +18,8 @@ const (
 	lookupLimit = 5 * time.Second
 	maxLookups  = 8
 
-	// maxRemotes bounds the hosts known by name. The leader does not ask about processes on
-	// further hosts.
+	// maxRemotes bounds the hosts known by name. When this limit is reached, the leader does not
+	// poll processes on any additional host.
 	maxRemotes = 4096
 
 	// nodeHostsKeep is how long the list of the nodes' hosts is used before it is read again.
@@ -138,7 +138,7 @@ func (p *Polls) lookup(ctx context.Context, h *remoteHost) {
 	defer end()
 	addrs, err := p.remote.Lookup(limited, h.name)
 	if err != nil && ctx.Err() == nil {
-		p.Log.Debug("cannot find the address of a host, so its pidstatd is not asked about processes", "host", h.name, "error", err)
+		p.Log.Debug("cannot find the address of a host to ask its pidstatd", "host", h.name, "error", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
