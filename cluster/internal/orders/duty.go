@@ -191,15 +191,11 @@ func (d *duty) thaw(prepared Prepared) {
 	select {
 	case <-prepared.Done():
 	default:
-		// All or a part may have thawed before the order ended, and the report has to say so.
-		// A failed try to thaw does not prove that everything was still frozen.
-		atOnce := d.undo(prepared)
-		switch prepared.Cause() {
-		case "", "asked":
-			own = false
-		case "failed":
-			own = atOnce // otherwise, it was the requested thaw that failed
-		}
+		// Some targets may have thawed before the order ended, and the report has to say so. A
+		// failed thaw counts as early too: the guard may have begun it before this request.
+		d.undo(prepared)
+		cause := prepared.Cause() // empty if this node stops before the thaw is complete
+		own = cause != "" && causeOf(cause) != fsm.ThawAsked
 	}
 	cause, reason := d.ended()
 	r := fsm.OrderReport{State: fsm.PartThawed, Cause: cause}
@@ -320,20 +316,20 @@ func (d *duty) awaitAllReady(prepared Prepared) bool {
 }
 
 // undo thaws, and retries a failed thaw for as long as the node runs. If the node stops first,
-// the guard has to thaw. undo reports whether the first try succeeded.
-func (d *duty) undo(prepared Prepared) (atOnce bool) {
+// the guard has to thaw.
+func (d *duty) undo(prepared Prepared) {
 	s := d.orders
-	for atOnce = true; ; atOnce = false {
+	for {
 		err := prepared.Thaw()
 		if err == nil {
-			return atOnce
+			return
 		}
 		s.Log.Error("cannot thaw; will retry", "order", d.order, "error", err)
 		select {
 		case <-prepared.Done():
-			return false
+			return
 		case <-s.Context.Done():
-			return false
+			return
 		case <-time.After(thawPause):
 		}
 	}

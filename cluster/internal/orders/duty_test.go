@@ -49,10 +49,10 @@ func TestNodeReportsWhyItThawed(t *testing.T) {
 			{fakeFreeze{cause: "quorum"}, fsm.ThawQuorum, "because"},
 			{fakeFreeze{cause: "guard"}, fsm.ThawGuard, "because"},
 			{fakeFreeze{cause: "failed"}, fsm.ThawGuard, "because"},
-			// Only the requested thaw was difficult.
+			// The requested thaw was only slow.
 			{fakeFreeze{cause: "asked", failures: 2}, fsm.ThawAsked, ""},
-			{fakeFreeze{cause: "failed", failures: 2}, fsm.ThawAsked, ""},
-			// A part had thawed before the request, and the rest thawed later.
+			// Some targets may have thawed before the request.
+			{fakeFreeze{cause: "failed", failures: 2}, fsm.ThawGuard, "because"},
 			{fakeFreeze{cause: "guard", failures: 2}, fsm.ThawGuard, "because"},
 			{fakeFreeze{cause: "deadline", failures: 2}, fsm.ThawDeadline, "because"},
 			{fakeFreeze{cause: "quorum", failures: 2}, fsm.ThawQuorum, "because"},
