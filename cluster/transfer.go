@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// transferQuery asks the leader to hand over. From is set only if To is empty. It names the
+// transferQuery asks the leader to hand over. From is set only if To is empty. From names the
 // server that led when the operator asked. The transfer is then complete as soon as any other
 // server leads.
 type transferQuery struct {

@@ -138,7 +138,7 @@ func (p *Polls) lookup(ctx context.Context, h *remoteHost) {
 	defer end()
 	addrs, err := p.remote.Lookup(limited, h.name)
 	if err != nil && ctx.Err() == nil {
-		p.Log.Debug("cannot find the address of a host to ask its pidstatd", "host", h.name, "error", err)
+		p.Log.Debug("cannot look up the address of a pidstatd's host", "host", h.name, "error", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,7 +2,7 @@
 // it is for, and any other server closes it.
 //
 // The package also works around faults of hashicorp/raft: see Transport.SetHeartbeatHandler,
-// BeginTerm and Serve.
+// BeginTerm, and the types installed and pipeline.
 package raftnet
 
 import (
