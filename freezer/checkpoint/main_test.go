@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testns"
 )
 
 // If this variable is set, the test program runs the role that it names. The tests checkpoint
@@ -48,7 +50,16 @@ func TestMain(m *testing.M) {
 		roles[role](os.Args[1:])
 		os.Exit(0)
 	}
-	if os.Getenv(outsideVariable) != "" {
+	// A restart needs the job's old pids. Other programs must not take them while they are free.
+	testns.Enter()
+	inNamespace := os.Getppid() == 1
+	if inNamespace {
+		// Our session must have its leader in the namespace: see outsideVariable. If the call
+		// fails, this process leads a group or a session already. Ctrl-C does not reach the new
+		// session; use Ctrl-\.
+		_, _ = unix.Setsid()
+	}
+	if inNamespace || os.Getenv(outsideVariable) != "" {
 		if err := closeInheritedFiles(); err != nil {
 			fmt.Println(err)
 			os.Exit(1)
@@ -65,7 +76,7 @@ func TestMain(m *testing.M) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
-	os.Exit(m.Run())
+	testns.Exit(m.Run())
 }
 
 var found = sync.OnceValues(func() (*CRIU, error) { return Find(context.Background()) })

@@ -22,7 +22,8 @@ var patience = 2 * time.Minute
 
 // Enter starts the test program again in a new pid namespace, if it runs as root on Linux. Call
 // it from TestMain if the tests wait for searches of the whole process table. On a busy machine
-// with 10,000 processes, each search takes seconds, and the tests would run out of time.
+// with 10,000 processes, each search takes seconds, and the tests would run out of time. Also call
+// it if the tests need a free pid to stay free.
 //
 // In many containers, root may not create a namespace. Then Enter prints a line and returns.
 func Enter() {
