@@ -227,7 +227,10 @@ func TestEarlyThawIsAnError(t *testing.T) {
 		{order{OrderInfo: api.OrderInfo{Reason: "thawed", Nodes: []api.OrderNode{{Cause: "asked"}, {Cause: "asked"}}}}, ""},
 		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "deadline", Nodes: []api.OrderNode{{Cause: "asked"}}}}, "thawed too early: order 7: deadline"},
 		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "node gone", ReasonText: "n2 has gone"}}, "thawed too early: order 7: n2 has gone"},
-		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Cause: "asked"}, {Node: "n2", Cause: "guard"}}}}, "thawed too early: order 7: n2 had thawed by itself: guard"},
+		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Cause: "asked"}, {Node: "n2", Cause: "quorum"}}}}, "thawed too early: order 7: n2 had thawed by itself: quorum"},
+		// Nobody knows when these nodes thawed, so lockctl must not claim to know.
+		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Node: "n2", Cause: "guard"}}}}, "order 7 may have thawed too early: the guard on n2 was lost or has failed"},
+		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Node: "n2", Cause: "gone"}}}}, "order 7 may have thawed too early: n2 was restarted or disconnected before it reported its thaw"},
 		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Node: "n2"}}}}, "n2 had thawed by itself: no reason was given"},
 	} {
 		got := ""
@@ -260,7 +263,7 @@ func TestThawOfAnEndedOrderIsAnError(t *testing.T) {
 		{closed("quorum", "", asked), "", true, "order 5 had already ended: quorum"},
 		{closed("thawed", "", asked), "freezing", true, "order 5 was not frozen yet"},
 		{closed("thawed", "", asked), "", false, "order 5 was not frozen yet"},
-		{closed("thawed", "", []api.OrderNode{{Node: "n1", Cause: "guard"}}), api.OrderFrozen, true, "order 5: n1 had thawed by itself: guard"},
+		{closed("thawed", "", []api.OrderNode{{Node: "n1", Cause: "guard"}}), api.OrderFrozen, true, "order 5 may have thawed too early: the guard on n1 was lost or has failed"},
 		{order{OrderInfo: api.OrderInfo{ID: 5, State: api.OrderThawing, Reason: "thawed", Nodes: asked}}, api.OrderFrozen, true, "order 5 may have thawed too early: some nodes have not reported yet whether they stayed frozen until this request"},
 	} {
 		err := c.o.frozenUntilRequest(c.before, c.byID)

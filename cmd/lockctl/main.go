@@ -166,7 +166,7 @@ signal n ended the command. Otherwise:
   69  no answer: the node cannot be reached, or the cluster has no leader
   74  the output cannot be written; if lockctl cannot print an order's number, the nodes thaw
   76  a freeze ended too early: while its command still ran (lockctl then ended the command),
-      or before thaw or fsthaw
+      or before thaw or fsthaw. Also if lockctl cannot tell, for example after a failed thaw
  126  the command cannot be executed
  127  there is no such command
  128+n  signal n ended lockctl while it waited for an answer`,

@@ -19,11 +19,12 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 )
 
-// Each node reports a cause for its thaw. The cause is causeAsked if the node thawed because the
-// order had ended. The order as a whole has a reason for its end. The reason is reasonThawed if a
-// user has asked for the thaw.
+// Each node has a cause for its thaw, which [api.OrderNode] explains. The order as a whole has a
+// reason for its end. The reason is reasonThawed if a user has asked for the thaw.
 const (
 	causeAsked   = "asked"
+	causeGuard   = "guard"
+	causeGone    = "gone"
 	reasonThawed = "thawed"
 )
 
@@ -101,7 +102,13 @@ func (o *order) frozenUntilThaw() error {
 		return fmt.Errorf("%w: order %d: %s", errThawed, o.ID, o.why())
 	}
 	for _, n := range o.Nodes {
-		if n.Cause != causeAsked {
+		switch n.Cause {
+		case causeAsked:
+		case causeGuard:
+			return fmt.Errorf("order %d may have %w: the guard on %s was lost or has failed", o.ID, errThawed, plain(n.Node))
+		case causeGone:
+			return fmt.Errorf("order %d may have %w: %s was restarted or disconnected before it reported its thaw", o.ID, errThawed, plain(n.Node))
+		default:
 			return fmt.Errorf("%w: order %d: %s had thawed by itself: %s", errThawed, o.ID, plain(n.Node), plain(cmp.Or(n.Cause, "no reason was given")))
 		}
 	}
