@@ -51,8 +51,7 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	// A restart needs the job's old pids. Other programs must not take them while they are free.
-	testns.Enter()
-	inNamespace := os.Getppid() == 1
+	inNamespace := testns.Enter()
 	if inNamespace {
 		// Our session must have its leader in the namespace: see outsideVariable. If the call
 		// fails, this process leads a group or a session already. Ctrl-C does not reach the new

@@ -25,10 +25,15 @@ var patience = 2 * time.Minute
 // with 10,000 processes, each search takes seconds, and the tests would run out of time. Also call
 // it if the tests need a free pid to stay free.
 //
-// In many containers, root may not create a namespace. Then Enter prints a line and returns.
-func Enter() {
-	if os.Geteuid() != 0 || runtime.GOOS != "linux" || os.Getenv(insideVariable) != "" {
-		return
+// Enter returns true only in the program that it has started again, and not in that program's
+// children. In many containers, root may not create a namespace. Then Enter prints a line and
+// returns false.
+func Enter() bool {
+	if os.Getenv(insideVariable) != "" {
+		return os.Getppid() == 1
+	}
+	if os.Geteuid() != 0 || runtime.GOOS != "linux" {
+		return false
 	}
 	// --kill-child implies --fork (unshare(1)). The shell is the init of the namespace, and
 	// reaps orphans. The final exit keeps the shell from replacing itself with the tests.
@@ -41,6 +46,7 @@ func Enter() {
 		err = syscall.Exec(trial.Path, append(argv, os.Args...), append(os.Environ(), insideVariable+"=1"))
 	}
 	fmt.Fprintln(os.Stderr, "the tests run without a pid namespace:", err)
+	return false
 }
 
 // Exit ends a test program that called Enter. If the tests passed in a namespace, it waits until

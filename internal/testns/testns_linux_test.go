@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 	if script == leak {
 		patience = 0
 	}
-	Enter()
-	fmt.Printf("parent %d\n", os.Getppid())
+	entered := Enter()
+	fmt.Printf("entered %v, parent %d\n", entered, os.Getppid())
 	test := exec.Command("/bin/sh", "-c", script)
 	test.Stdout = os.Stdout
 	_ = test.Run()
@@ -46,12 +46,13 @@ func TestResultIsThatOfARunWithoutNamespace(t *testing.T) {
 		status             int
 		output             string
 	}{
-		{"pass", path, "exit 0", 0, "parent 1\n"},
+		{"pass", path, "exit 0", 0, "entered true, parent 1\n"},
 		{"failure", path, "exit 3", 3, "parent 1\n"},
 		{"leaked process", path, leak, 1, "keep their output open"},
 		{"process that ends late", path, "(sleep 0.2; echo late) &", 0, "late\n"},
 		{"unshare is missing", t.TempDir(), "exit 0", 0, "without a pid namespace"},
-		{"unshare is refused", refusing, "exit 3", 3, "without a pid namespace"},
+		{"unshare is refused", refusing, "exit 3", 3, "without a pid namespace: exit status 1\nentered false"},
+		{"child of the tests", path, scriptVariable + "='exit 3' " + os.Args[0], 3, "entered false"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cmd := exec.Command(os.Args[0])
