@@ -34,14 +34,22 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the job to run", func() bool {
-				pids, err := Processes(cmd.Process.Pid)
-				return err == nil && len(pids) > 1
+			// A child of the shell has its final descriptors only when it has executed its program.
+			program, last := "sleep", 0
+			if want != "" {
+				program = "cat"
+			}
+			await(t, "the job to execute "+program, func() bool {
+				for _, pid := range tree(cmd.Process.Pid) {
+					if nameOf(pid) == program {
+						last = pid
+					}
+				}
+				return last != 0
 			})
 			target := Tree(cmd.Process.Pid)
 			if want != "" && !outside {
-				pids, _ := Processes(cmd.Process.Pid)
-				target = Single(pids[len(pids)-1]) // one process of the pipeline
+				target = Single(last) // one process of the pipeline
 			}
 			_, err := Checkpoint(t.Context(), Order{Target: target, File: cmd.Dir + "/ckpt", Signal: syscall.SIGKILL, CRIU: c})
 			refused := errors.Is(err, syscall.EOPNOTSUPP) && strings.Contains(err.Error(), "is a pipe ")
