@@ -253,6 +253,11 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if r.Manifest, err = describe(private.images(), before); err != nil {
 		return nil, err
 	}
+	if o.keepsFrozen() { // the job ran between the first check and the freeze
+		if outer, seen.pipes, err = frozenOuterPipes(r.Manifest, o.Reconnect); err != nil {
+			return nil, err
+		}
+	}
 	r.Manifest.Target, r.Manifest.TCP, r.Manifest.Locks, r.Manifest.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
 	r.Manifest.Asker, r.Manifest.Suspended, r.Manifest.Streams = o.Asker, o.Suspended, outer
 	if o.File != "" {

@@ -181,6 +181,22 @@ func outerPipes(all table, members []process, reconnect bool) (replaced []Stream
 	return replaced, slices.Compact(broken), nil
 }
 
+// frozenOuterPipes calls outerPipes for the processes of a manifest. They must still be frozen,
+// so that their descriptors are those in the images.
+func frozenOuterPipes(m *Manifest, reconnect bool) (replaced []Stream, broken []int, err error) {
+	all, err := readTable()
+	if err != nil {
+		return nil, nil, err
+	}
+	var members []process
+	for _, saved := range m.Processes {
+		if p, ok := all[saved.PID]; ok {
+			members = append(members, p)
+		}
+	}
+	return outerPipes(all, members, reconnect)
+}
+
 // ErrPipe says what to do with a job that has a pipe from or to another process.
 var ErrPipe = errors.New("use a file instead, as with >>LOG 2>&1")
 

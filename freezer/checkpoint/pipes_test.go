@@ -65,6 +65,29 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 	}
 }
 
+// A job runs until CRIU freezes it, and may connect to an outside process at the last moment.
+// Such a job must not be killed either.
+func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
+	t.Parallel()
+	late := *needCRIU(t)
+	j := startScript(t, `mkfifo begin opened never f; sleep 1000 <>f &
+		setsid sh -c 'echo $$; read x <begin; exec >f; echo >opened; read x <never' & wait`)
+	// In place of CRIU runs a script that first lets the job redirect its output.
+	script := fmt.Sprintf("#!/bin/sh\necho >'%s'; read x <'%s'; exec '%s' \"$@\"\n", j.path("begin"), j.path("opened"), late.Path)
+	late.Path = j.path("criu")
+	// If this process wrote the file, a parallel fork could keep it open for writing (ETXTBSY).
+	if out, err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod 700 "$0"`, late.Path, script).CombinedOutput(); err != nil {
+		t.Fatalf("%s, %v", out, err)
+	}
+	_, err := Checkpoint(t.Context(), Order{Target: Tree(j.number()), File: j.path("ckpt"), Signal: syscall.SIGKILL, CRIU: &late})
+	if !errors.Is(err, ErrPipe) || !strings.Contains(err.Error(), "the standard output of process") {
+		t.Errorf("got error %v, want a refusal because of the standard output", err)
+	}
+	if ended, saved := onlyEnded(j.number()), fileExists(j.path("ckpt")); ended || saved {
+		t.Errorf("the job has ended: %v, there is a file: %v; want neither", ended, saved)
+	}
+}
+
 // Above descriptor 2, a pipe is refused if it probably carries the job's data. The other pipes
 // to outside processes are only named. In each script, the command job is the whole job.
 func TestPipesAtOtherDescriptors(t *testing.T) {
