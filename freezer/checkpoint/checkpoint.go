@@ -254,7 +254,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return nil, err
 	}
 	if o.keepsFrozen() { // the job ran between the first check and the freeze
-		if outer, seen.pipes, err = frozenOuterPipes(r.Manifest, o.Reconnect); err != nil {
+		if outer, seen.pipes, err = recheckOuterPipes(r.Manifest, o.Reconnect, outer, broken); err != nil {
 			return nil, err
 		}
 	}

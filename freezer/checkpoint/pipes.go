@@ -181,9 +181,10 @@ func outerPipes(all table, members []process, reconnect bool) (replaced []Stream
 	return replaced, slices.Compact(broken), nil
 }
 
-// frozenOuterPipes calls outerPipes for the processes of a manifest. They must still be frozen,
-// so that their descriptors are those in the images.
-func frozenOuterPipes(m *Manifest, reconnect bool) (replaced []Stream, broken []int, err error) {
+// recheckOuterPipes calls outerPipes for the processes of a manifest. They must still be frozen,
+// so that their descriptors are those in the images. The results include those of the first
+// check, because an outside process may have ended since then, and its pipe is no longer found.
+func recheckOuterPipes(m *Manifest, reconnect bool, firstReplaced []Stream, firstBroken []int) (replaced []Stream, broken []int, err error) {
 	all, err := readTable()
 	if err != nil {
 		return nil, nil, err
@@ -194,7 +195,17 @@ func frozenOuterPipes(m *Manifest, reconnect bool) (replaced []Stream, broken []
 			members = append(members, p)
 		}
 	}
-	return outerPipes(all, members, reconnect)
+	if replaced, broken, err = outerPipes(all, members, reconnect); err != nil {
+		return nil, nil, err
+	}
+	for _, first := range firstReplaced {
+		if !slices.ContainsFunc(replaced, func(s Stream) bool { return s.Pipe == first.Pipe }) {
+			replaced = append(replaced, first)
+		}
+	}
+	broken = append(broken, firstBroken...)
+	slices.Sort(broken)
+	return replaced, slices.Compact(broken), nil
 }
 
 // ErrPipe says what to do with a job that has a pipe from or to another process.

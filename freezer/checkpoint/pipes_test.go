@@ -35,21 +35,21 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			// A child of the shell has its final descriptors only when it has executed its program.
-			program, last := "sleep", 0
+			program, found := "sleep", 0
 			if want != "" {
 				program = "cat"
 			}
 			await(t, "the job to execute "+program, func() bool {
 				for _, pid := range tree(cmd.Process.Pid) {
 					if nameOf(pid) == program {
-						last = pid
+						found = pid
 					}
 				}
-				return last != 0
+				return found != 0
 			})
 			target := Tree(cmd.Process.Pid)
 			if want != "" && !outside {
-				target = Single(last) // one process of the pipeline
+				target = Single(found) // one process of the pipeline
 			}
 			_, err := Checkpoint(t.Context(), Order{Target: target, File: cmd.Dir + "/ckpt", Signal: syscall.SIGKILL, CRIU: c})
 			refused := errors.Is(err, syscall.EOPNOTSUPP) && strings.Contains(err.Error(), "is a pipe ")
@@ -65,26 +65,64 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 	}
 }
 
-// A job runs until CRIU freezes it, and may connect to an outside process at the last moment.
-// Such a job must not be killed either.
-func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
-	t.Parallel()
-	late := *needCRIU(t)
-	j := startScript(t, `mkfifo begin opened never f; sleep 1000 <>f &
-		setsid sh -c 'echo $$; read x <begin; exec >f; echo >opened; read x <never' & wait`)
-	// In place of CRIU runs a script that first lets the job redirect its output.
-	script := fmt.Sprintf("#!/bin/sh\necho >'%s'; read x <'%s'; exec '%s' \"$@\"\n", j.path("begin"), j.path("opened"), late.Path)
-	late.Path = j.path("criu")
+// delayedCRIU returns a CRIU that first writes to the job's FIFO "begin", and then waits until
+// the FIFO "done" has been opened and closed. So a test can act between the two checks of pipes.
+func delayedCRIU(t *testing.T, j *job) *CRIU {
+	t.Helper()
+	c := *needCRIU(t)
+	script := fmt.Sprintf("#!/bin/sh\necho >'%s'; read x <'%s'; exec '%s' \"$@\"\n", j.path("begin"), j.path("done"), c.Path)
+	c.Path = j.path("criu")
 	// If this process wrote the file, a parallel fork could keep it open for writing (ETXTBSY).
-	if out, err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod 700 "$0"`, late.Path, script).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod 700 "$0"`, c.Path, script).CombinedOutput(); err != nil {
 		t.Fatalf("%s, %v", out, err)
 	}
-	_, err := Checkpoint(t.Context(), Order{Target: Tree(j.number()), File: j.path("ckpt"), Signal: syscall.SIGKILL, CRIU: &late})
-	if !errors.Is(err, ErrPipe) || !strings.Contains(err.Error(), "the standard output of process") {
-		t.Errorf("got error %v, want a refusal because of the standard output", err)
+	return &c
+}
+
+// A job runs until CRIU freezes it, and may connect to an outside process at the last moment.
+// Such a job must not get the signal either.
+func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	for _, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
+		t.Run(sig.String(), func(t *testing.T) {
+			t.Parallel()
+			// With "echo >done", CRIU could freeze the shell while its output is redirected.
+			j := startScript(t, `mkfifo begin done never f; sleep 1000 <>f &
+				setsid sh -c 'echo $$; read x <begin; exec >f 3>done; exec 3>&-; read x <never' & wait`)
+			_, err := Checkpoint(t.Context(), Order{Target: Tree(j.number()), File: j.path("ckpt"), Signal: sig, CRIU: delayedCRIU(t, j)})
+			if !errors.Is(err, ErrPipe) || !strings.Contains(err.Error(), "the standard output of process") {
+				t.Errorf("got error %v, want a refusal because of the standard output", err)
+			}
+			if ended, saved := onlyEnded(j.number()), fileExists(j.path("ckpt")); ended || saved {
+				t.Errorf("the job has ended: %v, there is a file: %v; want neither", ended, saved)
+			}
+		})
 	}
-	if ended, saved := onlyEnded(j.number()), fileExists(j.path("ckpt")); ended || saved {
-		t.Errorf("the job has ended: %v, there is a file: %v; want neither", ended, saved)
+}
+
+// A batch system may end the reader of a job's output while the job is being saved. The
+// restart still has to replace that stream, or the job would die of SIGPIPE.
+func TestStreamIsReplacedIfItsReaderEndsDuringTheSave(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	for name, action := range map[string]string{"reader stays": ":", "reader ends": "kill $reader; wait $reader"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			j := startScript(t, `mkfifo begin done f; sleep 1000 <f & reader=$!
+				setsid sh -c 'echo $$; exec sleep 1000 >f' &
+				read x <begin; `+action+`; : >done; wait`)
+			j.await(t, "the job and its reader to execute sleep", func() bool {
+				return len(slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return nameOf(pid) != "sleep" })) == 2
+			})
+			r, err := Checkpoint(t.Context(), Order{Target: Tree(j.number()), File: j.path("ckpt"), Signal: syscall.SIGKILL, Reconnect: true, CRIU: delayedCRIU(t, j)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := r.Manifest.Streams; len(got) != 1 || got[0].FD != 1 {
+				t.Errorf("got the streams %v, want only the standard output", got)
+			}
+		})
 	}
 }
 
