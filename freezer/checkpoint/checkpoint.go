@@ -219,11 +219,11 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	outer, broken, err := outerPipes(all, before, o.Reconnect)
+	pipes, err := checkPipes(all, before, o.Reconnect, nil)
 	if err != nil {
 		return nil, err
 	}
-	seen := risks{pipes: broken, tmpdirs: tmpdirs(before)}
+	seen := risks{tmpdirs: tmpdirs(before)}
 	if k, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen()); err != nil {
 		return nil, err
 	}
@@ -254,12 +254,13 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return nil, err
 	}
 	if o.keepsFrozen() { // the job ran between the first check and the freeze
-		if outer, seen.pipes, err = recheckOuterPipes(r.Manifest, o.Reconnect, outer, broken); err != nil {
+		if pipes, err = recheckPipes(r.Manifest, o.Reconnect, pipes); err != nil {
 			return nil, err
 		}
 	}
 	r.Manifest.Target, r.Manifest.TCP, r.Manifest.Locks, r.Manifest.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
-	r.Manifest.Asker, r.Manifest.Suspended, r.Manifest.Streams = o.Asker, o.Suspended, outer
+	r.Manifest.Asker, r.Manifest.Suspended = o.Asker, o.Suspended
+	r.Manifest.Streams, seen.pipes = atRestart(pipes)
 	if o.File != "" {
 		seen.local = localFiles(r.Manifest.Files, filepath.Dir(o.File), isLocal)
 	}

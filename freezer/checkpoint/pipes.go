@@ -70,10 +70,28 @@ type outerPipe struct {
 	both    bool  // the job has the opposite end too
 	peers   []int // the outside processes that have the opposite end
 	sharers []int // the outside processes that have the same end, except lockersh and its children
+	checked bool  // an earlier check has accepted this end
+}
+
+// isStandard reports whether the pipe is the job's standard input, output or error output.
+func (p *outerPipe) isStandard() bool { return p.fd < len(streams) }
+
+// carryOver keeps what an earlier check has found out about the same end.
+func (p *outerPipe) carryOver(earlier *outerPipe) {
+	p.checked = true
+	if len(p.peers) == 0 { // they have ended, but a restart breaks the pipe all the same
+		p.peers = earlier.peers
+	}
+	// While a shell runs "cmd >&2", its error output is at descriptor 1 too, and its standard
+	// output is at 10 or above. Neither pipe has become another stream.
+	if earlier.isStandard() && (!p.isStandard() || p.fd < earlier.fd) {
+		p.fd = earlier.fd
+	}
 }
 
 // findOuterPipes returns the members' pipes from or to other processes, ordered by descriptor.
-func findOuterPipes(all table, members []process) (found []*outerPipe) {
+// These include the pipes of an earlier check that the members still have open.
+func findOuterPipes(all table, members []process, earlier []*outerPipe) (found []*outerPipe) {
 	inside := make(map[int]bool, len(members))
 	used := make(map[pipeEnd]*outerPipe)
 	for _, p := range members {
@@ -98,6 +116,11 @@ func findOuterPipes(all table, members []process) (found []*outerPipe) {
 			if u := used[end.opposite()]; u != nil {
 				u.peers = append(u.peers, pid)
 			}
+		}
+	}
+	for _, e := range earlier {
+		if u := used[e.pipeEnd]; u != nil {
+			u.carryOver(e)
 		}
 	}
 	for _, u := range used {
@@ -149,7 +172,7 @@ func (p *outerPipe) isNamed() bool {
 // String describes the pipe in a message.
 func (p *outerPipe) String() string {
 	name, way := fmt.Sprintf("descriptor %d", p.fd), "from"
-	if p.fd < len(streams) {
+	if p.isStandard() {
 		name = streams[p.fd]
 	}
 	if p.write {
@@ -159,35 +182,34 @@ func (p *outerPipe) String() string {
 	return fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint", name, p.pid, way, nameOf(peer), peer)
 }
 
-// outerPipes checks the members' pipes from or to processes outside the checkpoint. It returns
-// the standard streams that a restart has to replace, and the other descriptors whose pipes a
-// restart breaks. If reconnect is false, any such standard stream is an error. If it is true,
-// such a stream is an error only if the job itself has both ends of the pipe open.
-func outerPipes(all table, members []process, reconnect bool) (replaced []Stream, broken []int, err error) {
-	for _, p := range findOuterPipes(all, members) {
-		switch standard := p.fd < len(streams); {
-		case !standard && p.carriesData(all):
-			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: use a file instead; if the job does not use the descriptor, start the job with %d<&-", p, p.fd)
-		case !standard:
-			broken = append(broken, p.fd)
+// checkPipes returns the members' pipes from or to processes outside the checkpoint, or an error
+// if one of them prevents the checkpoint. If reconnect is false, every such standard stream is
+// an error. If it is true, a stream is an error only if the job has both ends of the pipe open.
+// The argument earlier is the result of the previous check of this job, or nil.
+func checkPipes(all table, members []process, reconnect bool, earlier []*outerPipe) ([]*outerPipe, error) {
+	pipes := findOuterPipes(all, members, earlier)
+	for _, p := range pipes {
+		switch {
+		case !p.isStandard():
+			// Guess only once. The guess depends on outside processes, which may end during the save.
+			if !p.checked && p.carriesData(all) {
+				return nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: use a file instead; if the job does not use the descriptor, start the job with %d<&-", p, p.fd)
+			}
 		case !reconnect:
-			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: %w", p, ErrPipe)
+			return nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: %w", p, ErrPipe)
 		case p.both:
-			return nil, nil, fail(Env, syscall.EOPNOTSUPP, "%v, and the job uses both of its ends: use a file instead, as with >>LOG 2>&1", p)
-		default:
-			replaced = append(replaced, Stream{FD: p.fd, Pipe: uint32(p.ino)})
+			return nil, fail(Env, syscall.EOPNOTSUPP, "%v, and the job uses both of its ends: use a file instead, as with >>LOG 2>&1", p)
 		}
 	}
-	return replaced, slices.Compact(broken), nil
+	return pipes, nil
 }
 
-// recheckOuterPipes calls outerPipes for the processes of a manifest. They must still be frozen,
-// so that their descriptors are those in the images. The results include those of the first
-// check, because an outside process may have ended since then, and its pipe is no longer found.
-func recheckOuterPipes(m *Manifest, reconnect bool, firstReplaced []Stream, firstBroken []int) (replaced []Stream, broken []int, err error) {
+// recheckPipes calls checkPipes for the processes of a manifest. They must still be frozen, so
+// that their descriptors are those in the images.
+func recheckPipes(m *Manifest, reconnect bool, earlier []*outerPipe) ([]*outerPipe, error) {
 	all, err := readTable()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	var members []process
 	for _, saved := range m.Processes {
@@ -195,17 +217,20 @@ func recheckOuterPipes(m *Manifest, reconnect bool, firstReplaced []Stream, firs
 			members = append(members, p)
 		}
 	}
-	if replaced, broken, err = outerPipes(all, members, reconnect); err != nil {
-		return nil, nil, err
-	}
-	for _, first := range firstReplaced {
-		if !slices.ContainsFunc(replaced, func(s Stream) bool { return s.Pipe == first.Pipe }) {
-			replaced = append(replaced, first)
+	return checkPipes(all, members, reconnect, earlier)
+}
+
+// atRestart divides the result of checkPipes. A restart has to replace the standard streams,
+// and it breaks the pipes at the other descriptors.
+func atRestart(pipes []*outerPipe) (replaced []Stream, broken []int) {
+	for _, p := range pipes {
+		if p.isStandard() {
+			replaced = append(replaced, Stream{FD: p.fd, Pipe: uint32(p.ino)})
+		} else {
+			broken = append(broken, p.fd)
 		}
 	}
-	broken = append(broken, firstBroken...)
-	slices.Sort(broken)
-	return replaced, slices.Compact(broken), nil
+	return replaced, slices.Compact(broken)
 }
 
 // ErrPipe says what to do with a job that has a pipe from or to another process.

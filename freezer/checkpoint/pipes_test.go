@@ -101,26 +101,59 @@ func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
 	}
 }
 
-// A batch system may end the reader of a job's output while the job is being saved. The
-// restart still has to replace that stream, or the job would die of SIGPIPE.
-func TestStreamIsReplacedIfItsReaderEndsDuringTheSave(t *testing.T) {
+// The job and the outside processes still run after the first check of pipes. A shell may begin
+// a redirection, or a batch system may end a reader. The job must be saved all the same, and
+// each pipe must remain the stream that it was.
+func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
-	for name, action := range map[string]string{"reader stays": ":", "reader ends": "kill $reader; wait $reader"} {
-		t.Run(name, func(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		outside     string // a command of the job's parent
+		redirection string // in effect when the job is frozen
+		closedInput bool
+	}{
+		{name: "nothing changes"},
+		{name: "reader of the output ends", outside: "kill $reader; wait $reader"},
+		{name: "other writer of descriptor 3 ends", outside: "kill $writer; wait $writer"},
+		{name: "input is redirected", redirection: "</dev/null"},
+		{name: "output is redirected to a file", redirection: ">file"},
+		{name: "output is redirected to the error output", redirection: ">&2"},
+		{name: "input is closed", closedInput: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			j := startScript(t, `mkfifo begin done f; sleep 1000 <f & reader=$!
-				setsid sh -c 'echo $$; exec sleep 1000 >f' &
-				read x <begin; `+action+`; : >done; wait`)
-			j.await(t, "the job and its reader to execute sleep", func() bool {
-				return len(slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return nameOf(pid) != "sleep" })) == 2
+			body := `{ exec 4>done; exec 4>&-; exec 4<never; } ` + c.redirection
+			if c.closedInput {
+				body = "exec </dev/null; " + body
+			}
+			j := startScript(t, `mkfifo begin go done never 0.fifo 1.fifo 2.fifo 3.fifo
+				sleep 1000 >0.fifo & sleep 1000 <1.fifo & reader=$!
+				sleep 1000 <2.fifo & sleep 1000 <3.fifo & sleep 1000 >3.fifo & writer=$!
+				setsid sh -c 'echo $$; exec 3>3.fifo <0.fifo >1.fifo 2>2.fifo; exec 4<go; exec 4<&-; `+body+`' &
+				read x <begin; `+c.outside+`
+				: >go; wait`)
+			j.await(t, "all processes to open their FIFOs", func() bool {
+				sleepers := slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return nameOf(pid) != "sleep" })
+				stderr, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", j.number()))
+				return len(sleepers) == 5 && strings.HasSuffix(stderr, "2.fifo")
 			})
+			var want []Stream
+			for fd := range streams {
+				var st syscall.Stat_t
+				if err := syscall.Stat(j.path(fmt.Sprintf("%d.fifo", fd)), &st); err != nil {
+					t.Fatal(err)
+				}
+				if fd > 0 || !c.closedInput {
+					want = append(want, Stream{FD: fd, Pipe: uint32(st.Ino)})
+				}
+			}
 			r, err := Checkpoint(t.Context(), Order{Target: Tree(j.number()), File: j.path("ckpt"), Signal: syscall.SIGKILL, Reconnect: true, CRIU: delayedCRIU(t, j)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := r.Manifest.Streams; len(got) != 1 || got[0].FD != 1 {
-				t.Errorf("got the streams %v, want only the standard output", got)
+			if got, broken := r.Manifest.Streams, r.Manifest.risks.pipes; !slices.Equal(got, want) || !slices.Equal(broken, []int{3}) {
+				t.Errorf("got the streams %v and the broken descriptors %v; want %v and [3]", got, broken, want)
 			}
 		})
 	}
@@ -159,7 +192,9 @@ func TestPipesAtOtherDescriptors(t *testing.T) {
 				if e != nil {
 					t.Fatal(e)
 				}
-				_, broken, err = outerPipes(all, []process{all[j.number()]}, true)
+				var pipes []*outerPipe
+				pipes, err = checkPipes(all, []process{all[j.number()]}, true, nil)
+				_, broken = atRestart(pipes)
 				if c.refusal == "" {
 					return err == nil && slices.Equal(broken, c.broken)
 				}
