@@ -99,8 +99,8 @@ type retries struct {
 // queue.
 func (r *retries) retryFast() {
 	now := time.Now()
-	if now.After(r.fastUntil) {
-		r.pause = firstPause // otherwise the retries are fast already, and pause keeps growing
+	if now.After(r.fastUntil) { // reset the pause only when fast retries begin
+		r.pause = firstPause
 	}
 	r.fastUntil = now.Add(transport.PlaceKept)
 }

@@ -38,8 +38,8 @@ const (
 	commitTimeout = 10 * time.Millisecond
 )
 
-// openRaft starts this server's replica. If this server forms a new cluster by itself, openRaft
-// also creates the cluster.
+// openRaft starts this server's replica. It also creates a new cluster if that needs no gossip
+// (see bootstrapAlone).
 func (n *Node) openRaft() error {
 	stores := n.cfg.Stores
 	if stores == nil {
@@ -139,7 +139,8 @@ func (n *Node) raftConfig(notify chan bool) *raft.Config {
 }
 
 // bootstrapAlone writes the first configuration of a new cluster if this node forms one by
-// itself. For a cluster of several servers, bootstrapCluster does that.
+// itself, or if Config.Servers lists the voters. Servers that find each other by gossip use
+// bootstrapCluster.
 func (n *Node) bootstrapAlone(conf *raft.Config, stores *raftstore.Stores, log raft.LogStore) error {
 	exists, err := raft.HasExistingState(log, n.disk, stores.Snapshot)
 	if err != nil {

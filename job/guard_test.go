@@ -81,8 +81,8 @@ func guardedMain(id string, argv []string) int {
 	return 0
 }
 
-// memberMain prints its name and pid, and sleeps for a minute. With closeFiles, it closes all
-// inherited descriptors, so it cannot be found by the inherited file.
+// memberMain prints its name and pid, and sleeps for ten times testTimeout. With closeFiles, it
+// closes all inherited descriptors, so it cannot be found by the inherited file.
 func memberMain(name string, closeFiles bool) int {
 	shut := func(from, to int) {
 		for fd := from; closeFiles && fd < to; fd++ {
@@ -376,10 +376,10 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	}
 }
 
-// The guard has only a tenth of a lease to kill everything. It may take longer to read the
-// descriptors of other processes, so the guard avoids that where it can. In this test, the open
-// file is the only tie of the process withFile. So if that process is found, its descriptors
-// were read.
+// The guard has only a tenth of a lease to kill everything. Reading the descriptors of other
+// processes may take longer than that, so the guard skips this search where it can. In this test,
+// withFile can be recognized only by its open file. So if that process is found, its
+// descriptors were read.
 func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {

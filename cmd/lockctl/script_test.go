@@ -26,8 +26,8 @@ func TestMain(m *testing.M) {
 
 // TestScripts runs testdata/*.txtar. Each script gets a fakeFreezer as its node.
 //
-// Commands after [criu] need root and CRIU. Without them they are skipped, or the test fails if
-// LOCKERD_REQUIRE_CRIU is set.
+// Commands after [criu] need root and CRIU. If either is missing, these commands are skipped.
+// If LOCKERD_REQUIRE_CRIU is set, the test fails instead.
 func TestScripts(t *testing.T) {
 	criu, missing := checkpoint.Find(t.Context())
 	if os.Geteuid() != 0 {

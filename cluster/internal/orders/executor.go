@@ -26,7 +26,7 @@ type Recoverer interface {
 // Task describes one node's part of an order to the executor.
 type Task struct {
 	Order   uint64
-	Action  string        // freeze, fsfreeze, checkpoint or restart; a dry run ends with freezer.ActionDryRun
+	Action  string        // freeze, fsfreeze, checkpoint or restart; a dry run has the suffix freezer.ActionDryRun
 	Spec    []byte        // JSON that only the executor reads
 	Timeout time.Duration // counted from Freeze; negative means no timeout
 	Lease   time.Duration // how long a freeze lasts without a Renew, even if this process hangs or dies
@@ -49,10 +49,10 @@ type Prepared interface {
 	// and more than once.
 	Thaw() error
 
-	// Done is closed when everything is thawed, or when Freeze has failed. A freeze thaws
-	// after a call of Thaw, at its deadline, when its lease runs out, when its guard is lost,
-	// or when a user thaws it on this host. A checkpoint or a restart ends only with a call of
-	// Thaw.
+	// Done is closed when the task is over. A freeze is over when Freeze has failed, or when
+	// everything is thawed. It thaws after a call of Thaw, at its deadline, when its lease runs
+	// out, when its guard is lost, or when a user thaws it on this host. A checkpoint or a
+	// restart is over only after a call of Thaw, even if Freeze has failed.
 	Done() <-chan struct{}
 
 	// Err returns nil until Done is closed. After that, it may give more detail than Cause.
