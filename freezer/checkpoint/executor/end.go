@@ -2,7 +2,6 @@ package executor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -44,7 +43,15 @@ func (x *Executor) suspend(ctx context.Context, s *suspension) error {
 	x.work.Go(func() { answer <- s.locks.Suspend(x.ctx, s.hold.Fence, s.file, s.manifest.ID) })
 	select {
 	case err = <-answer:
+		if err == nil {
+			s.kept = true
+			return nil
+		}
+		if s.locks.Refused(err) {
+			return s.discardFile(err)
+		}
 	case <-ctx.Done():
+		err = context.Cause(ctx)
 		// The job runs on now. If the table suspends the lock later, the job has to be ended.
 		x.work.Go(func() {
 			if err := <-answer; err == nil {
@@ -52,16 +59,8 @@ func (x *Executor) suspend(ctx context.Context, s *suspension) error {
 				x.endJob(x.ctx, s)
 			}
 		})
-		return fmt.Errorf("the job runs on, and %s is complete; but the table has not answered, and if it suspends the lock later, the job will be ended: %w", s.file, context.Cause(ctx))
 	}
-	switch {
-	case err == nil:
-		s.kept = true
-		return nil
-	case s.locks.Refused(err):
-		return s.discardFile(err)
-	}
-	return fmt.Errorf("the job runs on: %w", err)
+	return fmt.Errorf("the job runs on, and %s is complete; but the table has not answered, and if it suspends the lock later, the job will be ended: %w", s.file, err)
 }
 
 // discardFile removes the file. The error that it returns says that the job runs on, and why
@@ -173,8 +172,12 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 	if m.ID != h.ContextID || !slices.ContainsFunc(m.Locks, func(l checkpoint.Lock) bool { return l.Fence == h.Job }) {
 		return fmt.Errorf("%s is a checkpoint of another job, or another checkpoint of this job", h.Context)
 	}
-	if boot, err := checkpoint.Boot(); err != nil || boot != m.Boot {
-		return errors.Join(fmt.Errorf("%s was written before the last start of this host", h.Context), err)
+	boot, err := checkpoint.Boot()
+	if err != nil {
+		return fmt.Errorf("check whether %s was written since the last start of this host: %w", h.Context, err)
+	}
+	if boot != m.Boot {
+		return fmt.Errorf("%s was written before the last start of this host", h.Context)
 	}
 	if err := killJob(ctx, m); err != nil {
 		return err

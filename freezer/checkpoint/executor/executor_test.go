@@ -325,8 +325,8 @@ func TestSuspendActsOnTheTablesAnswer(t *testing.T) {
 		t.Errorf("refused: got error %v, file exists %v; want an error, false", err, there())
 	}
 	locks.answers <- errors.New("no answer")
-	if err := suspend(t.Context()); err == nil || !there() {
-		t.Errorf("no answer: got error %v, file exists %v; want an error, true", err, there())
+	if err := suspend(t.Context()); err == nil || !strings.Contains(err.Error(), "the job will be ended") || !there() {
+		t.Errorf("no answer: got error %v, file exists %v; want a warning that the job may be ended, true", err, there())
 	}
 	locks.holds = []Hold{{Fence: 3, Locks: []string{"a"}, PID: job.Pid, Here: true}, {Fence: 4, Locks: []string{"b"}, PID: job.Pid, Here: true}}
 	if err := suspend(t.Context()); err == nil || !strings.Contains(err.Error(), "also holds b") || there() {
