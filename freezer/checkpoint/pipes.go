@@ -66,11 +66,11 @@ func pipeEnds(pid int) map[pipeEnd]int {
 // outerPipe is a pipe end of the job whose opposite end is open outside the checkpoint.
 type outerPipe struct {
 	pipeEnd
-	pid, fd int   // the job's lowest descriptor for this end
-	both    bool  // the job has the opposite end too
-	peers   []int // the outside processes that have the opposite end
-	sharers []int // the outside processes that have the same end, except lockersh and its children
-	checked bool  // an earlier check has accepted this end
+	pid, fd  int   // the job's lowest descriptor for this end
+	both     bool  // the job has the opposite end too
+	peers    []int // the outside processes that have the opposite end
+	sharers  []int // the outside processes that have the same end, except lockersh and its children
+	accepted bool  // an earlier check has accepted this end
 }
 
 // isStandard reports whether the pipe is the job's standard input, output or error output.
@@ -78,7 +78,7 @@ func (p *outerPipe) isStandard() bool { return p.fd < len(streams) }
 
 // carryOver keeps what an earlier check has found out about the same end.
 func (p *outerPipe) carryOver(earlier *outerPipe) {
-	p.checked = true
+	p.accepted = true
 	if len(p.peers) == 0 { // they have ended, but a restart breaks the pipe all the same
 		p.peers = earlier.peers
 	}
@@ -192,7 +192,7 @@ func checkPipes(all table, members []process, reconnect bool, earlier []*outerPi
 		switch {
 		case !p.isStandard():
 			// Guess only once. The guess depends on outside processes, which may end during the save.
-			if !p.checked && p.carriesData(all) {
+			if !p.accepted && p.carriesData(all) {
 				return nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: use a file instead; if the job does not use the descriptor, start the job with %d<&-", p, p.fd)
 			}
 		case !reconnect:
