@@ -46,7 +46,8 @@ type Order struct {
 	// Incremental asks for images of changed memory only. It is not implemented, and always
 	// returns an error.
 	Incremental bool
-	// Timeout is how long it may take to stop all processes; 0 is 10 s.
+	// Timeout is how long it may take to stop all processes, in one attempt. With 0, Checkpoint
+	// makes up to six attempts of DefaultTimeout each.
 	Timeout time.Duration
 	// Copied, if not nil, is called when CRIU has written the images. The file is not on the
 	// disk yet. If Signal is 0 or SIGCONT, the processes already run again.
@@ -81,7 +82,7 @@ type Report struct {
 	Warnings []string      // of CRIU
 }
 
-// DefaultTimeout is how long it may take to stop all processes.
+// DefaultTimeout is how long one attempt to stop all processes may take.
 const DefaultTimeout = 10 * time.Second
 
 func (o *Order) check() error {
@@ -145,15 +146,17 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 			return nil, err
 		}
 	}
-	private, err := newPrivateDir(in)
-	if err != nil {
-		return nil, o.explainFull(classed(err, "make a directory for the images"), in)
-	}
-	r, err := o.run(ctx, private)
-	if err != nil {
-		return nil, o.explainFull(classed(err, fmt.Sprintf("checkpoint %v", o.Target)), in)
-	}
-	return r, nil
+	return o.retry(ctx, func() (*Report, error) {
+		private, err := newPrivateDir(in)
+		if err != nil {
+			return nil, o.explainFull(classed(err, "make a directory for the images"), in)
+		}
+		r, err := o.run(ctx, private)
+		if err != nil {
+			return nil, o.explainFull(classed(err, fmt.Sprintf("checkpoint %v", o.Target)), in)
+		}
+		return r, nil
+	})
 }
 
 // explainFull turns an error about a full disk or quota into one that names the directory and

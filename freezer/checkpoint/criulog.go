@@ -94,7 +94,7 @@ var verdicts = []verdict{
 	{[]string{"Unseizable non-zombie"}, Temp, syscall.EBUSY, "one of its processes cannot be stopped: another program traces it, such as strace or a debugger, or it is just ending; end that program, or try again"},
 	{[]string{"Can't lookup mount="}, Env, syscall.EOPNOTSUPP, ""},
 	{[]string{"Unable to detach from", "No such process"}, Temp, syscall.EBUSY, "another program has begun to trace or checkpoint it"},
-	{[]string{"Timeout reached"}, Temp, syscall.ETIMEDOUT, "its processes did not stop in time"},
+	{[]string{"Timeout reached"}, Temp, syscall.ETIMEDOUT, "its processes did not stop in time: a process may be waiting for a slow disk or a frozen file system (state D in ps); try again later"},
 }
 
 // fileMessages explain CRIU's messages that contain a path. CRIU leaves out the first slash of

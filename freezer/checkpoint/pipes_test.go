@@ -69,8 +69,15 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 // the FIFO "done" has been opened and closed. So a test can act between the two checks of pipes.
 func delayedCRIU(t *testing.T, j *job) *CRIU {
 	t.Helper()
+	return wrappedCRIU(t, j, "echo >begin; read x <done")
+}
+
+// wrappedCRIU returns a CRIU that first runs shell commands in the job's directory. The commands
+// can change CRIU's arguments with "set".
+func wrappedCRIU(t *testing.T, j *job, commands string) *CRIU {
+	t.Helper()
 	c := *needCRIU(t)
-	script := fmt.Sprintf("#!/bin/sh\necho >'%s'; read x <'%s'; exec '%s' \"$@\"\n", j.path("begin"), j.path("done"), c.Path)
+	script := fmt.Sprintf("#!/bin/sh\ncd '%s' || exit\n%s\ncd / && exec '%s' \"$@\"\n", j.dir, commands, c.Path)
 	c.Path = j.path("criu")
 	// If this process wrote the file, a parallel fork could keep it open for writing (ETXTBSY).
 	if out, err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod 700 "$0"`, c.Path, script).CombinedOutput(); err != nil {

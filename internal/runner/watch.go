@@ -57,8 +57,8 @@ const (
 const firstCheckpoint = 10 * time.Second
 
 // restoreTime is how long a checkpoint waits while a cr_restart in the command is still
-// restoring a job. If a checkpoint fails for any other reason, the runner does not try it
-// again, because that would freeze the command again.
+// restoring a job. If checkpoint.Checkpoint returns any other error, the runner does not call
+// it again, because that would freeze the command again.
 const restoreTime = 10 * time.Second
 
 // watch makes checkpoints until the command has ended.

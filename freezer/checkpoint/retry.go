@@ -1,0 +1,47 @@
+package checkpoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+)
+
+// CRIU cannot stop a process that sleeps in the kernel, for example while it waits for a slow
+// disk. CRIU can also reach its timeout because it waits for that disk itself: the timeout is
+// an alarm(2), in collect_pstree of its seize.c. Both causes usually pass, so we try again.
+//
+// Several attempts are better than one long one. The sleeping process may need another process
+// of the job, which CRIU has already stopped. That process can run only between the attempts.
+const (
+	stopAttempts = 6
+	attemptPause = time.Second
+)
+
+// retry calls attempt, and calls it again if the processes did not stop in time. An order with
+// a Timeout gets only one attempt.
+func (o *Order) retry(ctx context.Context, attempt func() (*Report, error)) (*Report, error) {
+	first, _ := readProcess(o.Target.id) // a group or session need not have a leader
+	for n := 1; ; n++ {
+		r, err := attempt()
+		if !didNotStop(err) || o.Timeout != 0 || n == stopAttempts {
+			return r, err
+		}
+		select {
+		case <-time.After(attemptPause):
+		case <-ctx.Done():
+			return nil, classed(context.Cause(ctx), fmt.Sprintf("checkpoint %v", o.Target))
+		}
+		if now, _ := readProcess(o.Target.id); now.start != first.start { // the pid may belong to another process now
+			return nil, err
+		}
+	}
+}
+
+// didNotStop reports whether CRIU gave up waiting for the processes to stop. Other timeouts,
+// such as those of Order.Writer, have no log.
+func didNotStop(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Errno == syscall.ETIMEDOUT && e.Log != nil
+}
