@@ -34,10 +34,27 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 		return nil, err
 	}
 	defer c.close()
-	q := l.newRequest(transport.VerbAnchor)
-	q.Fence, q.Start, q.Boot = h.Fence, l.start, l.boot
-	if err := c.request(&q); err != nil {
+	if err := l.askAnchor(ctx, c, h.Fence); err != nil {
 		return nil, err
+	}
+	return c.file()
+}
+
+// CheckAnchor returns [ErrElsewhere] if the server could not anchor the hold with this fence.
+// The Locker need not have taken that hold (see [Locker.HeldFences]), and does not change it.
+func (l *Locker) CheckAnchor(ctx context.Context, fence uint64) error {
+	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
+		defer c.close()
+		return l.askAnchor(ctx, c, fence)
+	})
+}
+
+// askAnchor makes the connection an anchor of the hold with this fence.
+func (l *Locker) askAnchor(ctx context.Context, c *conn, fence uint64) error {
+	q := l.newRequest(transport.VerbAnchor)
+	q.Fence, q.Start, q.Boot = fence, l.start, l.boot
+	if err := c.request(&q); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, answerTime, errSilent)
 	defer cancel()
@@ -45,13 +62,13 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 		r, err := c.next(ctx, nil)
 		switch {
 		case err != nil:
-			return nil, err
-		case r.Kind == transport.ReplyAnchored && r.Fence == h.Fence:
-			return c.file()
+			return err
+		case r.Kind == transport.ReplyAnchored && r.Fence == fence:
+			return nil
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil && r.Status.Fault.Word == transport.WordElsewhere:
-			return nil, fmt.Errorf("%w: %v", ErrElsewhere, h.at)
+			return fmt.Errorf("%w: %v", ErrElsewhere, c.at)
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
-			return nil, fromFault(r.Status.Fault)
+			return fromFault(r.Status.Fault)
 		}
 	}
 }

@@ -41,6 +41,15 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
+	// A repeated request replaces the limit of the earlier hold. So the test for a node, below,
+	// would come too late: the hold would stay, without a limit and unwatched.
+	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
+		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
+		defer cancel()
+		if err := l.CheckAnchor(ctx, earlier[0]); err != nil {
+			return exitUnavailable, unwatched(s.process, err)
+		}
+	}
 	if code, err := s.awaitLock(l, signals, nil, earlier); err != nil {
 		return code, err
 	}
@@ -63,7 +72,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit:
 		// The lock then ends when the time of --hold has passed.
 	default:
-		return exitUnavailable, fmt.Errorf("the cluster would not notice the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", s.process, anchorErr)
+		return exitUnavailable, unwatched(s.process, anchorErr)
 	}
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.process)
@@ -72,6 +81,10 @@ func lockForProcess(s *settings) (code int, err error) {
 		return exitInternal, err
 	}
 	return 0, nil
+}
+
+func unwatched(pid int32, cause error) error {
+	return fmt.Errorf("the cluster would not notice the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
 }
 
 // earlierFences returns the fences of the holds that the process has already. If a signal
