@@ -140,13 +140,15 @@ func (n *Node) Status(ctx context.Context, digest bool) (Status, error) {
 	if digest {
 		path += "?digest=1"
 	}
-	return s, n.request(ctx, "GET", path, nil, &s)
+	err := n.request(ctx, "GET", path, nil, &s)
+	return s, err
 }
 
 // Table returns the newest lock table.
 func (n *Node) Table(ctx context.Context) (Table, error) {
 	var t Table
-	return t, n.request(ctx, "GET", "/v1/locks", nil, &t)
+	err := n.request(ctx, "GET", "/v1/locks", nil, &t)
+	return t, err
 }
 
 // Break breaks one hold. ErrRefused means that the hold had already ended.
