@@ -318,7 +318,8 @@ func (n *Node) Err() error {
 }
 
 // Close stops the node. It thaws this host, sends waiting clients to other nodes, hands over
-// leadership, and closes the files on disk. If ctx ends first, Close skips the rest.
+// leadership, and closes the files on disk. If ctx ends first, Close stops waiting, and may leave
+// the files and the Executor open.
 func (n *Node) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()

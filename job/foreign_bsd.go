@@ -33,8 +33,9 @@ func Watch(pid int, id string) (*Foreign, error) {
 func (f *Foreign) Ended() <-chan struct{} { return closedAfter(f.descendants.root.await) }
 
 // Over returns a channel that is closed when the process has ended, and the processes that it
-// started in its session have ended too. Linux 6.15 and later wait for those processes only if a
-// signal ended the watched process. Here, as on older Linux, Over always waits for them.
+// started in its session have ended too. Here, and on Linux before 6.15, Over always waits for
+// those processes. On later versions of Linux, it waits for them only if a signal ended the
+// watched process.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
 		f.descendants.root.await()

@@ -24,8 +24,9 @@ import (
 //
 //  1. We send a list of fields, each with a zero byte at its end. The first one is the mask of
 //     the signals to ignore, in hexadecimal. The next ones are the variables to set
-//     (NAME=VALUE) or to unset (NAME). An empty field ends the list. Without it, the child does
-//     not execute the command. A descriptor for the command comes with the first byte.
+//     (NAME=VALUE) or to unset (NAME). An empty field ends the list. If that field never
+//     arrives, the child does not execute the command. A descriptor that the command is to
+//     inherit is sent with the first byte.
 //  2. The child has dropped signals while it waited. Now it lets them have their normal effect
 //     again, and then sends one byte.
 //  3. We send this byte back, and the child executes the command.
@@ -73,8 +74,8 @@ func AtGate() {
 // status has no meaning.
 func waitAtGate(sock, parent int, path string, argv []string) int {
 	unix.CloseOnExec(sock)
-	// The kernel must kill the command when our parent dies. Each thread has its own setting for
-	// that (prctl(2)), and a setting made at the fork covers only the first thread. So make it
+	// The kernel must kill the command when the parent dies. The parent-death signal is set for
+	// each thread (prctl(2)), and setting it at the fork covers only the first thread. So set it
 	// here, on the thread that executes the command.
 	runtime.LockOSThread()
 	if err := dieWithParent(); err != nil {

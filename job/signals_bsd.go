@@ -16,9 +16,10 @@ const lastSignal = 31
 // process on other systems. Ctrl-T sends SIGINFO, and must not end the wait for a lock.
 func harmless(s syscall.Signal) bool { return s == syscall.SIGIO || s == syscall.SIGINFO }
 
-// inheritIgnored makes this program ignore SIGQUIT if it was started with SIGINT ignored. For a
-// background command, a shell ignores both (POSIX.1-2024, 2.12). The Go runtime keeps SIGHUP and
-// SIGINT ignored. Other ignored signals get their default action back.
+// inheritIgnored makes this program ignore SIGQUIT if it was started with SIGINT ignored. A shell
+// starts a background command with both signals ignored (POSIX.1-2024, 2.12). The Go runtime keeps
+// only SIGHUP and SIGINT ignored, and gives other signals their default action back. So an ignored
+// SIGINT is the only sign that SIGQUIT was ignored too.
 var inheritIgnored = sync.OnceFunc(func() {
 	if signal.Ignored(syscall.SIGINT) {
 		signal.Ignore(syscall.SIGQUIT)

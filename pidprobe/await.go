@@ -42,9 +42,10 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 		case again:
 			continue
 		case v == Unknown:
-			// No answer. Either the server is unreachable, or the process is alive and the
-			// server has made no subscription. The next question uses a new socket, which gets
-			// a new route. A subscription of the old socket is lost.
+			// No answer. Either the server is unreachable, or it has made no subscription and
+			// stays silent because the process is alive (the question has IfDead). The next
+			// question uses a new socket, which gets a new route. Closing the old socket loses
+			// its subscription, if it had one.
 			i.close()
 			try++
 		}
@@ -88,7 +89,7 @@ func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 		return Unknown, false
 	}
 	// A server that will send a notice puts the process's birth into its answer. If the process
-	// ends just now, the notice may arrive before that answer, so accept both orders. A notice
+	// ends at this moment, the notice (verdict Unknown) may arrive before that answer. A notice
 	// without such an answer is ignored: very old servers may answer each question with the text
 	// of a notice.
 	noticed := false

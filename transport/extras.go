@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Words in the answer to FEATURES. A server without a feature skips its settings and verbs.
+// Words in the answer to FEATURES. If a server lacks a feature, it ignores the settings and verbs
+// of that feature.
 const (
 	FeatureDeadlock = "deadlock" // the settings inside and deadlock
 	FeaturePriority = "priority"

@@ -115,8 +115,9 @@ type Request struct {
 // Append writes the request as a client sends it, with the settings first. With Proto 1, the
 // result is exactly what IPC::Locker 1.48 and later send. With Proto 2, Append writes every
 // setting that could differ from an earlier request on the connection, even if the value is the
-// default. The exception is a PID of 0: an earlier pid and hostname then stay in effect. If last
-// is true, the server closes the connection after its answer.
+// default. The exception is a PID of 0 without Autounlock, in a request other than ANCHOR: an
+// earlier pid and hostname then stay in effect. If last is true, the server closes the connection
+// after its answer.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
 func (q *Request) Append(dst []byte, last bool) []byte {

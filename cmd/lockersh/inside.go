@@ -18,7 +18,8 @@ import (
 // FENCE:REQUEST/PID/MODE/OWNER.
 const holdsVariable = "LOCKER_HOLDS"
 
-// outerHold is the hold of another lockersh, whose command has started this lockersh.
+// outerHold is the hold of an outer lockersh. That lockersh runs a command, and the command has
+// started this process.
 type outerHold struct {
 	transport.Outer
 	pid   int // of that command

@@ -27,8 +27,8 @@ func prepareLostHook(command string) (*lostHook, error) {
 	return &lostHook{command: command, standby: standby}, nil
 }
 
-// lostVariables describes a loss to the command of --on-lost-run. The parameter pid is that of the
-// command that has lost the lock.
+// lostVariables returns the environment variables that describe a loss to the hook of
+// --on-lost-run. The parameter pid identifies the main command, which has lost the lock.
 func lostVariables(l *client.Locker, cause string, pid int) []string {
 	return append(lockVariables(l.LockNames(), l.Fence()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }

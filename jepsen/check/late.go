@@ -8,11 +8,11 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// The first two constants say how late a hold may end when no fault is in the way. A hold limit
+// endsWithin and endsFarWithin say how late a hold may end when no fault delays it. A hold limit
 // or the death of a process takes effect within a fraction of a second; the rest of the time is
 // for a busy machine.
 //
-// On a host without a node, it takes longer until the death of a process is noticed. The
+// endsFarWithin applies to a host without a node, where a death is noticed later. The
 // leader polls such hosts once a second. It ignores answers about holds younger than five
 // seconds, and a new leader polls nobody for three seconds.
 const (
@@ -107,9 +107,9 @@ type deadline struct {
 	grace time.Duration
 	why   string
 
-	// For the lease of a stopped owner, this field is the time when that owner continued. The
-	// deadline does not count if the owner continued before the hold had to end. For all other
-	// deadlines, the field is Forever.
+	// For the lease of a stopped owner, until is when the owner got SIGCONT. If that was before
+	// the hold had to end, the check ignores this deadline. For all other deadlines, until is
+	// Forever.
 	until time.Duration
 }
 

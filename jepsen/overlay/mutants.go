@@ -239,7 +239,7 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 		Workload: "fifo", Nodes: 3,
 	},
 	{
-		Name: "no-withdrawal", About: "a client that gives up gets a confirmation, but its waiter stays in the queue",
+		Name: "no-withdrawal", About: "a client that gives up gets a confirmation, but about one in ten stays in the queue",
 		Check: "nothing is left behind",
 		Patches: []Patch{{
 			"fsm/release.go", "func (m *Machine) withdraw(c Withdraw) Result {\n",

@@ -49,7 +49,7 @@ func (c *Console) Sample(at time.Time, s api.Status) {
 		*m = minute{number: number}
 	}
 	m.waiters = max(m.waiters, uint64(now.Waits))
-	// Skip the sample if a restore has made the counters jump.
+	// Count no grants and no new waiters if a restore has made the counters jump.
 	if last != nil && last.Floor == now.Floor && last.Fence <= now.Fence && last.Ticket <= now.Ticket {
 		m.grants += now.Fence - last.Fence
 		m.queued += now.Ticket - last.Ticket

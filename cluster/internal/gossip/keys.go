@@ -21,7 +21,7 @@ type Key struct {
 	Secret []byte
 }
 
-// plaintext stands for no key, where the id of a key is expected.
+// plaintext is the key id that means: do not encrypt.
 const plaintext = ""
 
 const (

@@ -14,7 +14,7 @@ const (
 	// maxWaiting limits the bytes that wait to be written to one peer. If Send finds more bytes
 	// than that in the buffer, it closes the connection, and the peers have to connect again.
 	// The frame that Send is adding does not count, so a single frame may be larger than the
-	// limit. An agent gets a whole lock table in one frame.
+	// limit. Such frames occur because an agent gets a whole lock table in one frame.
 	maxWaiting = 64 << 20
 
 	// KeepBuffer is the largest buffer kept for the next write.
