@@ -41,7 +41,8 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 }
 
 // CheckAnchor returns [ErrElsewhere] if the server could not anchor the hold with this fence.
-// The Locker need not have taken that hold (see [Locker.HeldFences]), and does not change it.
+// To find out, it adds an anchor and removes it at once. The Locker need not have taken the hold:
+// see [Locker.HeldFences].
 func (l *Locker) CheckAnchor(ctx context.Context, fence uint64) error {
 	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()

@@ -42,11 +42,12 @@ func lockForProcess(s *settings) (code int, err error) {
 		return code, err
 	}
 	// A repeated request replaces the limit of the earlier hold. So the test for a node, below,
-	// would come too late: the hold would stay, without a limit and unwatched.
+	// would come too late: the hold would stay, without a limit and unwatched. Other errors of
+	// this early test do not matter: the request waits for a server, and reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
 		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 		defer cancel()
-		if err := l.CheckAnchor(ctx, earlier[0]); err != nil {
+		if err := l.CheckAnchor(ctx, earlier[0]); errors.Is(err, client.ErrElsewhere) {
 			return exitUnavailable, unwatched(s.process, err)
 		}
 	}
