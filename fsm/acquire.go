@@ -182,23 +182,12 @@ func (m *Machine) free(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
-	first := func(l *lock) bool {
-		return l.queue.head == nil || (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank().before(l.queue.head.claim.wait.rank())
-	}
-	for i, name := range a.Locks {
-		l := m.locks[name]
-		fits := (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.closed(name)
-		switch {
-		case fits && a.Choice == Any:
-			return one(a.Locks, i)
-		case !fits && a.Choice == All:
-			return nil
-		}
-	}
-	if a.Choice == Any {
-		return nil
-	}
-	return a.Locks
+	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank() // if the request were queued
+	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
+	return a.choose(func(i int) bool {
+		l := m.locks[a.Locks[i]]
+		return (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.closed(a.Locks[i])
+	})
 }
 
 // slotsConflict says why a Slots request is refused: the lock is in use with another number of

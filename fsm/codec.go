@@ -127,8 +127,8 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if r.err == nil && kind > kindReleaseExit && (kind < kindOrderOpen || kind > kindOrderEnd) {
-		r.err, r.b = fmt.Errorf("%w (command kind %d is not known here)", ErrNewer, kind), nil
+	if kind > kindReleaseExit && (kind < kindOrderOpen || kind > kindOrderEnd) {
+		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
 	p := Proposal{Ask: body.ask(), Floor: body.uvarint(), Command: body.command(kind)}

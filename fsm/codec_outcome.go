@@ -124,9 +124,8 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	r.version()
 	e := Event{Kind: EventKind(r.byte())}
 	switch {
-	case r.err != nil:
 	case e.Kind > EventSuspended:
-		r.err = fmt.Errorf("%w (event kind %d is not known here)", ErrNewer, e.Kind)
+		r.failNewer("event kind %d is not known here", e.Kind)
 	case e.Kind == 0:
 		r.fail("an event of kind 0")
 	}

@@ -52,8 +52,7 @@ func (r *reader) format() uint64 {
 	case v < 2:
 		r.fail("format %d is not valid here: only formats from 2 on are stored", v)
 	case v > LatestFormat:
-		r.err = fmt.Errorf("%w (the cluster uses format %d, and this release knows up to %d)", ErrNewer, v, LatestFormat)
-		r.b = nil
+		r.failNewer("the cluster uses format %d, and this release knows up to %d", v, LatestFormat)
 	}
 	return v
 }

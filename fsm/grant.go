@@ -88,20 +88,27 @@ func (m *Machine) tryGrant(c *claim) {
 // deadlock.
 func (m *Machine) ready(c *claim) []string {
 	r := &c.wait.Request
-	for i := range c.seats {
+	return r.choose(func(i int) bool {
 		s := &c.seats[i]
-		fits := s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.closed(s.lock.name)
-		switch {
-		case fits && r.Choice == Any:
-			return one(r.Locks, i)
-		case !fits && r.Choice == All:
+		return s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.closed(s.lock.name)
+	})
+}
+
+// choose returns the locks that the request gets, or nil: the first available lock with Choice Any,
+// and every lock with All. available(i) reports whether a.Locks[i] can be granted.
+func (a *Acquire) choose(available func(i int) bool) []string {
+	for i := range a.Locks {
+		switch ok := available(i); {
+		case ok && a.Choice == Any:
+			return one(a.Locks, i)
+		case !ok && a.Choice == All:
 			return nil
 		}
 	}
-	if r.Choice == Any {
+	if a.Choice == Any {
 		return nil
 	}
-	return r.Locks
+	return a.Locks
 }
 
 // one returns names[i:i+1] without keeping the others in memory.

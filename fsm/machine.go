@@ -130,7 +130,7 @@ func (m *Machine) propose(p Proposal) Result {
 		return *r
 	}
 	if len(s.answers) >= maxAnswers {
-		return Result{Code: Refused, Reason: "too many unconfirmed requests from one node"}
+		return refused("too many unconfirmed requests from one node")
 	}
 	r := m.run(p.Ask, p.Command)
 	s.remember(p.Ask.Seq, r)

@@ -1,9 +1,6 @@
 package fsm
 
-import (
-	"encoding/binary"
-	"fmt"
-)
+import "encoding/binary"
 
 // The least number of bytes that an encoded part and an encoded order take.
 const (
@@ -30,10 +27,10 @@ func (r *reader) blob(bound int, what string) []byte {
 	return append([]byte(nil), r.bytes(r.count(bound, 1, what))...)
 }
 
-func (r *reader) flags(all byte) byte {
+func (r *reader) flags(known byte) byte {
 	v := r.byte()
-	if v&^all != 0 && r.err == nil {
-		r.err, r.b = fmt.Errorf("%w (flags %#x are not known here)", ErrNewer, v&^all), nil
+	if unknown := v &^ known; unknown != 0 {
+		r.failNewer("flags %#x are not known here", unknown)
 	}
 	return v
 }

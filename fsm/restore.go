@@ -86,18 +86,14 @@ func (r *reader) sessions(m *Machine) {
 	for range r.count(maxSessions, leastSession, "nodes") {
 		n := Node{Incarnation: Incarnation(r.uvarint()), Name: r.text(MaxHost, "node name")}
 		copy(n.Nonce[:], r.bytes(len(n.Nonce)))
-		s := &session{node: n, floor: r.uvarint(), waits: make(map[Ticket]*claim)}
-		answers := r.count(maxAnswers, leastAnswer, "answers")
-		for range answers {
-			a := answer{seq: r.uvarint()}
-			v := r.result()
-			a.result = &v
-			s.answers = append(s.answers, a)
+		s := m.addSession(n)
+		s.floor = r.uvarint()
+		for range r.count(maxAnswers, leastAnswer, "answers") {
+			s.answers = append(s.answers, answer{seq: r.uvarint(), result: new(r.result())})
 		}
 		if r.err != nil {
 			return
 		}
-		m.sessions = append(m.sessions, s)
 	}
 }
 

@@ -80,9 +80,18 @@ type reader struct {
 	runs        bool // the snapshot's holds may be runs, and its waits have Extras
 }
 
+// fail stops the reader with [ErrCorrupt], unless it has failed already.
 func (r *reader) fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("%w: "+format, append([]any{ErrCorrupt}, args...)...)
+	}
+	r.b = nil
+}
+
+// failNewer stops the reader with [ErrNewer], unless it has failed already.
+func (r *reader) failNewer(format string, args ...any) {
+	if r.err == nil {
+		r.err = fmt.Errorf("%w (%s)", ErrNewer, fmt.Sprintf(format, args...))
 	}
 	r.b = nil
 }
@@ -105,8 +114,7 @@ func (r *reader) versionTo(last byte) byte {
 	switch {
 	case r.err != nil || v >= version && v <= last:
 	case v > last:
-		r.err = fmt.Errorf("%w (it has version %d, and this release reads up to version %d)", ErrNewer, v, last)
-		r.b = nil
+		r.failNewer("it has version %d, and this release reads up to version %d", v, last)
 	default:
 		r.fail("there is no version %d", v)
 	}
