@@ -91,7 +91,7 @@ func isShell(pid int) bool {
 // return.
 func CanPrint() error {
 	if out := (&Output{Writer: os.Stdout}); out.IsClosed() {
-		return fmt.Errorf("%w: it is closed", ErrOutput)
+		return fmt.Errorf("%w: %w", ErrOutput, errClosed)
 	}
 	return nil
 }

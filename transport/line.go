@@ -137,7 +137,7 @@ func (l *lines) makeRoom() error {
 	} else {
 		size := max(2*len(l.buf), smallBuffer)
 		if size > largeBuffer {
-			if !l.memory.reserve(size - l.charged) {
+			if !l.memory.Reserve(size - l.charged) {
 				return Faultf(WordTooMany, "the server has no memory left for long requests; try again later, or send a shorter request")
 			}
 			l.charged = size
@@ -154,7 +154,7 @@ func (l *lines) makeRoom() error {
 
 // release frees the buffer, and drops the input in it.
 func (l *lines) release() {
-	l.memory.reserve(-l.charged)
+	l.memory.Reserve(-l.charged)
 	l.buf, l.charged, l.start, l.scanned, l.end = nil, 0, 0, 0, 0
 }
 
@@ -170,19 +170,15 @@ func NewMemory(bytes int64) *Memory {
 	return m
 }
 
-// reserve reserves n bytes, and returns false if they are not available. If n is negative, it
+// Reserve reserves n bytes, and returns false if they are not available. If n is negative, it
 // gives -n bytes back. A nil Memory has no limit.
-func (m *Memory) reserve(n int) bool {
+func (m *Memory) Reserve(n int) bool {
 	if m == nil || m.left.Add(-int64(n)) >= 0 || n <= 0 {
 		return true
 	}
 	m.left.Add(int64(n))
 	return false
 }
-
-// Reserve reserves n bytes for input that is kept elsewhere, and returns false if they are not
-// available. If n is negative, it gives -n bytes back. A nil Memory has no limit.
-func (m *Memory) Reserve(n int) bool { return m.reserve(n) }
 
 // buffered returns the number of bytes that were read, and that the method next has not
 // returned yet.
@@ -208,7 +204,7 @@ func word(line []byte) (w, rest []byte) {
 
 // printable reports whether a name has no white space and no control characters. White space
 // would end the name in a line of the protocol. Control characters could change a terminal.
-func printable[S string | []byte](s S) bool {
+func printable(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {
 			return false
