@@ -212,4 +212,7 @@ func (m *Machine) expire() {
 	m.grantWaiters()
 }
 
-func refused(reason string) Result { return Result{Code: Refused, Reason: reason} }
+// refused cuts the reason to [MaxReason] bytes, because the decoders reject a longer one.
+func refused(reason string) Result {
+	return Result{Code: Refused, Reason: reason[:min(len(reason), MaxReason)]}
+}

@@ -71,3 +71,22 @@ func TestCheckFindsBadSuspendedHolds(t *testing.T) {
 		}
 	}
 }
+
+// A refused Resume quotes four names, and quoting makes invalid UTF-8 four times as long. The
+// refusal is a remembered answer, so it must fit into a snapshot.
+func TestSnapshotWithALongRefusalCanBeRestored(t *testing.T) {
+	name := strings.Repeat("\xff", 64)
+	m := New()
+	apply(m,
+		NodeJoin{Name: "n", Nonce: [16]byte{1}},
+		Acquire{Owner: "ann", Locks: []string{name}, Process: Process{Host: name, PID: 1}},
+		Suspend{Fence: 1, By: name, Context: name},
+	)
+	out := m.Apply(Entry{Proposals: []Proposal{{Ask: Ask{1, 1}, Command: Resume{Fence: 1, Owner: "bob"}}}})
+	if r := out.Results[0]; r.Code != Refused {
+		t.Fatalf("got %+v, want a refusal", r)
+	}
+	if _, err := Restore(encode(t, m)); err != nil {
+		t.Error(err)
+	}
+}
