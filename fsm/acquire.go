@@ -60,7 +60,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if owner, skip := m.ranFor(&a, asked); skip {
 		return Result{Code: Skipped, Owner: owner}
 	}
-	if locks := m.free(a); locks != nil {
+	if locks := m.grantable(a); locks != nil {
 		checks := m.checks(a, locks[0])
 		h := m.grant(ask, a, locks, nil, nil)
 		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
@@ -115,10 +115,10 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 	m.replaceWait(c, &updated)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
 	switch drained := m.drained(a.Process); {
-	case drained && !c.away: // the new request names another host
+	case drained && !c.aside: // the new request names another host
 		m.passOver(c)
 		m.grantWaiters()
-	case !drained && c.away:
+	case !drained && c.aside:
 		// The new request came through a connected node, so the waiter returns to its queues.
 		// If a lock is free by now, it is granted at once.
 		m.requeue(c)
@@ -175,10 +175,10 @@ func (m *Machine) Repeats(a Acquire) bool {
 	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }
 
-// free returns the locks that can be granted at once, or nil. A lock with a queue is not free,
+// grantable returns the locks that can be granted at once, or nil. A lock with a queue is not free,
 // even if its holders would admit the request: a new request overtakes only waiters that
 // are set aside, and those that its priority puts behind it.
-func (m *Machine) free(a Acquire) []string {
+func (m *Machine) grantable(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (m *Machine) free(a Acquire) []string {
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return a.choose(func(i int) bool {
 		l := m.locks[a.Locks[i]]
-		return (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.closed(a.Locks[i])
+		return (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.paused(a.Locks[i])
 	})
 }
 

@@ -15,7 +15,7 @@ func (m *Machine) nodesAway(c NodesAway) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
-	m.passOver(slices.DeleteFunc(claims, func(c *claim) bool { return c.away })...)
+	m.passOver(slices.DeleteFunc(claims, func(c *claim) bool { return c.aside })...)
 	for _, n := range lost {
 		m.nodeLost(n, OrderNodeAway)
 	}
@@ -64,7 +64,7 @@ func (c *claim) setAside() {
 		s.lock.queue.remove(s)
 		s.lock.aside.push(s)
 	}
-	c.away = true
+	c.aside = true
 }
 
 // requeue puts waiters that were set aside back into their queues. The caller must
@@ -78,7 +78,7 @@ func (m *Machine) requeue(claims ...*claim) {
 			s.lock.queue.insert(s, near[s.lock])
 			near[s.lock] = s
 		}
-		c.away = false
+		c.aside = false
 	}
 	for _, c := range claims {
 		m.events = append(m.events, m.waitEvent(EventBack, c.wait))

@@ -118,8 +118,8 @@ func (m *Machine) checkWait(c *claim, indexes bool) error {
 			return fmt.Errorf("I8: ticket %d is missing from its node", w.Ticket)
 		}
 	}
-	if want := m.belongsAside(w); c.away != want {
-		return fmt.Errorf("I12: ticket %d: set aside is %v, but should be %v", w.Ticket, c.away, want)
+	if want := m.belongsAside(w); c.aside != want {
+		return fmt.Errorf("I12: ticket %d: set aside is %v, but should be %v", w.Ticket, c.aside, want)
 	}
 	return m.checkClaim(c, indexes)
 }
@@ -173,7 +173,7 @@ func (m *Machine) checkLocks() error {
 			wanted += len(c.seats)
 			for i := range c.seats {
 				l := c.seats[i].lock
-				if l.oldest() != c {
+				if l.firstSeated() != c {
 					continue
 				}
 				locks++
@@ -193,9 +193,9 @@ func (m *Machine) checkLocks() error {
 	return nil
 }
 
-// oldest returns the first claim of a lock: a holder, or else a waiter in the queue, or else a
+// firstSeated returns the first claim of a lock: a holder, or else a waiter in the queue, or else a
 // waiter that is set aside.
-func (l *lock) oldest() *claim {
+func (l *lock) firstSeated() *claim {
 	for _, r := range l.rows() {
 		if r.head != nil {
 			return r.head.claim

@@ -16,7 +16,7 @@ type claim struct {
 	wait  *Wait
 	pos   int  // position in Machine.holds or Machine.waits
 	timer int  // position in Machine.deadlines, or noTimer
-	away  bool // a waiter that is passed over, since its node is disconnected or its host is drained
+	aside bool // a waiter that is passed over, since its node is disconnected or its host is drained
 
 	seats []seat  // one for each lock, in request order; never reallocated, since lists point into it
 	sole  [1]seat // memory for seats if there is only one lock

@@ -139,7 +139,7 @@ func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 		} else {
 			add(stepKey{claim: c})
 		}
-		if !c.away && s.seat.prev != nil {
+		if !c.aside && s.seat.prev != nil {
 			add(stepKey{kind: stepQueue, seat: s.seat.prev})
 		}
 	}

@@ -90,7 +90,7 @@ func (m *Machine) ready(c *claim) []string {
 	r := &c.wait.Request
 	return r.choose(func(i int) bool {
 		s := &c.seats[i]
-		return s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.closed(s.lock.name)
+		return s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.paused(s.lock.name)
 	})
 }
 
@@ -170,7 +170,7 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	e.Cause, e.By = cause, by
 	m.events = append(m.events, e)
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
-	m.lockEnded(c.hold.Fence)
+	m.holdEnded(c.hold.Fence)
 	m.record(c.hold, cause, exit)
 }
 

@@ -93,7 +93,7 @@ func (l *lock) row(c *claim) *row {
 	switch {
 	case c.wait == nil:
 		return &l.holders
-	case c.away:
+	case c.aside:
 		return &l.aside
 	}
 	return &l.queue

@@ -113,7 +113,7 @@ func (m *Machine) Apply(e Entry) Outcome {
 // returns the remembered result.
 func (m *Machine) propose(p Proposal) Result {
 	if p.Ask.Node == 0 {
-		return m.run(Ask{}, p.Command)
+		return m.execute(Ask{}, p.Command)
 	}
 	s := m.session(p.Ask.Node)
 	if s == nil {
@@ -132,12 +132,12 @@ func (m *Machine) propose(p Proposal) Result {
 	if len(s.answers) >= maxAnswers {
 		return refused("too many unconfirmed requests from one node")
 	}
-	r := m.run(p.Ask, p.Command)
+	r := m.execute(p.Ask, p.Command)
 	s.remember(p.Ask.Seq, r)
 	return r
 }
 
-func (m *Machine) run(ask Ask, c Command) Result {
+func (m *Machine) execute(ask Ask, c Command) Result {
 	if err := Validate(c); err != nil {
 		return refused(err.Error())
 	}

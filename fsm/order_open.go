@@ -63,7 +63,7 @@ func (m *Machine) orderOpen(ask Ask, c OrderOpen) Result {
 	if c.Fence != 0 && m.holds.byKey[uint64(c.Fence)] == nil {
 		return refused(fmt.Sprintf("the hold with fence %d is over", c.Fence))
 	}
-	parts, reason := m.assign(c)
+	parts, reason := m.partsFor(c)
 	if reason != "" {
 		return refused(reason)
 	}
@@ -87,10 +87,10 @@ func (m *Machine) orderOpen(ask Ask, c OrderOpen) Result {
 	return Result{Order: o.ID}
 }
 
-// assign finds the nodes of an order. Each name means its latest incarnation, which must be
-// connected. AllNodes means the latest incarnation of every name. If assign fails, reason says
+// partsFor finds the nodes of an order. Each name means its latest incarnation, which must be
+// connected. AllNodes means the latest incarnation of every name. If partsFor fails, reason says
 // why.
-func (m *Machine) assign(c OrderOpen) (parts []*OrderPart, reason string) {
+func (m *Machine) partsFor(c OrderOpen) (parts []*OrderPart, reason string) {
 	latest := make(map[string]*session, len(m.sessions))
 	for _, s := range m.sessions {
 		latest[s.node.Name] = s

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// change replaces an open order with a copy, and returns the copy. The caller may change the
+// editOrder replaces an open order with a copy, and returns the copy. The caller may change the
 // copy until an event or a snapshot has it.
-func (m *Machine) change(o *Order) *Order {
+func (m *Machine) editOrder(o *Order) *Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
 	m.orders.open[slices.Index(m.orders.open, o)] = &updated
@@ -26,7 +26,7 @@ func (m *Machine) orderReport(c OrderReport) Result {
 	if i < 0 || o.Parts[i].State.final() || c.State <= o.Parts[i].State {
 		return Result{}
 	}
-	o = m.change(o)
+	o = m.editOrder(o)
 	p := *o.Parts[i]
 	p.State, p.Cause = c.State, c.Cause
 	if c.Text != "" {
@@ -89,7 +89,7 @@ func (m *Machine) orderEnd(c OrderEnd) Result {
 	o := m.orders.find(c.Order)
 	switch {
 	case o != nil:
-		m.endOrder(m.change(o), c.Reason, c.By, "")
+		m.endOrder(m.editOrder(o), c.Reason, c.By, "")
 		m.grantWaiters()
 	case c.Order > m.orders.last:
 		return refused(fmt.Sprintf("there is no order %d", c.Order))
@@ -98,7 +98,7 @@ func (m *Machine) orderEnd(c OrderEnd) Result {
 }
 
 // endOrder ends an order, so that its nodes thaw. If the order has already ended, it keeps its
-// first reason. o must be a copy made by change.
+// first reason. o must be a copy made by editOrder.
 func (m *Machine) endOrder(o *Order, reason OrderReason, who, text string) {
 	if !o.IsOver() {
 		o.State, o.Ended, o.Reason, o.Who, o.Text = OrderThawing, m.now, reason, who, text
@@ -173,7 +173,7 @@ func (m *Machine) expireOrders() {
 			}
 			reason, text = OrderFailed, o.missing(PartFrozen, what, o.within())
 		}
-		m.endOrder(m.change(o), reason, "", text)
+		m.endOrder(m.editOrder(o), reason, "", text)
 	})
 }
 
@@ -199,10 +199,10 @@ func (o *Order) missing(state PartState, what string, within Millis) string {
 	return fmt.Sprintf("%s within %s: %s", what, span, strings.Join(list, ", "))
 }
 
-// lockEnded ends the orders that belong to a hold that has ended.
-func (m *Machine) lockEnded(f Fence) {
+// holdEnded ends the orders that belong to a hold that has ended.
+func (m *Machine) holdEnded(f Fence) {
 	under := func(o *Order) bool { return o.Fence == f && !o.IsOver() }
-	m.eachOrder(under, func(o *Order) { m.endOrder(m.change(o), OrderLock, "", "") })
+	m.eachOrder(under, func(o *Order) { m.endOrder(m.editOrder(o), OrderLock, "", "") })
 }
 
 // nodeLost ends the orders that need a node which is disconnected, or has gone. The part of a
@@ -214,7 +214,7 @@ func (m *Machine) nodeLost(n Node, reason OrderReason) {
 		return p != nil && gone && !p.State.final() || !o.IsOver() && (p != nil || o.Requester == n.Incarnation)
 	}
 	m.eachOrder(needs, func(o *Order) {
-		o = m.change(o)
+		o = m.editOrder(o)
 		i := o.part(n.Incarnation)
 		if i < 0 {
 			m.endOrder(o, OrderRequester, n.Name, "")
@@ -235,5 +235,5 @@ func (m *Machine) nameLost(name string, reason OrderReason) {
 	needs := func(o *Order) bool {
 		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *OrderPart) bool { return p.Name == name })
 	}
-	m.eachOrder(needs, func(o *Order) { m.endOrder(m.change(o), reason, name, "") })
+	m.eachOrder(needs, func(o *Order) { m.endOrder(m.editOrder(o), reason, name, "") })
 }

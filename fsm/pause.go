@@ -153,8 +153,8 @@ func (p Pauses) drains(host string) bool { return p.Covering(nil, host) != nil }
 // Pauses returns the pauses that are in effect.
 func (m *Machine) Pauses() Pauses { return m.pauses }
 
-// closed reports whether this lock is paused, or the table is still settling after a Recover.
-func (m *Machine) closed(name string) bool {
+// paused reports whether this lock is paused, or the table is still settling after a Recover.
+func (m *Machine) paused(name string) bool {
 	return m.settled != 0 || len(m.pauses) > 0 && m.pauses.Covering([]string{name}, "") != nil
 }
 
@@ -169,7 +169,7 @@ func (m *Machine) pauseOwner(locks []string, p Process) string {
 		return OwnerSettling
 	case m.drained(p):
 		return OwnerDrained
-	case slices.ContainsFunc(locks, m.closed):
+	case slices.ContainsFunc(locks, m.paused):
 		return OwnerPaused
 	}
 	return ""
@@ -190,7 +190,7 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: %d prefixes are paused already; resume some first", maxPrefixes))
 	}
 	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
-	m.passOver(m.waiters(func(c *claim) bool { return !c.away && m.drained(c.wait.Request.Process) })...)
+	m.passOver(m.waiters(func(c *claim) bool { return !c.aside && m.drained(c.wait.Request.Process) })...)
 	m.grantWaiters()
 	return Result{}
 }
@@ -201,7 +201,7 @@ func (m *Machine) unpause(c Unpause) Result {
 		return Result{Code: NotHeld}
 	}
 	m.pauses = slices.Concat(m.pauses[:i], m.pauses[i+1:])
-	m.requeue(m.waiters(func(c *claim) bool { return c.away && !m.belongsAside(c.wait) })...)
+	m.requeue(m.waiters(func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
 	m.markQueuesDirty()
 	m.grantWaiters()
 	return Result{}

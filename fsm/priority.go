@@ -34,7 +34,7 @@ func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 // before it, because a new waiter without a priority has few or no seats behind it.
 func (s *seat) place() int {
 	n := s.lock.waiting()
-	if !s.claim.away {
+	if !s.claim.aside {
 		for behind := s.next; behind != nil; behind = behind.next {
 			n--
 		}

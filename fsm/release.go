@@ -7,7 +7,7 @@ func (m *Machine) release(c Release) Result {
 		return m.releaseFence(c)
 	}
 	if c.ID != (RequestID{}) {
-		m.turns.note(turn{who: claimant{c.Owner, c.ID}, over: true, at: m.now})
+		m.turns.note(turn{who: claimant{c.Owner, c.ID}, released: true, at: m.now})
 	}
 	var few [8]*claim
 	mine := few[:0]

@@ -104,7 +104,7 @@ func (r *reader) holds(m *Machine) {
 		m.locks = make(map[string]*lock, likely)
 		m.asks = make(map[Ask]*claim, likely)
 	}
-	last, jobs := Fence(0), false
+	last, found := Fence(0), false
 	for range n {
 		h := r.hold()
 		if r.err == nil && h.Fence <= last {
@@ -116,9 +116,9 @@ func (r *reader) holds(m *Machine) {
 			return
 		}
 		last = h.Fence
-		jobs = jobs || h.hasSuspension()
+		found = found || h.hasSuspension()
 	}
-	if r.suspensions && !jobs && m.format == 1 {
+	if r.suspensions && !found && m.format == 1 {
 		r.fail("its version is for suspensions, but no hold has one")
 	}
 }
@@ -182,7 +182,7 @@ func (r *reader) waits(m *Machine) {
 func (r *reader) turns(m *Machine) {
 	last := Millis(0)
 	for range r.count(maxTurns, leastTurn, "turns") {
-		v := turn{who: claimant{r.text(MaxOwner, "owner"), r.id()}, last: r.uvarint(), over: r.bool(), at: r.millis()}
+		v := turn{who: claimant{r.text(MaxOwner, "owner"), r.id()}, last: r.uvarint(), released: r.bool(), at: r.millis()}
 		if _, ok := m.turns.get(v.who); r.err == nil && (ok || v.at < last || v.at > m.now || m.now-v.at >= turnSpan) {
 			r.fail("the turn of %s is repeated, or its time is wrong", brief(v.who.owner))
 		}

@@ -231,7 +231,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 		b = appendString(b, v.who.owner)
 		b = appendID(b, v.who.id)
 		b = binary.AppendUvarint(b, v.last)
-		b = appendBool(b, v.over)
+		b = appendBool(b, v.released)
 		b = binary.AppendUvarint(b, uint64(v.at))
 		if err := flush(chunkSize); err != nil {
 			return err

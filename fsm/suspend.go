@@ -151,7 +151,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		Process: m.intern(c.Process), Autounlock: c.Autounlock,
 	}, h.Locks, nil, h.Suspended)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
-	m.lockEnded(h.Fence)
+	m.holdEnded(h.Fence)
 	m.grantWaiters()
 	return Result{Code: Granted, Fence: resumed.Fence, Locks: resumed.Locks, Owner: resumed.Owner}
 }

@@ -9,10 +9,10 @@ const (
 // claimant has no hold and no waiter. A node without a leader may send an Acquire very late.
 // Such an Acquire must not take a lock that its client no longer wants.
 type turn struct {
-	who  claimant
-	last uint64 // the highest Acquire.Turn that has arrived
-	over bool   // the claimant has released by ID: all its requests are outdated
-	at   Millis
+	who      claimant
+	last     uint64 // the highest Acquire.Turn that has arrived
+	released bool   // the claimant has released by ID: all its requests are outdated
+	at       Millis
 }
 
 // turns finds the turn of a claimant. An element of turns.list is valid only if turns.live has its
@@ -39,13 +39,13 @@ func (t *turns) late(who claimant, n uint64) bool {
 		return false
 	}
 	v, ok := t.get(who)
-	return ok && (v.over || n < v.last)
+	return ok && (v.released || n < v.last)
 }
 
 // note remembers v, merged with the earlier turn of the same claimant.
 func (t *turns) note(v turn) {
 	if old, ok := t.get(v.who); ok {
-		v.last, v.over = max(v.last, old.last), v.over || old.over
+		v.last, v.released = max(v.last, old.last), v.released || old.released
 	}
 	if len(t.list) > 2*len(t.live)+64 {
 		list := t.all()

@@ -203,8 +203,8 @@ func (t *twin) nameLost(name string, reason OrderReason) {
 	})
 }
 
-// lockEnded ends the orders that belong to a hold that has ended.
-func (t *twin) lockEnded(f Fence) {
+// holdEnded ends the orders that belong to a hold that has ended.
+func (t *twin) holdEnded(f Fence) {
 	t.eachOpen(func(o *Order) {
 		if o.Fence == f {
 			t.endOrder(o, OrderLock, "", "")

@@ -359,7 +359,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false)
 	t.holds[len(t.holds)-1].Resumed, t.holds[len(t.holds)-1].Run = h.Suspended, h.Run
-	t.lockEnded(h.Fence)
+	t.holdEnded(h.Fence)
 	t.settle()
 	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner}
 }
@@ -636,7 +636,7 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	e.Cause, e.By = cause, by
 	t.event(EventReleased, e)
 	t.follow(h.Ask, Result{})
-	t.lockEnded(h.Fence)
+	t.holdEnded(h.Fence)
 	t.record(h, cause, exit)
 }
 

@@ -72,11 +72,11 @@ func (o *Output) IsClosed() bool {
 	}
 	own, parent := os.Getpid(), os.Getppid()
 	for fd := range uintptr(3) {
-		if fd != f.Fd() && !otherFile(own, fd, f.Fd()) {
+		if fd != f.Fd() && !isOtherFile(own, fd, f.Fd()) {
 			return false
 		}
 	}
-	return isShell(parent) && otherFile(parent, f.Fd(), f.Fd())
+	return isShell(parent) && isOtherFile(parent, f.Fd(), f.Fd())
 }
 
 // isShell reports whether a process runs a shell, such as sh, bash or zsh. It uses the name of

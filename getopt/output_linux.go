@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// otherFile compares a descriptor of the process pid with one of ours. It returns true if the
+// isOtherFile compares a descriptor of the process pid with one of ours. It returns true if the
 // descriptor of that process is closed, or refers to another open file. It returns false if
 // the kernel does not allow the comparison. For example, Docker's default seccomp profile
 // forbids kcmp(2).
-func otherFile(pid int, its, ours uintptr) bool {
+func isOtherFile(pid int, its, ours uintptr) bool {
 	order, errno := kcmp(pid, its, ours)
 	return errno == 0 && order != 0 || errno == unix.EBADF
 }

@@ -23,7 +23,7 @@ type link struct {
 
 // Conn is one end of a connection.
 //
-// Invariant: peer.in.Len() + held.Len() <= Window, and held is empty unless the
+// Invariant: peer.in.Len() + heldBack.Len() <= Window, and heldBack is empty unless the
 // link is cut.
 type Conn struct {
 	net           *Net
@@ -31,14 +31,14 @@ type Conn struct {
 	peer          *Conn
 	local, remote Addr
 
-	in     bytes.Buffer // arrived, not read yet
-	held   bytes.Buffer // sent while the link was cut
-	eof    bool         // the peer has closed the connection; Read returns the unread bytes, then io.EOF
-	rerr   error        // the error that Read returns
-	werr   error        // the error that Write returns
-	closed bool
-	rdl    deadline
-	wdl    deadline
+	in       bytes.Buffer // arrived, not read yet
+	heldBack bytes.Buffer // sent while the link was cut
+	eof      bool         // the peer has closed the connection; Read returns the unread bytes, then io.EOF
+	rerr     error        // the error that Read returns
+	werr     error        // the error that Write returns
+	closed   bool
+	rdl      deadline
+	wdl      deadline
 }
 
 // deadline is a read or write deadline. When it has passed, its timer wakes the goroutines that
@@ -106,11 +106,11 @@ func (c *Conn) Write(p []byte) (int, error) {
 		case c.wdl.passed():
 			return sent, c.opError("write", os.ErrDeadlineExceeded)
 		}
-		if room := Window - c.peer.in.Len() - c.held.Len(); room > 0 {
+		if room := Window - c.peer.in.Len() - c.heldBack.Len(); room > 0 {
 			n := min(room, len(p)-sent)
 			to := &c.peer.in
 			if k.cut {
-				to = &c.held
+				to = &c.heldBack
 			}
 			to.Write(p[sent : sent+n])
 			sent += n
@@ -206,9 +206,9 @@ func (k *link) setCut(cut bool, breakAfter time.Duration) {
 	}
 	for _, c := range k.ends {
 		if c.peer.rerr == nil { // after an error, the bytes cannot be read
-			c.peer.in.Write(c.held.Bytes())
+			c.peer.in.Write(c.heldBack.Bytes())
 		}
-		c.held.Reset()
+		c.heldBack.Reset()
 	}
 	for _, f := range k.delayed {
 		f()
@@ -227,7 +227,7 @@ func (k *link) expire() {
 	}
 	k.delayed = nil
 	for _, c := range k.ends {
-		c.held.Reset()
+		c.heldBack.Reset()
 		if c.rerr == nil {
 			c.reset(syscall.ETIMEDOUT)
 		}
