@@ -5,6 +5,7 @@ import (
 	"slices"
 )
 
+// acquire applies the four rules that the package comment lists under Claims.
 func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	me := claimant{a.Owner, a.ID}
 	if m.turns.late(me, a.Turn) {
@@ -134,6 +135,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle, Locks: locks}
 }
 
+// enqueue adds a waiter for a, and turns the Busy result r into Queued or Deadlocked.
 func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	m.ticket++
 	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a, Asked: asked}
@@ -160,8 +162,9 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	}
 }
 
-// sameRequest reports whether b asks for the same locks as a, in the same way. If so, the
-// waiter may keep its place in the queue.
+// sameRequest reports whether b asks for the same locks as a, in the same way. If so, the waiter of
+// a may keep its place in the queue for b. With Once, the Turn must not fall, because the Turn can
+// decide whether a waiter is skipped (see ranFor).
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
 		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn)
@@ -175,9 +178,9 @@ func (m *Machine) Repeats(a Acquire) bool {
 	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }
 
-// grantable returns the locks that can be granted at once, or nil. A lock with a queue is not free,
-// even if its holders would admit the request: a new request overtakes only waiters that
-// are set aside, and those that its priority puts behind it.
+// grantable returns the locks that can be granted at once, or nil. A new request must also be first
+// in the queue: it overtakes only waiters that are set aside, or that rank behind it because of
+// priorities.
 func (m *Machine) grantable(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
@@ -190,8 +193,9 @@ func (m *Machine) grantable(a Acquire) []string {
 	})
 }
 
-// slotsConflict says why a Slots request is refused: the lock is in use with another number of
-// slots. Claims of the claimant me do not count, since the new request replaces them.
+// slotsConflict returns a reason to refuse a Slots request if one of its locks is in use with
+// another number of slots, or else "". Claims of the claimant me do not count, since the new
+// request replaces them.
 func (m *Machine) slotsConflict(a Acquire, me claimant) string {
 	if a.Mode != Slots {
 		return ""
@@ -238,10 +242,10 @@ func (m *Machine) obstacle(a Acquire) string {
 	return m.blocker(a.Locks)
 }
 
-// checks lists processes that may be dead, although they hold locks that the request wants. For
-// each busy lock, it lists the process of the oldest hold, if that hold ends with its process.
-// The parameter granted is the lock that the request gets, and only the locks named before it
-// are checked. If granted is "", all locks of the request are checked.
+// checks returns Result.Checks: the processes that block a request with Autounlock, so that its
+// client can check whether they are dead. For each held lock, it lists the process of the oldest
+// hold, if that hold ends with its process. It stops at the lock named granted, which the request
+// gets. If granted is "", it looks at all locks of the request.
 func (m *Machine) checks(a Acquire, granted string) []Check {
 	if !a.Autounlock {
 		return nil

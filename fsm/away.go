@@ -2,8 +2,8 @@ package fsm
 
 import "slices"
 
-// nodesAway marks nodes as disconnected. Their waiters are passed over from now on, and the
-// orders that need these nodes end.
+// nodesAway marks nodes as disconnected. It sets their waiters aside, and ends the orders that need
+// these nodes.
 func (m *Machine) nodesAway(c NodesAway) Result {
 	var claims []*claim
 	var lost []Node
@@ -70,7 +70,7 @@ func (c *claim) setAside() {
 // requeue puts waiters that were set aside back into their queues. The caller must
 // pass them sorted by ticket, which is the order of their events.
 func (m *Machine) requeue(claims ...*claim) {
-	near := make(map[*lock]*seat) // the seat that was put back last; the next one belongs behind it
+	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		for i := range c.seats {
 			s := &c.seats[i]

@@ -163,9 +163,9 @@ func (c *claim) chained(head *claim) bool {
 	return c.procPrev.procNext == c
 }
 
-// checkLocks visits every lock through its first claim. A lock without claims is never
-// visited. checkLocks detects such a lock by comparing the number of visited locks with the
-// number of locks in the table.
+// checkLocks reaches each lock through its first claim, not through the map m.locks, whose order is
+// random. A lock without claims is never reached, so checkLocks also compares the count with
+// len(m.locks).
 func (m *Machine) checkLocks() error {
 	locks, seats, wanted := 0, 0, 0
 	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {

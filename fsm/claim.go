@@ -16,7 +16,7 @@ type claim struct {
 	wait  *Wait
 	pos   int  // position in Machine.holds or Machine.waits
 	timer int  // position in Machine.deadlines, or noTimer
-	aside bool // a waiter that is passed over, since its node is disconnected or its host is drained
+	aside bool // the waiter is set aside, because its node is disconnected or its host is drained
 
 	seats []seat  // one for each lock, in request order; never reallocated, since lists point into it
 	sole  [1]seat // memory for seats if there is only one lock
@@ -107,7 +107,8 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 	m.index(c)
 }
 
-// remove takes a claim out of the table, and marks its locks, which may now be free for others.
+// remove takes a claim out of the table, and marks its locks as dirty. The caller must call
+// grantWaiters.
 func (m *Machine) remove(c *claim) {
 	m.unindex(c)
 	if c.hold != nil {
@@ -144,8 +145,8 @@ func (m *Machine) addSeats(c *claim, names []string) {
 	}
 }
 
-// index enters a claim in the indexes whose keys can change when the claim is renewed or
-// requested again.
+// index enters a claim in the indexes by request, node, process, outer hold and deadline. These
+// keys can change, so replaceHold and replaceWait unindex the claim and index it again.
 func (m *Machine) index(c *claim) {
 	if ask := c.ask(); ask.Node != 0 {
 		m.asks[ask] = c

@@ -12,8 +12,8 @@ type Fence uint64
 // none.
 type Ticket uint64
 
-// Incarnation names one run of one node. The table gives it out ([NodeJoin]) and
-// never gives the same one twice. Zero means none.
+// Incarnation is the number of a node from its join until it is gone. A restarted node gets a new
+// one. The table gives it out ([NodeJoin]), and never reuses it. Zero means none.
 type Incarnation uint64
 
 // Ask identifies one request of a node, by the node's incarnation and the number that the node
@@ -28,9 +28,9 @@ type Ask struct {
 // one request at a time, as IPC::Locker clients do.
 type RequestID [16]byte
 
-// Process identifies a process in the cluster. PID zero means that none is
-// known. Start is in clock ticks since boot (proc(5), field 22), zero if not
-// known; Boot is the kernel's boot id, empty if not known.
+// Process identifies a process in the cluster. PID zero means that none is known. Start is in clock
+// ticks since boot (proc(5), field 22), zero if not known; Boot says where PID is valid: the
+// kernel's boot id and, usually, a slash and the pid namespace. It is empty if not known.
 type Process struct {
 	Host  string
 	PID   int32
@@ -71,7 +71,7 @@ type Command interface{ isCommand() }
 type Acquire struct {
 	Owner      string
 	ID         RequestID
-	Turn       uint64   // rising number of the request, if the claimant numbers its requests (see the package comment); 0 = not numbered
+	Turn       uint64   // 1 for the first attempt under this ID, 2 for the next, and so on; 0 = not numbered
 	Locks      []string // in order of preference; no empty name, no name twice
 	Choice     Choice
 	Mode       Mode
@@ -86,12 +86,13 @@ type Acquire struct {
 
 // Release ends holds and waiters of a claimant.
 //
-// With Fence it ends only the hold with that fence, even if Locks name none of its locks. Owner
-// and ID must match the hold if they are set. The result is NotHeld if the hold has already ended.
+// With Fence it ends only the hold with that fence, whatever Locks names. Owner and ID must match
+// the hold if they are set. The result is NotHeld if the hold has already ended.
 //
 // Without Fence it ends all holds and waiters of Owner on Locks, except suspended holds. If ID is
-// set, it ends only those with that ID. Every later Acquire of this claimant that has a Turn then
-// gets Superseded, as long as the table remembers the claimant (see the package comment).
+// set, it ends only those with that ID. After a Release with an ID, every Acquire of this claimant
+// that has a Turn gets Superseded, as long as the table remembers the claimant (see the package
+// comment).
 type Release struct {
 	Owner string
 	ID    RequestID
@@ -115,9 +116,9 @@ type Break struct {
 	Fence Fence
 }
 
-// ProcessGone ends autounlock holds and waiters of a process that has ended. It ends only
-// those that are listed in Fences and Tickets and still belong to the process. So a late
-// report cannot end newer ones.
+// ProcessGone ends autounlock holds and waiters of a process that has ended. It ends only those
+// that are listed in Fences and Tickets and still belong to the process. So a late report cannot
+// end the claims of a newer process with the same pid.
 type ProcessGone struct {
 	Process Process
 	Fences  []Fence
@@ -168,8 +169,8 @@ func (NodeGone) isCommand()    {}
 func (NodesAway) isCommand()   {}
 func (NodesBack) isCommand()   {}
 
-// Proposal is a command as a node sent it. Floor says that the node Ask.Node has the answers
-// to all its requests with lower numbers. The table may forget those answers.
+// Proposal is a command as a node sent it. The node Ask.Node has received the answers to all its
+// requests with a Seq below Floor. The table may forget those answers.
 type Proposal struct {
 	Ask     Ask
 	Floor   uint64

@@ -2,11 +2,9 @@ package fsm
 
 import "math"
 
-// expiry returns the first timestamp at which a duration (the parameter span) has certainly
-// passed since a start time (the parameter from). ok is false if span is 0, or if the result
-// would be too large for a Millis: then the time never passes. Timestamps are rounded down to
-// whole milliseconds. An event with timestamp 10 may have happened at 10.9, so expiry adds 1
-// ms: nothing may end early.
+// expiry returns the first timestamp at which span has certainly passed since from. That is
+// from+span+1, because timestamps are rounded down: an event stamped 10 may have happened at 10.9,
+// and nothing may end early. ok is false if span is 0 or the sum overflows; both mean never.
 func expiry(from, span Millis) (at Millis, ok bool) {
 	if span == 0 || span >= math.MaxUint64-from {
 		return 0, false

@@ -20,8 +20,8 @@ type step struct {
 	on       []*step // the steps that it depends on
 	users    []*step // the steps that depend on it
 	stuck    int     // how many of the steps in on are not yet known to be free
-	expanded bool
-	from     *step // the previous step on the shortest path from the new waiter
+	expanded bool    // explore has filled in on and need
+	from     *step   // the previous step on the shortest path from the new waiter
 }
 
 type stepKey struct {
@@ -37,7 +37,7 @@ type stepKind uint8
 const (
 	stepClaim   stepKind = iota // a hold cannot end, or a waiter cannot be granted
 	stepSeat                    // a waiter cannot get one of its locks
-	stepQueue                   // a waiter at this seat, or before it, cannot be granted
+	stepQueue                   // the waiter at this seat, or one ahead of it in the queue, cannot be granted
 	stepHolders                 // the holders of a lock never leave room for this mode
 )
 
@@ -61,6 +61,7 @@ func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 			}
 		}
 	}
+	// Search the stuck steps breadth first, for the shortest path from the waiter back to itself.
 	root := steps[0]
 	for next := []*step{root}; len(next) > 0 && root.isStuck() && root.from == nil; next = next[1:] {
 		for _, s := range next[0].on {
@@ -99,8 +100,9 @@ func (m *Machine) explore(c *claim) []*step {
 	return steps
 }
 
-// causes calls add for each step that s depends on. If add returns false, causes skips the rest of
-// a list that may be long. The result says how many of these steps must be stuck for s to be stuck.
+// causes calls add for each step that s depends on. If add returns false, causes stops listing
+// holders or inner waiters, since these lists can be long. The result says how many of these steps
+// must be stuck for s to be stuck.
 func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
@@ -160,7 +162,8 @@ func describeCycle(root *step) (text string, locks []string) {
 		if s.kind != stepSeat {
 			continue
 		}
-		// Before a seat comes its waiter, and before the waiter comes a hold or a queue.
+		// In the path, a stepSeat follows the step of its waiter. That step follows either the hold
+		// that the waiter runs inside, or a stepQueue.
 		waiter, before := path[i-1], path[(i-2+len(path))%len(path)]
 		who := brief(waiter.claim.claimant().owner) + " is earlier in the queue"
 		named = append(named, []string{s.seat.lock.name})

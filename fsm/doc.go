@@ -1,8 +1,8 @@
-// Package fsm is the lock table, as a pure value. [Machine.Apply] takes an entry of the
-// replicated log, and returns its results and events as data. There is no clock in it, no I/O,
-// no goroutine and nothing random; time is a number that entries carry. Replicas that apply
-// the same entries are equal, down to the bytes of their snapshots. Test scenarios are text
-// files (testdata).
+// Package fsm is the lock table: the deterministic state machine that Raft replicates.
+// [Machine.Apply] takes an entry of the replicated log, and returns its results and events as data.
+// The package has no clock, no I/O, no goroutine and nothing random; time is a number that entries
+// carry. Replicas that apply the same entries are equal, down to the bytes of their snapshots. Test
+// scenarios are text files (testdata).
 //
 // # Claims
 //
@@ -10,13 +10,13 @@
 // a claimant requests the same lock again, this counts as a repeat of its first request.
 // Different claimants exclude each other, even if they have the same owner.
 //
-// A client may make a new ID for each attempt to get a lock, and number the requests with this
-// ID ([Acquire].Turn). Then only the latest of these requests counts. A request is Superseded if it
-// arrives after one with a higher number, or after a [Release] by ID. That is so even if the claim
-// has ended meanwhile. The table remembers these numbers for an hour, and only for the latest
-// 16,384 claimants that have asked more than once or have released by ID.
+// A client may make a new ID each time it wants a lock, and number its retries under that ID
+// ([Acquire].Turn). Only the latest retry counts: a numbered request is Superseded if it arrives
+// after a higher number, or after a [Release] by ID, even if the claim has ended meanwhile. The
+// table remembers these numbers for an hour, and only for the latest 16,384 claimants that have
+// retried or have released by ID.
 //
-// Any other [Acquire] is answered by the first of these rules that fits:
+// For an [Acquire] that is not Superseded, the first of these rules that applies decides:
 //
 //  1. The claimant already holds one of the named locks. It is granted the same hold again,
 //     with the same fence. The hold takes Ask, limit, lease, process and autounlock from the
@@ -26,7 +26,7 @@
 //     also refused if it names a lock that the hold does not have.
 //  2. Other claimants use one of the locks with another number of slots: the request is
 //     refused. A refusal changes nothing.
-//  3. The claimant already waits for exactly the same (locks in the same order, choice, mode,
+//  3. The claimant already waits with the same request (locks in the same order, choice, mode,
 //     slots, priority, once, retry), and Block is set. The waiter keeps its place, and takes
 //     Ask, limit, lease, process and autounlock from the new request.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
@@ -35,10 +35,10 @@
 //     request is skipped (see Runs), granted if possible, queued if Block is set, or answered
 //     Busy. So a Busy answer never leaves a waiter behind.
 //
-// When a request takes over the claim of an earlier request, the earlier request gets an
-// [EventSuperseded]. The Cause is CauseOwner if the waiter left the queue (rule 4), and
-// CauseNone if the claim itself continues. In the second case, an [EventRenewed] names the
-// claim's new request and process.
+// When a request replaces an earlier request of its claimant, the earlier one gets an
+// [EventSuperseded]. Under rules 1 and 3 the claim continues: the Cause is CauseNone, and an
+// [EventRenewed] names the claim's new request and process. Under rule 4 the waiter leaves its
+// queues, and the Cause is CauseOwner.
 //
 // # Queues
 //
@@ -47,14 +47,13 @@
 // the holders. All queues share one sequence of tickets, so all have the same order.
 //
 // A waiter for [Any] is in the queues of all its locks. It can be granted a lock if it is at the
-// head of this lock's queue and fits, which means that the lock's holders leave room for it. If
-// there are several such locks, it gets the first in its own order of preference. It leaves the
-// other queues in the same step.
+// head of that lock's queue, and the holders leave room for it. If there are several such locks, it
+// gets the first in its own order of preference. It leaves the other queues in the same step.
 //
-// A waiter for [All] is granted when it is at the head of all its queues and fits in each. Until
-// then it keeps those behind it waiting. Such waiters cannot deadlock each other, because all
-// queues have the same order. An All request gets one hold with one fence. If the hold is ended
-// under one of its lock names, it ends for all its locks.
+// A waiter for [All] is granted when it is at the head of all its queues, and each lock has room
+// for it. Until then it blocks the waiters behind it. Such waiters cannot deadlock each other,
+// because all queues have the same order. An All request gets one hold with one fence. If the hold
+// is ended under one of its lock names, it ends for all its locks.
 //
 // A command is carried out in three steps. First, the command ends holds and waiters. Second,
 // all waiters that can be granted are granted. Third, the command's result is made. So
@@ -63,72 +62,79 @@
 //
 // # Priorities
 //
-// A waiter with priority N is queued as if it had come N minutes earlier. That is the same as
-// raising every waiter's priority by one each minute, so no waiter starves. But the order of two
+// A waiter with priority N is queued as if it had come N minutes earlier. In effect, every waiter
+// gains one step of priority for each minute that it waits, so no waiter starves. The order of two
 // waiters never changes, and is the same in all queues.
 //
 // # Runs
 //
 // A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
 // ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
-// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, those that
-// ran last. Locks that were requested with Once have a separate limit: see below.
+// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, and
+// forgets those with the oldest runs first. Locks that were requested with Once have a separate
+// limit: see below.
 //
-// Once is a duration: the length of a window that ends at the request. The request is Skipped if a
-// run with Once began in that window, or later, for example while the request was waiting. With
-// Retry, only a run that has ended with status 0 counts. There are two exceptions. First, a run
-// that has just been granted does not yet skip a request with Block, because the run's client may
-// still undo the grant. The request waits until that run has ended, or until a [Renew] has shown
-// that the run's command is running ([SureAfter]). Second, a request with a Turn above 1 is never
-// skipped because of a run of its own claimant. The client is still asking, so it never heard of
-// that run's grant. The lease or limit ended the hold before the grant reached the client.
+// Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
+// Skipped if a run with Once began after 11:50, even if it began while the request was waiting.
+// With Retry, only a run that has ended with status 0 counts. There are two exceptions:
+//
+//   - A run that was just granted does not yet skip a request with Block, because the run's client
+//     may still undo the grant. The request waits until the run has ended, or until a [Renew]
+//     shows that the run's command is running ([SureAfter]).
+//   - A retry (a Turn above 1) is never skipped because of a run of its own claimant. A client that
+//     still retries never heard of that grant: the lease or the limit ended the hold first.
 //
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix
-// time, which the leader writes into each entry. The larger of the two ages counts. The table
-// forgets a lock's runs with Once only when their window has passed. It refuses Once for a new lock
-// if it would have to remember more than 16,384 such locks.
+// time, which the leader writes into each entry. The larger of the two ages counts.
+//
+// The table forgets a lock's runs with Once only when their window has passed. It remembers them
+// for at most 16,384 locks, and refuses Once for any further lock.
 //
 // # Deadlocks
 //
 // A client may run inside a command that already holds locks. Its request then names those holds
-// ([Extras].Inside). The table assumes that such a hold lasts until the request is granted. When
-// the request is queued, the table looks for a deadlock that includes the request. A deadlock is a
-// cycle of holds and waiters in which no hold can end and no waiter can be granted. The search
-// considers modes, slots, choices and the order of the queues, but no time limits. The result
-// describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
+// ([Extras].Inside). The table assumes that these outer holds cannot end before the request is
+// granted. When the request is queued, the table looks for a deadlock that includes the request. A
+// deadlock is a cycle of holds and waiters in which no hold can end and no waiter can be granted.
+// The search considers modes, slots, choices and the order of the queues, but no time limits. The
+// result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
 // # Disconnected nodes
 //
-// A client learns of its grant from the node that it has asked. If that node is disconnected
-// from the leader, the client would not learn of the grant, and the lock would stay held for
-// nothing. So [NodesAway] sets the waiters of such nodes aside: they are granted nothing, and
-// other waiters pass them. They keep their tickets, and so their order. They return to their
-// queues when the node is connected again ([NodesBack], or any proposal of the node). A single
-// waiter also returns when its client asks at another node. Locks that are free by then are
-// granted at once. [NodeGone] ends the waiters. While a waiter for slots is set aside, other
-// requests still must use its number of slots.
+// A client learns of its grant from the node that it has asked. If that node is disconnected from
+// the leader, the client would not learn of the grant, and the lock would stay held for nothing. So
+// [NodesAway] sets the waiters of such nodes aside: they are granted nothing, and other waiters
+// pass them. They keep their tickets, and so their order. They return to their queues when the node
+// is connected again ([NodesBack], or any proposal of the node). A single waiter also returns when
+// its client asks at another node. Locks that are free by then are granted at once. [NodeGone] ends
+// the waiters. A waiter in slots mode that is set aside still fixes the number of slots of its
+// locks.
+//
+// "Passed over" means the same as "set aside".
 //
 // # Suspended holds
 //
-// A job may be saved to disk and go on later, on another host, with its lock. Meanwhile its
-// hold is suspended ([Suspend]): it keeps its locks and its fence, and does not end with its
-// process, lease or connection. The owner cannot use it. A release by owner skips it, and a
-// release by owner and fence gets NotHeld. If the same claimant asks for its locks, it is
+// A job may be saved to disk and restarted later, on another host, without losing its lock.
+// Meanwhile its hold is suspended ([Suspend]): it keeps its locks and its fence, and does not end
+// with its process, lease or connection. The owner cannot use it. A release by owner skips it, and
+// a release by owner and fence gets NotHeld. If the same claimant asks for its locks, it is
 // refused, so that a saved job cannot run twice. The hold can still be ended by a [Break], by a
 // Release that names only the fence, by its limit, or by an order with ReleaseLock.
 //
-// The hold is suspended first, and the job is ended after that, so that the job can go on running
-// if the Suspend fails. The program that ends the job may die between these steps. So a second
-// Suspend, with Ended, says that the job has ended.
+// The hold is suspended first, and the job's processes are ended afterwards, so the job can keep
+// running if the Suspend fails. The program that does this may die between the two steps, so a
+// suspended hold does not prove that the job has ended. A second Suspend, with Ended, confirms it.
 //
-// [Resume] gives the locks to a new holder. It is refused until the job has ended. In one step
-// the old hold ends (CauseResumed) and a new one begins, with the same locks, mode and slots
-// and a new fence. Nobody is granted anything in between. Resume names the old fence, so only
-// one of several programs that try to restart the same job succeeds. It also names the id of
-// the job's file, so a program with an older file is refused. The first [Renew] says that the
-// new holder's process was allowed to run. A process that ends before that has done nothing.
-// Its hold is suspended again for the same job, under the new fence.
+// [Resume] gives the locks to a new holder. It is refused until the job has ended. In one step the
+// old hold ends (CauseResumed) and a new one begins, with the same locks, mode and slots and a new
+// fence. Nobody is granted anything in between. Resume names the old fence, so only one of several
+// programs that try to restart the same job succeeds. It also names the id of the job's file, so a
+// program with an older file is refused.
+//
+// The first [Renew] says that the restarted job was allowed to run. If the new holder's process
+// ends before that Renew, the job has done no work, so the hold is suspended again under its new
+// fence.
 //
 // # Time
 //
@@ -142,14 +148,15 @@
 //
 // # Repeated requests
 //
-// A node numbers its requests within an [Incarnation]. With each request it sends a Floor, which
-// says that it has the answers to all lower numbers. The table remembers each answer until the
-// Floor is above the request's number. A repeated request gets the remembered answer, and has no
-// effect and no event. The remembered answer follows the state of the claim. The answer to an
-// Acquire changes from Queued to Granted, and to Done when the claim has ended or was taken over.
-// So it never reports a hold that is over. In the same way, the answer to a Renew with Attach
-// changes to NotHeld. If a [Withdraw] comes before the Acquire that it names, the table remembers
-// Done as the answer to that Acquire. So the Acquire has no effect when it arrives.
+// A node numbers its requests within an [Incarnation]. With each request it sends a Floor: the node
+// has received the answers to all requests with numbers below the Floor. The table remembers each
+// answer until the Floor is above the request's number. A repeated request gets the remembered
+// answer, and has no effect and no event. The remembered answer follows the state of the claim. The
+// answer to an Acquire changes from Queued to Granted, and then to Done when the claim has ended or
+// was taken over. So a repeated request is never told of a hold that has ended. In the same way,
+// the answer to a Renew with Attach changes to NotHeld. If a [Withdraw] comes before the Acquire
+// that it names, the table remembers Done as the answer to that Acquire. So the Acquire has no
+// effect when it arrives.
 //
 // # Orders
 //
@@ -171,15 +178,15 @@
 //   - The hold that the order belongs to has ended.
 //
 // Nothing is frozen before all nodes are ready, so an order that ends before that has frozen
-// nothing. A node's part counts as frozen until the node reports the thaw or is gone. A node that
-// is gone keeps nothing frozen, since its guard processes thaw when lockerd ends or hangs there.
+// nothing. A node's share of an order is called a part. A part counts as frozen until the node
+// reports the thaw or is gone. Nothing stays frozen on a node that is gone: if lockerd ends or
+// hangs, a separate guard process on its host does the thaw.
 //
-// The timeout of an order starts at the step in which all nodes are ready. The nodes have 60 s
-// to get ready. Then they have 60 s more to freeze, unless [OrderOpen].Within says otherwise.
-// With ReleaseLock, the order's hold is released in the step in which the order is closed, and
-// not before. The table remembers the last 100 closed orders, or fewer if these have more than
-// 8,192 parts together. People can look at them, and a repeated [OrderOpen] does not open a
-// second order.
+// The timeout of an order starts when all nodes are ready. The nodes have 60 s to get ready. Then
+// they have 60 s more to freeze, unless [OrderOpen].Within says otherwise. With ReleaseLock, the
+// order's hold is released when the order is closed, and not before. The table remembers the last
+// 100 closed orders, or fewer if these have more than 8,192 parts together. It keeps them for
+// operators to inspect, and so that a repeated [OrderOpen] does not open a second order.
 //
 // # Revoked tokens
 //
@@ -189,20 +196,20 @@
 //
 // # Pauses
 //
-// A [Pause] stops new grants, from format 4 on. Holds go on, and a claimant that asks for its
-// hold again still gets it. A paused lock counts as busy: its waiters keep their places, and a
-// request for Any may get another of its locks. A paused host is called drained. Its waiters
-// are set aside like those of a disconnected node, so the waiters of other hosts pass them.
-// [Resume] is refused for paused locks and on drained hosts. After [Machine.Recover], all locks
-// are paused until the table has settled. A pause itself has no event.
+// A [Pause] stops new grants, from format 4 on. Holds go on, and a claimant that asks for its hold
+// again still gets it. A paused lock counts as busy: its waiters keep their places, and a request
+// for Any may get another of its locks. A paused host is called drained. Its waiters are set aside
+// like those of a disconnected node, so the waiters of other hosts pass them. [Resume] is refused
+// for paused locks and on drained hosts. After [Machine.Recover], all locks are paused for a fixed
+// time, which is called settling. A pause itself has no event.
 //
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are two
-// exceptions. A [Renew] without Attach has none, since it only says that the holder is alive.
-// The second [Suspend] of a hold has none, since it only says that the job has ended. Nodes
-// that join or leave have no events, only results. An order has an event whenever its state
-// changes. A report that changes only one part of the order has none.
+// exceptions. A [Renew] without Attach has none, since it only says that the holder is alive. The
+// second [Suspend] of a hold has none, since it only says that the job has ended. Nodes that join
+// or leave have no events, only results. An order has an event whenever its state changes. A report
+// that changes a part, but not the state of the order, has none.
 //
 // # Invariants
 //
@@ -250,20 +257,23 @@
 //	     tickets and incarnations are not below the value that the last Recover gave
 //	     them. A table with a format below 4 has no pauses and no effects of a Recover.
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
-//	     has Once, its lock is among those whose runs with Once the table remembers. No
-//	     waiter that should be skipped is left waiting.
+//	     has Once, the table remembers a window for its lock. No waiter that should be
+//	     skipped is left waiting.
 //
 // # Cost
 //
-// Acquire, Release, Withdraw and Renew cost at most O(log n) for each lock that they name (at
-// most [MaxLocks]), in a table of n holds. The length of the queues does not matter. A command
-// that ends several claims, or sets them aside, costs that much for each. Returning waiters to
-// their queues may take a walk through these queues. Holds and waits are never changed once
-// they are in the table. Snapshots share the pages of their lists with the table, so it costs
-// almost nothing to take a [Snapshot]. After that, the first change to each page copies one
-// page of pointers. A RevokeToken with a new id copies the list of revoked tokens, which has at
-// most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
-// with a priority walks past the waiters that it overtakes. A run with Once costs a walk through
-// its lock's queue when a Renew shows that its command runs, and when it ends. The search for a
-// deadlock takes at most 8,192 steps.
+// Acquire, Release, Withdraw and Renew cost at most O(log n) for each lock that they name (at most
+// [MaxLocks]), in a table of n holds. The length of the queues does not matter. A command that ends
+// several claims, or sets them aside, costs that much for each. Putting waiters back may scan their
+// queues.
+//
+// Holds and waits are never changed once they are in the table. Snapshots share the pages of their
+// lists with the table, so it costs almost nothing to take a [Snapshot]. After that, the first
+// change to each page copies one page of pointers.
+//
+// Some commands cost more. A RevokeToken with a new id copies the list of revoked tokens, which has
+// at most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
+// with a priority walks past the waiters that it overtakes. A run with Once scans its lock's queue
+// when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
+// takes at most 8,192 steps.
 package fsm

@@ -12,7 +12,7 @@ type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // the length of the window that the package comment describes under Runs; implies Record
+	Once   Millis // skip the request if a run with Once began within this time before it; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
 	Age    Millis // with Once: how long ago the client began to ask
 
@@ -64,9 +64,9 @@ func NeedsRuns(c Command) bool {
 	return false
 }
 
-// WithoutRuns returns a command for a cluster whose format is below [FormatRuns]. It drops the
-// parts that only inform people. It returns an error if the command would mean something else
-// without its new parts.
+// WithoutRuns returns c as a cluster with a format below [FormatRuns] can read it. It drops the
+// fields that are only informational, such as Record and Exit. It returns an error if c has a field
+// that affects the grant, such as Priority or Once.
 func WithoutRuns(c Command) (Command, error) {
 	switch c := c.(type) {
 	case Acquire:
@@ -82,8 +82,8 @@ func WithoutRuns(c Command) (Command, error) {
 	return c, nil
 }
 
-// Aged returns c with a delay added to its Age, if c is a request with Once. The window counts
-// from the moment when the client began to ask, so each node that delays the request must call
+// Aged returns c with a delay added to its Age, if c is a request with Once. The window of Once
+// ends at the moment when the client began to ask, so each node that delays the request must call
 // Aged.
 func Aged(c Command, by Millis) Command {
 	if a, ok := c.(Acquire); ok && a.Once != 0 {

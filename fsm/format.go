@@ -2,10 +2,10 @@ package fsm
 
 import "fmt"
 
-// LatestFormat is the highest format that this release knows; it knows all lower ones too. A
-// format is everything that the nodes of a cluster must be able to read: log entries, snapshots,
-// results and events. A new cluster uses format 1, the one of the first release. It uses a later
-// format when all its nodes know that format: see [UseFormat].
+// LatestFormat is the highest format that this release knows; it knows all lower ones too. A format
+// is a version of everything that the nodes of a cluster must be able to read: log entries,
+// snapshots, results and events. A new cluster uses format 1, the one of the first release. It uses
+// a later format when all its nodes know that format: see [UseFormat].
 //
 // Format 2 has UseFormat, and snapshots with the number of the format.
 // Format 3 has [RevokeToken], and snapshots with the list of revoked tokens.

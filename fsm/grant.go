@@ -1,7 +1,7 @@
 package fsm
 
-// candidate is a lock whose first waiter may be granted now. markDirty copies the field rank
-// from that waiter. The head of the queue may change before grantWaiters checks the lock, but
+// candidate is a lock whose first waiter may be granted now. rank is that waiter's rank when
+// markDirty was called. The head of the queue may change before grantWaiters checks the lock, but
 // only to a waiter with a later rank.
 type candidate struct {
 	rank rank
@@ -64,7 +64,7 @@ func (m *Machine) grantWaiters() {
 		switch head := l.queue.head; {
 		case head == nil:
 		case head.claim.wait.Ticket != next.rank.ticket:
-			m.markDirty(l) // the new head is checked when its turn comes
+			m.markDirty(l) // the head has changed: queue the lock again, under the new head's rank
 		default:
 			m.tryGrant(head.claim)
 		}
@@ -111,7 +111,8 @@ func (a *Acquire) choose(available func(i int) bool) []string {
 	return a.Locks
 }
 
-// one returns names[i:i+1] without keeping the others in memory.
+// one returns a list with only names[i]. It copies, because a subslice would keep the other names
+// in memory.
 func one(names []string, i int) []string {
 	if len(names) == 1 {
 		return names
@@ -151,8 +152,8 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 	return h
 }
 
-// end removes a claim from the table. It does not grant the freed locks: the caller ends all
-// its claims first, and then calls grantWaiters.
+// end ends a hold or a waiter. It does not grant the freed locks: the caller ends all its claims
+// first, and then calls grantWaiters.
 func (m *Machine) end(c *claim, cause Cause, exit Exit) {
 	if c.hold != nil {
 		m.endRun(c, cause, "", exit)

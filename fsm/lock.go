@@ -5,8 +5,8 @@ package fsm
 type lock struct {
 	name    string
 	holders row        // by fence, lowest first
-	queue   row        // waiters that are not passed over, by rank
-	aside   row        // waiters that are passed over, in no order
+	queue   row        // waiters that are not set aside, by rank
+	aside   row        // waiters that are set aside (see Machine.belongsAside), in no order
 	index   *seatIndex // nil until the lock has more than fewSeats seats
 
 	// slots is the number of holders that the lock admits. All seats with Mode Slots, holding
@@ -87,8 +87,8 @@ func (r *row) remove(s *seat) {
 	r.n--
 }
 
-// row returns the row for a claim's seat: holders for a hold, aside for a waiter that is
-// passed over, or else queue.
+// row returns the row for a claim's seat: holders for a hold, aside for a waiter that is set aside,
+// or else queue.
 func (l *lock) row(c *claim) *row {
 	switch {
 	case c.wait == nil:
@@ -195,8 +195,8 @@ func (l *lock) owned(dst []*claim, owner string) []*claim {
 	return dst
 }
 
-// A lock with more than fewSeats seats gets an index. In a large table, nearly every lock has
-// one holder, and a search without an index is faster there.
+// A lock with more than fewSeats seats gets an index. Nearly every lock has just one seat, and for
+// so few a linear search is faster.
 const fewSeats = 8
 
 // seatIndex finds the seats of a lock that has many seats.

@@ -16,9 +16,9 @@ type Hold struct {
 	Renewed    Millis // when its owner last renewed it, or asked for it; Lease counts from here
 	Process    Process
 	Autounlock bool
-	Attached   bool        // Ask is a Renew with Attach, and the hold is older than Ask. If Ask is withdrawn, the hold stays
+	Attached   bool        // Ask is a Renew with Attach, not an Acquire, so withdrawing Ask does not end the hold
 	Suspended  *Suspension // nil unless its job is on disk
-	Resumed    *Suspension // the suspension that the hold returns to if its process ends before the first renewal
+	Resumed    *Suspension // from Resume until the first Renew: the suspension to return to if the process ends
 	Run        *Start      // nil unless the hold is a run
 }
 
@@ -32,8 +32,7 @@ type Wait struct {
 	Asked   Moment // with Request.Once: when the client began to ask
 }
 
-// Node is one run of a node: an incarnation that NodeJoin has opened and that has not ended
-// yet.
+// Node is an [Incarnation] that NodeJoin has opened, and NodeGone has not ended yet.
 type Node struct {
 	Incarnation Incarnation
 	Name        string
@@ -52,7 +51,7 @@ type Machine struct {
 	ticket      Ticket
 	incarnation Incarnation
 
-	locks     map[string]*lock // exactly those that are held or waited for
+	locks     map[string]*lock // only locks that are held or waited for
 	holds     pagedList[Hold]  // the key is the fence
 	waits     pagedList[Wait]  // the key is the ticket
 	asks      map[Ask]*claim   // for each request of a node: the hold or waiter that it has now
@@ -69,7 +68,7 @@ type Machine struct {
 
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
-	settled Millis // nothing is granted before this time; 0 once it has come
+	settled Millis // nothing is granted before this time; 0 afterwards
 
 	// These fields belong to the entry that is being applied.
 	unix   Millis
@@ -137,6 +136,7 @@ func (m *Machine) propose(p Proposal) Result {
 	return r
 }
 
+// execute validates a command and carries it out.
 func (m *Machine) execute(ask Ask, c Command) Result {
 	if err := Validate(c); err != nil {
 		return refused(err.Error())

@@ -26,8 +26,8 @@ const (
 	maxOpenParts   = 16_384 // of all open orders
 	maxClosedParts = 8_192  // of all remembered closed orders; the latest order is kept even if it alone has more parts
 
-	// orderPrepare is how long the nodes may take to get ready. It is longer than the timeout of a
-	// hook (package freezer), so that a node has time to report a slow hook.
+	// orderPrepare is how long the nodes may take to get ready. It is longer than
+	// freezer.DefaultHookTimeout, so that a node has time to report a slow hook.
 	orderPrepare = Millis(60_000)
 
 	// orderFreeze is how long the nodes may take to freeze once all are ready, unless
@@ -54,16 +54,16 @@ func (s OrderState) String() string {
 type OrderReason uint8
 
 const (
-	OrderOpenStill OrderReason = iota
-	OrderThawed                // the user Order.Who has asked for the thaw
-	OrderDeadline              // its deadline has passed, by the table's time or by the clock of the node that Who names
-	OrderRequester             // the requester has gone, or the requester's node is disconnected or gone
-	OrderFailed                // Text says why; Who is the node that failed, or empty if nodes were too slow
-	OrderNodeAway              // a node is disconnected from the leader; Who names it
-	OrderNodeGone              // a node was given up, or was restarted; Who names it
-	OrderNodeLeft              // a node was stopped or removed; Who names it
-	OrderQuorum                // a node has reported that it thawed by itself, because it was disconnected from the leader; Who names it
-	OrderLock                  // the order's hold (Order.Fence) has ended
+	OrderOpenStill OrderReason = iota // the order has not ended
+	OrderThawed                       // the user Order.Who has asked for the thaw
+	OrderDeadline                     // its deadline passed, on the table's clock or on that of the node Who
+	OrderRequester                    // the requester has gone, or the requester's node is disconnected or gone
+	OrderFailed                       // Text says why; Who is the node that failed, or empty if nodes were too slow
+	OrderNodeAway                     // a node is disconnected from the leader; Who names it
+	OrderNodeGone                     // a node is gone ([NodeGone]), or was restarted; Who names it
+	OrderNodeLeft                     // a node was stopped or removed; Who names it
+	OrderQuorum                       // the node Who has thawed by itself, because it had lost the leader
+	OrderLock                         // the order's hold (Order.Fence) has ended
 )
 
 func (r OrderReason) String() string {
@@ -96,9 +96,9 @@ const (
 	ThawAsked              // the order had ended
 	ThawDeadline           // the order's time was over by the node's own clock
 	ThawQuorum             // the node was disconnected from the leader
-	ThawGuard              // the guard of the freeze was lost, or the freeze failed
-	ThawStopping           // lockerd is stopping there
-	ThawGone               // not reported by the node: its incarnation is over, so nothing is frozen there any more
+	ThawGuard              // the freeze failed, or lost its guard (the process that thaws if lockerd dies)
+	ThawStopping           // the node's lockerd is stopping
+	ThawGone               // set by the table, not reported: the node is gone, so nothing is frozen there
 	ThawLocal              // a user has thawed the node's part on the host itself
 )
 
@@ -132,7 +132,7 @@ type Order struct {
 	Opened, Went, First, Frozen, Ended, Closed Millis
 }
 
-// OrderPart is one node's part.
+// OrderPart is the state of an order on one of its nodes.
 type OrderPart struct {
 	Node  Incarnation
 	Name  string
@@ -166,7 +166,7 @@ func (o *Order) part(n Incarnation) int {
 	return slices.IndexFunc(o.Parts, func(p *OrderPart) bool { return p.Node == n })
 }
 
-// all reports whether every part is in one of two states.
+// all reports whether every part is in state a or b.
 func (o *Order) all(a, b PartState) bool {
 	return !slices.ContainsFunc(o.Parts, func(p *OrderPart) bool { return p.State != a && p.State != b })
 }
@@ -204,11 +204,11 @@ func (o *Order) within() Millis {
 // incarnation with that name. If that incarnation is not connected, the request is refused.
 type OrderOpen struct {
 	Nonce       [16]byte
-	By          string // who asks
+	By          string // the user who asks
 	Action      string
 	Spec        []byte   // what exactly to do; only the nodes read it
 	Nodes       []string // by name
-	AllNodes    bool     // all nodes in the table; refused if one is disconnected. Nodes that were given up do not count
+	AllNodes    bool     // all nodes that are not gone; refused if one is disconnected
 	Timeout     Millis   // counted from when all are ready; at most MaxOrderTimeout; 0 = none
 	Within      Millis   // time for the nodes to freeze, once all are ready; at most MaxOrderTimeout; 0 = 60 s
 	Attached    bool     // the order ends when the requester's node is disconnected or gone
@@ -230,7 +230,8 @@ type OrderReport struct {
 //
 //   - OrderThawed: a user has asked for the thaw. By names the user.
 //   - OrderRequester: the requester of the order has gone.
-//   - OrderNodeAway: a node has stopped asking the leader about the order. By names the node.
+//   - OrderNodeAway: the leader has not heard from a node about this order for too long. By names
+//     the node.
 type OrderEnd struct {
 	Order  OrderID
 	By     string

@@ -8,8 +8,8 @@ const (
 	leastOrder = 35
 )
 
-// Flags of orders. A lockerd that is too old to know orderWithin refuses the entry. If it
-// accepted the entry, it would end the order at another time than the other servers.
+// Flags of orders. An unknown flag is [ErrNewer], and is never ignored. For example, a server that
+// ignored orderWithin would end the order at a different time than the other servers.
 const (
 	orderRelease = 1 << iota
 	orderAttached

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// editOrder replaces an open order with a copy, and returns the copy. The caller may change the
-// copy until an event or a snapshot has it.
+// editOrder replaces an open order with a copy, and returns the copy. Orders are immutable once
+// they are published, so the caller may change the copy only until an event or a snapshot refers to
+// it.
 func (m *Machine) editOrder(o *Order) *Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
@@ -67,8 +68,8 @@ func (m *Machine) advance(o *Order, p *OrderPart) {
 	}
 }
 
-// reason returns why an order ends if one of its nodes thaws too early, with the cause c. It also
-// returns a text for people.
+// reason returns Order.Reason and Order.Text for an order that ends because a node has thawed
+// early, with cause c.
 func (c ThawCause) reason() (OrderReason, string) {
 	switch c {
 	case ThawDeadline:
@@ -177,8 +178,8 @@ func (m *Machine) expireOrders() {
 	})
 }
 
-// missing returns a text that names the first three nodes that have not reached a state in
-// time, and counts the others.
+// missing lists the nodes that have not reached state in time, for example "not ready within 60 s:
+// n1, n2, n3, 4 more".
 func (o *Order) missing(state PartState, what string, within Millis) string {
 	var list []string
 	n := 0

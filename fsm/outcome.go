@@ -4,16 +4,16 @@ package fsm
 type Code uint8
 
 const (
-	Done       Code = iota // done, or there was nothing to do. For a repeated Acquire: its hold or waiter has ended
+	Done       Code = iota // done, or nothing to do. For a repeated Acquire: its hold or waiter has ended
 	Granted                // Fence and Locks say what is held
 	Queued                 // Ticket and Place give the place in the queue
 	Busy                   // not granted and not queued; Owner says who is in the way
-	NotHeld                // the hold with the command's Fence has ended, or is suspended (then Reason says so). For Unpause: no such pause
+	NotHeld                // the command's hold has ended, or is suspended (Reason says so). For Unpause: no such pause
 	Refused                // Reason says why, in words for the user
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
 	Stale                  // a late duplicate: the table no longer has its answer to Ask.Seq
 	Superseded             // Acquire: a later request or a Release of its claimant came first
-	Skipped                // Acquire with Once: another run has done the work, or is doing it; Owner is the owner of that run
+	Skipped                // Acquire with Once: a run of Owner has done the work, or is doing it
 	Deadlocked             // Acquire with NoDeadlock: not queued; Reason has the cycle
 )
 
@@ -29,17 +29,17 @@ type Result struct {
 
 	// Granted, Renew, Suspend: the locks that are held.
 	// Queued, Deadlocked: the locks that Reason names.
-	// Release, Break: the released locks, at most 1024 names and 64 KiB together.
+	// Release, Break: the locks of the claims that ended, at most 1024 names and 64 KiB together.
 	Locks []string
 
-	// Owner refers to one lock: the first of the named locks that is busy after the command. It
-	// names the lock's holder or, if there is none, its first waiter. It is empty if no named lock
-	// is busy. After Resume, and in a repeated answer to a granted request, it may name the
-	// requester instead. For other exceptions, see Skipped and OwnerPaused.
+	// Owner is the owner of the first named lock that is busy after the command: the lock's oldest
+	// holder or, if there is none, its first waiter. It is empty if no named lock is busy. After
+	// Resume, and in a repeated answer to a granted request, it may name the requester instead. For
+	// other exceptions, see Skipped and OwnerPaused.
 	Owner string
 
 	Ticket Ticket      // Queued
-	Place  int         // Queued: 1 is next; 0 is not known (a repeated request)
+	Place  int         // Queued: the position in the queue, from 1; 0 = not known (a repeated request)
 	Broken []string    // Break: the owners of the ended holds, each once, with the same limits as Locks
 	Checks []Check     // Acquire with autounlock: the holders that may be dead
 	Node   Incarnation // NodeJoin
@@ -107,13 +107,14 @@ const (
 	CauseNodeGone          // the waiter's node is gone
 	CauseOrder             // the hold's order is closed (Order.ReleaseLock)
 	CauseResumed           // the suspended hold was resumed, and has a new fence now
-	CauseSkipped           // the waiter with Once is not needed: another run has begun or succeeded, and Event.By is its owner
+	CauseSkipped           // a waiter with Once was skipped because of a run whose owner is Event.By
 )
 
 func (c Cause) String() string {
 	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped")
 }
 
+// word returns the name of the constant with the value i.
 func word(i int, words ...string) string {
 	if i < len(words) {
 		return words[i]
@@ -126,7 +127,7 @@ func word(i int, words ...string) string {
 type Event struct {
 	Kind       EventKind
 	Ask        Ask
-	Waited     bool // EventGranted: a waiter was granted, and the node must tell the client that sent the request Ask
+	Waited     bool // EventGranted: the request Ask was queued, so its client learns of the grant from this event
 	Owner      string
 	ID         RequestID
 	Locks      []string

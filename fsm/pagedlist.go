@@ -13,8 +13,8 @@ type pagedList[T any] struct {
 
 const pageRows = 256
 
-// A page is changed only while its age equals the age of its list. An older page belongs to a
-// snapshot, and is copied first. Rows beyond the end of the list are nil.
+// A page is changed in place only while its age equals the age of its list. A snapshot may share an
+// older page, so set copies it first. Rows beyond the end of the list are nil.
 type page[T any] struct {
 	age  uint64
 	rows [pageRows]*T

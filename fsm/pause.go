@@ -19,7 +19,7 @@ const (
 	// MaxPauseReason is the greatest length of the reason of a pause, in bytes.
 	MaxPauseReason = 256
 
-	leastPause = 5 // bytes of an encoded pause
+	leastPause = 5 // the smallest size of an encoded pause, in bytes
 )
 
 // Scope says what the name of a pause means.
@@ -41,9 +41,9 @@ const (
 	OwnerSettling = "(settling)"
 )
 
-// Pause stops new grants, until an [Unpause] with the same Scope and Name. The result is Done,
-// also if that pause exists already: it then stays as it is. The result is Refused if there are
-// too many pauses, or if the cluster's format is below [FormatPauses].
+// Pause stops new grants, until an [Unpause] with the same Scope and Name. The result is Done. If
+// the pause exists already, it stays as it is. The result is Refused if there are too many pauses,
+// or if the cluster's format is below [FormatPauses].
 //
 // A server that does not know FormatPauses stops when it reads Pause or Unpause. So a node must
 // check the format before it proposes one of them.
@@ -180,7 +180,7 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: the cluster uses format %d, and pauses need format %d; upgrade all nodes first", m.format, FormatPauses))
 	}
 	i, found := m.pauses.find(c.Scope, c.Name)
-	prefixes, _ := m.pauses.find(ScopeLock, "")
+	prefixes, _ := m.pauses.find(ScopeLock, "") // prefixes sort first, so this index is their number
 	switch {
 	case found:
 		return Result{}

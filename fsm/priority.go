@@ -15,7 +15,8 @@ func (w *Wait) rank() rank {
 	return rank{int64(min(w.Since, maxTime)) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
 }
 
-// maxTime is millions of years. Sums and differences of such times fit into an int64.
+// maxTime caps the time in a rank, so that the sums cannot overflow an int64. It is millions of
+// years.
 const maxTime = Millis(1 << 60)
 
 func (a rank) compare(b rank) int {

@@ -49,8 +49,8 @@ func (m *Machine) removeProcess(p Process, c *claim) {
 	c.procPrev, c.procNext = nil, nil
 }
 
-// endsWith reports whether the claim is to end with the process p. An attribute that only one
-// side knows, such as the start time, is not compared.
+// endsWith reports whether the claim ends with the process p. Start and Boot are compared only if
+// both the claim and p have them.
 func (c *claim) endsWith(p Process) bool {
 	q, ok := c.process()
 	return ok && q.Host == p.Host && q.PID == p.PID &&
@@ -82,6 +82,7 @@ func (m *Machine) OnHost(name string) ([]*Hold, []*Wait) {
 	return split(all)
 }
 
+// chain appends c and the claims that follow it in its process's list.
 func chain(dst []*claim, c *claim) []*claim {
 	for ; c != nil; c = c.procNext {
 		dst = append(dst, c)

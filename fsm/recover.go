@@ -10,12 +10,13 @@ const fencesPerSecond = 1 << 20
 // The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their
 // waiters and orders end; an order with ReleaseLock releases its hold.
 //
-// New fences, tickets and incarnations are above unix × 2^20, and new order ids are above unix.
-// So they differ from all that the lost cluster has given out, even if that cluster began with a
-// Recover, too. This assumes that the lost cluster's counters rose more slowly than these bounds.
+// New fences, tickets and incarnations are above unix × 2^20, and new order ids are above unix. So
+// they are above every number that the lost cluster gave out, even if that cluster also began with
+// a Recover. This assumes that it gave out fewer than 2^20 of each, and fewer than one order id,
+// per second on average.
 //
-// The parameter settle is how long the table grants nothing. Some holders may be missing from an
-// old table. This delay gives them time to learn that they have lost their locks, and to end.
+// The table grants nothing for the duration settle. An old table may lack some holds. The delay
+// gives their holders time to learn that they have lost their locks, and to stop.
 func (m *Machine) Recover(unix uint32, settle Millis) {
 	m.format = max(m.format, FormatPauses)
 	for _, c := range m.waiters(func(*claim) bool { return true }) {

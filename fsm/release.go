@@ -24,9 +24,9 @@ func (m *Machine) release(c Release) Result {
 		}
 	}
 	mine = slices.DeleteFunc(mine, func(cl *claim) bool { return cl.hold != nil && cl.hold.Suspended != nil })
-	// Sort the claims: Compact needs that, and all replicas must make the same events in the
-	// same order. No lock is granted before all these claims have ended, so none of these
-	// waiters can get a lock that the holds release.
+	// Sort the claims: Compact needs that, and all replicas must make the same events in the same
+	// order. End them all before grantWaiters runs, so that the owner's own waiters cannot get the
+	// locks that it releases.
 	slices.SortFunc(mine, byAge)
 	mine = slices.Compact(mine)
 	var ended names
@@ -121,8 +121,8 @@ func (m *Machine) breakLocks(c Break) Result {
 }
 
 func (m *Machine) processGone(c ProcessGone) Result {
-	// End all waiters and holds of the process before grantWaiters runs. Otherwise a dead
-	// process might be granted the locks that its holds release.
+	// End all waiters and holds of the process before grantWaiters runs. Otherwise a waiter of the
+	// dead process could get a lock that the process has just lost.
 	for _, t := range c.Tickets {
 		if cl := m.waits.byKey[uint64(t)]; cl != nil && cl.endsWith(c.Process) {
 			m.endWait(cl, EventWithdrawn, CauseProcessGone)
@@ -164,8 +164,8 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	return Result{Fence: updated.Fence, Locks: updated.Locks}
 }
 
-// names collects distinct strings for a result, up to the limits of a result. The events still
-// report the strings that do not fit.
+// names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events
+// still report the strings that do not fit.
 type names struct {
 	list []string
 	seen map[string]bool // made when there are many strings

@@ -172,7 +172,7 @@ func (r *reader) waits(m *Machine) {
 		}
 		last, waits = w.Ticket, append(waits, w)
 	}
-	slices.SortFunc(waits, waitsByRank) // so each joins its queues at the tail
+	slices.SortFunc(waits, waitsByRank) // each waiter is then appended to its queues, without a search
 	for _, w := range waits {
 		w.Request.Process = m.intern(w.Request.Process)
 		r.add(m, w.Request.Locks, w.Ask, func() { m.addWait(w) })
@@ -219,9 +219,9 @@ func (r *reader) away(m *Machine) {
 	}
 }
 
-// add adds a claim to the table. It fails if the claim names no lock, or if another claim has
-// the same request. The check at the end of restore cannot find the second error, because the new
-// claim replaces the other one in the index m.asks.
+// add calls the function add, which adds one claim to the table. It fails if the claim names no
+// lock, or if another claim has the same Ask. The check at the end of restore cannot find a
+// repeated Ask, because the new claim replaces the other one in m.asks.
 func (r *reader) add(m *Machine, locks []string, ask Ask, add func()) {
 	if r.err == nil && len(locks) == 0 {
 		r.fail("a hold or a waiter without a lock")

@@ -15,15 +15,15 @@ const (
 	maxSchedules = 16_384 // locks that were requested with Once
 )
 
-// Moment is a time on both clocks of the table.
+// Moment is a point in time on two clocks: the table's time (see [Millis]) and Unix time.
 type Moment struct {
 	Table Millis
 	Unix  Millis // on the leader's wall clock, since 1970; 0 if the entry had no such time
 }
 
 // Until returns the time from a to b, or 0 if b is not later. It measures on both clocks, and
-// returns the longer span. Either span may be too short: the table's clock loses time, and a wall
-// clock may be set back.
+// returns the longer span. Either span may be too short: the table's clock stops during elections,
+// and a wall clock may be set back.
 func (a Moment) Until(b Moment) Millis {
 	span := b.Table - min(a.Table, b.Table)
 	if a.Unix != 0 && b.Unix > a.Unix {
@@ -73,8 +73,8 @@ type Start struct {
 }
 
 // SureAfter is how long a hold with Once must have lasted before a [Renew] shows that its command
-// runs. Until then, the client may still undo the grant. If it does, another request must get the
-// lock, and not be skipped.
+// runs. Until then, the client may still undo the grant. If it does, the next request must be
+// granted, not skipped.
 const SureAfter = Millis(500)
 
 // confirm returns the Start that a hold has after a Renew. If the run has Once, and has lasted for
@@ -103,10 +103,10 @@ type Run struct {
 type history struct {
 	name   string
 	runs   []*Run // in the order of their ends
-	window Millis // the longest Once of all requests
+	window Millis // the longest Once that a request for this lock has had
 
-	// The latest run with Once, and the latest such run that has succeeded. Other runs may have
-	// pushed them out of the list.
+	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
+	// are kept separately, because newer runs may push them out of runs.
 	last, good *Run
 }
 
@@ -159,9 +159,9 @@ func (hs *histories) trim() {
 	}
 }
 
-// schedule makes sure that the table can remember the run of a request with Once. If there are
-// too many schedules, it forgets those that are unused and whose windows have passed. If that
-// makes no room, it returns the reason to refuse the request.
+// schedule makes sure that the table can remember the run of a request with Once. If there are too
+// many schedules, it forgets each one whose window has passed and whose lock is neither held nor
+// waited for. If that makes no room, it returns the reason to refuse the request.
 func (m *Machine) schedule(a Acquire) (refusal string) {
 	hs := &m.histories
 	h := hs.get(a.Locks[0])
@@ -210,8 +210,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 	return "", false
 }
 
-// skipWaiters ends each waiter of a lock that a run has made unnecessary. The caller must call
-// grantWaiters.
+// skipWaiters ends the waiters of a lock that ranFor now skips. The caller must call grantWaiters.
 func (m *Machine) skipWaiters(name string) {
 	for _, w := range slices.Collect(m.Queue(name)) {
 		if owner, skip := m.ranFor(&w.Request, w.Asked); skip {
@@ -236,8 +235,8 @@ func (m *Machine) record(h *Hold, cause Cause, exit Exit) {
 }
 
 // recordLate adds the exit status to a run whose hold has ended before the release came. This
-// happens often: the host's node reports the end of the command's process before the command's
-// wrapper sends the release.
+// happens often: the node reports that the command's process has ended before lockersh sends the
+// release.
 func (m *Machine) recordLate(c Release) {
 	if _, known := c.Exit.Status(); !known {
 		return

@@ -101,7 +101,7 @@ func appendRemoved(b []byte, list []RemoveServer) []byte {
 
 func (r *reader) removed(m *Machine) {
 	if r.err != nil || len(r.b) == 0 || len(r.b) > 1 && r.b[0] == 0 && r.b[1] == 0 {
-		return // this part is missing; the next one begins with two zeros
+		return // no removed servers: the snapshot ends here, or the orders follow, which begin with two zeros
 	}
 	if r.byte() != 0 {
 		r.fail("unknown data after the list of disconnected nodes")

@@ -76,9 +76,9 @@ func (s *session) forget(floor uint64) {
 }
 
 // updateAnswer updates the remembered answer of a request after its claim has changed. So a
-// repeated request never reports a hold that has ended. After the hold has ended, a repeated
-// Acquire gets Done. A Renew with Attach is an exception: there, Done means that the hold exists.
-// So the answer to such a Renew changes from Done to NotHeld.
+// repeated request is never told of a hold that has ended. The new answer is r, with one exception.
+// A Renew with Attach was answered Done, which for a Renew means that the hold exists. Its answer
+// changes to NotHeld.
 func (m *Machine) updateAnswer(ask Ask, r Result) {
 	if ask.Node == 0 {
 		return

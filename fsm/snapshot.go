@@ -305,8 +305,8 @@ func appendHold(b []byte, h *Hold) []byte {
 	return b
 }
 
-// HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while
-// time passes and nodes join, and after [Machine.Recover], unless a hold ends in these steps.
+// HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while time
+// passes and nodes join, and after [Machine.Recover], as long as no hold ends.
 func (s *Snapshot) HoldsDigest() uint64 {
 	var sum uint64 // a sum does not depend on the order of the holds
 	var b []byte

@@ -11,19 +11,20 @@ import (
 type Suspension struct {
 	By      string // who asked for it
 	At      Millis
-	Context string // where the job is; for people
-	// ContextID is the id of the context file that Context names. A job may have been saved to
-	// several files under one fence. If it were restarted from an older file, it would repeat
-	// work that it has already done. So a Resume must name this id.
+	Context string // the file that the job was saved to; only shown to people
+	// ContextID is the id of the checkpoint file that Context names. A job may have been saved to
+	// several files under one fence. If it were restarted from an older file, it would repeat work
+	// that it has already done. So a Resume must name this id.
 	ContextID string
 	Job       Fence // the hold's fence when the job was saved; a restart of the job finds the hold by this fence
 	Ended     bool  // no process of the job runs any more, so it may be restarted elsewhere
 }
 
-// Suspend lets a hold continue without its holder. The hold no longer ends with its process,
-// lease or connection. Its owner can neither renew nor release it. A [Resume] gives its locks
-// to a new holder. The hold's limit still counts. A repeated Suspend changes nothing, except
-// that it can set Ended. Once set, Ended stays set.
+// Suspend lets a hold continue without its holder. The hold no longer ends with its process, lease
+// or connection. Its owner can neither renew nor release it. A [Resume] gives its locks to a new
+// holder. The hold's limit still counts. A repeated Suspend changes nothing, except that it can set
+// Ended, which then stays set. It is refused if By, Context or ContextID differ from the first
+// Suspend.
 //
 // Suspend is sent twice. The first one keeps the lock, so that the job can be ended safely.
 // The second one, with Ended, says that the job has ended. Only then can the lock be resumed.
@@ -143,7 +144,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	m.events = append(m.events, e)
 	limit := c.Limit
 	if limit == 0 && h.Limit != 0 {
-		limit = max(1, h.Limit-(m.now-h.Granted)) // the rest may be 0 in the last millisecond, and 0 means no limit
+		limit = max(1, h.Limit-(m.now-h.Granted)) // at least 1, because 0 would mean no limit
 	}
 	// The new hold begins before grantWaiters runs, so no waiter can get the locks in between.
 	resumed := m.grant(ask, Acquire{

@@ -14,8 +14,8 @@ type Table struct {
 	Settled Millis // see [Machine.Settled]
 }
 
-// Table returns the snapshot's holds and waiters. The parameter now becomes Table.Now, from
-// which ages and remaining times are counted. It may be later than the time of the snapshot.
+// Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
+// the time of the snapshot. Callers count ages and remaining times from it.
 func (s *Snapshot) Table(now Millis) Table {
 	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Settled: s.settled}
 	slices.SortFunc(t.Waits, waitsByRank)

@@ -9,10 +9,10 @@ import (
 // room, because that token would be valid again.
 const maxRevoked = 65_536
 
-// RevokeToken adds the id of a token of any role to the list of revoked tokens, for ever. It
-// is a command of the lock table only because the list must be replicated, and kept in
-// snapshots. The result is Done, also if the token is already revoked. It is Refused if the
-// list is full, or if the cluster's format is below [FormatTokens].
+// RevokeToken permanently adds the id of an access token (not a fence) to the list of revoked
+// tokens. It is a command of the lock table only because the list must be replicated, and kept in
+// snapshots. The result is Done, even if the token is already revoked. It is Refused if the list is
+// full, or if the cluster's format is below [FormatTokens].
 //
 // A server that does not know FormatTokens stops when it reads this command. So a node must
 // check [Machine.Format] before it proposes the command.

@@ -5,9 +5,9 @@ const (
 	maxTurns = 16_384            // the number of claimants with a remembered turn; the oldest are forgotten first
 )
 
-// turn is what the table remembers about a claimant that numbers its requests, even if the
-// claimant has no hold and no waiter. A node without a leader may send an Acquire very late.
-// Such an Acquire must not take a lock that its client no longer wants.
+// turn is what the table remembers about a claimant that numbers its requests, even if the claimant
+// has no hold and no waiter. A node that has lost its leader may deliver an Acquire long after the
+// client has retried elsewhere, or given up. That Acquire must not take a lock.
 type turn struct {
 	who      claimant
 	last     uint64 // the highest Acquire.Turn that has arrived
@@ -15,9 +15,9 @@ type turn struct {
 	at       Millis
 }
 
-// turns finds the turn of a claimant. An element of turns.list is valid only if turns.live has its
-// position. A replaced turn stays in the list until it reaches the front, or until turns.note
-// rebuilds the list.
+// turns has the latest turn of each claimant. A new turn is appended to list, and live records its
+// position. The claimant's old turn is then stale, but stays in list until it reaches the front, or
+// until note compacts the list.
 type turns struct {
 	list  []turn // sorted by at
 	first int    // the number of turns ever removed from list; live[who]-first is an index in list

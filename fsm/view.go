@@ -57,8 +57,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 	return Result{}
 }
 
-// Claim returns the hold or the waiter that a request has now. The other result is nil. Both
-// are nil if the request has neither.
+// Claim returns the hold or the waiter that a request has now. At most one result is not nil.
 func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	if c := m.asks[a]; c != nil {
 		return c.hold, c.wait
@@ -66,8 +65,8 @@ func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	return nil, nil
 }
 
-// Heir returns the request that a hold or a waiter belongs to now. If a later request has taken
-// over the hold or the waiter, Heir returns the later request.
+// Heir returns the request that a hold or a waiter belongs to now: the request that made it, or the
+// latest one that has taken it over.
 //
 // If f is not zero, Heir looks for the hold with fence f. Otherwise it goes through the locks, and
 // takes the first hold or waiter with the given owner and id. It ignores suspended holds. If it
@@ -111,7 +110,7 @@ func (m *Machine) Holders(name string) []*Hold {
 }
 
 // Queue returns the waiters for a lock, in the order of its queue. This includes waiters that are
-// passed over. The loop must end before the next Apply.
+// passed over. The caller must finish iterating before the next Apply.
 func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 	return func(yield func(*Wait) bool) {
 		l := m.locks[name]

@@ -14,9 +14,9 @@ var (
 	ErrCorrupt = errors.New("corrupt")
 )
 
-// version is the version of every encoding in this package. It must be raised for a change that
-// earlier releases cannot read. Some snapshots and entries have a higher version: see
-// versionSuspended, versionFormat and versionUnix.
+// version is the first version of every encoding in this package. Snapshots and entries also have
+// later versions: see versionSuspended, versionFormat and versionUnix. A decoder returns [ErrNewer]
+// for a version that it does not know.
 const version = 1
 
 func appendString(b []byte, s string) []byte {
@@ -60,7 +60,7 @@ func appendProcess(b []byte, p Process) []byte {
 	return appendString(b, p.Boot)
 }
 
-// prefixLen puts the length of dst[start:] before it.
+// prefixLen inserts the length of dst[start:] at start, as a uvarint.
 func prefixLen(dst []byte, start int) []byte {
 	var buf [binary.MaxVarintLen64]byte
 	n := binary.PutUvarint(buf[:], uint64(len(dst)-start))
@@ -244,7 +244,7 @@ func (r *reader) process() Process {
 	}
 }
 
-// sub reads a length, and returns a reader for the part of that length.
+// sub reads a length n, and returns a reader for the next n bytes.
 func (r *reader) sub(bound int, what string) *reader {
 	return &reader{b: r.bytes(r.count(bound, 1, what)), err: r.err}
 }

@@ -1,9 +1,9 @@
 // Package getopt reads command lines by the rules of Perl's Getopt::Long, which the
 // programs of IPC::Locker follow and existing scripts rely on.
 //
-// Options can be abbreviated. An abbreviation that works with IPC::Locker's program has the
-// same meaning here, even if one of our additional options begins in the same way. A program
-// calls [Original] to say which of its options come from IPC::Locker.
+// Options can be abbreviated. An abbreviation that works with IPC::Locker's program keeps its
+// meaning here: --p still means --port, although we have added --peer. A program calls [Original]
+// to say which of its options come from IPC::Locker.
 //
 // The package also prints the answers and errors that all programs have in common: see
 // [Program].
@@ -25,8 +25,8 @@ import (
 //   - a prefix of a name, if it fits only one option, or only one of IPC::Locker's options;
 //   - "no" in front of an option that takes no value.
 //
-// If mixed is false, the options end at the first word that is not an option. An error is one
-// line for the user, without a full stop.
+// If mixed is true, options and other words may come in any order. If it is false, the options end
+// at the first word that is not an option. An error is one line for the user, without a full stop.
 func Parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, err error) {
 	words, _, err = parse(fs, args, mixed)
 	return words, err
@@ -106,16 +106,16 @@ func checkDash(fs *pflag.FlagSet, word string) error {
 	return fmt.Errorf("%s begins with a typographic dash: write --%s", Quote(word), o.name)
 }
 
-// option is one of the names of an option. The field negated means that this name switches the
-// option off.
+// option is one of the names of a flag, such as fork, nofork or no-fork.
 type option struct {
 	name    string
 	flag    *pflag.Flag
-	negated bool
+	negated bool // this name switches the flag off
 	added   bool // IPC::Locker does not have this name
 }
 
-// names lists the names of an option. An option without a value can have "no" in front.
+// names lists the names of a flag. A flag without a value also has negated names: "no" or "no-" is
+// added in front. If the flag's own name begins with "no", the negated name drops it.
 func names(f *pflag.Flag) []option {
 	added := f.Annotations[New] != nil
 	all := []option{{f.Name, f, false, added}}
@@ -130,12 +130,17 @@ func names(f *pflag.Flag) []option {
 	return append(all, option{"no" + f.Name, f, true, added}, option{"no-" + f.Name, f, true, added})
 }
 
-// find looks an option up by one of its names, or by the beginning of such a name. A prefix
-// that fits an option of IPC::Locker means that option. Among the other options, names without
-// "no" in front count before names with it.
+// find looks an option up by one of its names, or by a prefix of a name. The best kind of match
+// wins, and two matches of that kind are ambiguous. From best to worst, text is:
+//
+//	0  the flag's own name
+//	1  another full name, such as a negated one
+//	2  a prefix of a name that IPC::Locker has
+//	3  a prefix of a name that we have added, and that is not negated
+//	4  a prefix of a negated name that we have added
 func find(fs *pflag.FlagSet, text string) (option, error) {
 	text = strings.ToLower(text)
-	var fit [5][]option // by rank; the lowest rank counts first
+	var fit [5][]option // the matches of each kind
 	fs.VisitAll(func(f *pflag.Flag) {
 		for _, o := range names(f) {
 			rank := 2

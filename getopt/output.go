@@ -40,18 +40,17 @@ func (o *Output) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// IsClosed reports whether the process was started without standard output. In this case, the
-// Go runtime opens the null device instead, for reading and writing, and all writes succeed
-// (checkfds in runtime/fds_unix.go).
+// IsClosed reports whether the process was started with its standard output closed. Writes do not
+// reveal that: the Go runtime opens the null device in its place, for reading and writing (checkfds
+// in runtime/fds_unix.go).
 //
-// But a parent can also pass us a null device that is open for reading and writing, as Python's
-// subprocess.DEVNULL does. That looks the same as a closed output. A shell opens >/dev/null for
-// writing only, so IsClosed can be sure only if the parent is a shell. For other parents it
-// returns false.
+// A parent can also pass us a read-write null device on purpose, as Python's subprocess.DEVNULL
+// does, and that looks the same. A shell opens >/dev/null for writing only. So IsClosed can tell
+// the two cases apart only if the parent is a shell. For other parents it returns false.
 //
-// IsClosed also returns false if the same open file is our input, our error output, or the shell's
-// own output. We have then inherited the file, so the runtime has not opened it. If the kernel
-// refuses to compare the files, the result is false too.
+// IsClosed also returns false if the output is the same open file as our standard input, our
+// standard error, or the shell's own output. Such a file was inherited, not opened by the runtime.
+// If the kernel refuses to compare the files, the result is false too.
 func (o *Output) IsClosed() bool {
 	f, ok := o.Writer.(*os.File)
 	if !ok {
@@ -79,8 +78,8 @@ func (o *Output) IsClosed() bool {
 	return isShell(parent) && isOtherFile(parent, f.Fd(), f.Fd())
 }
 
-// isShell reports whether a process runs a shell, such as sh, bash or zsh. It uses the name of
-// the program, because /proc/PID/comm may have the name of the script.
+// isShell reports whether a process runs a shell, such as sh, bash or zsh. It reads /proc/PID/exe,
+// because /proc/PID/comm may have the name of a script.
 func isShell(pid int) bool {
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	name := filepath.Base(strings.TrimSuffix(exe, " (deleted)"))
@@ -144,7 +143,7 @@ func JSON(v any) string {
 }
 
 // EscapeJSON returns the same JSON value with all control characters in its strings escaped.
-// Package json leaves DEL and the C1 controls raw, and a terminal may obey them.
+// Package json leaves DEL and the C1 controls raw, and a terminal may interpret them.
 func EscapeJSON(text []byte) string {
 	var b strings.Builder
 	for _, r := range string(text) {

@@ -20,9 +20,8 @@ type Program struct {
 	Name, Version string
 	// Usage and UsageEnd are what --help prints before and after the options.
 	Usage, UsageEnd string
-	// Statuses has the exit statuses of errors. The first entry that matches an error counts.
-	// If none matches, the status is ExitOutput for ErrOutput, and ExitInternal for other
-	// errors.
+	// Statuses maps errors to exit statuses. The first entry that matches, by errors.Is, wins. If
+	// none matches, the status is ExitOutput for ErrOutput, and ExitInternal for other errors.
 	Statuses []Status
 }
 
@@ -35,7 +34,7 @@ type Status struct {
 // Standard are the options that every program has.
 type Standard struct{ Help, Version bool }
 
-// Add defines the options.
+// Add defines --help and --version.
 func (s *Standard) Add(fs *pflag.FlagSet) {
 	fs.BoolVar(&s.Help, "help", false, "print this text")
 	fs.BoolVar(&s.Version, "version", false, "print the version")

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Set sets a flag to a value from the command line or from any other source. Numbers are
-// decimal, also with zeros in front, and lists may have blanks or line ends between their
-// entries. The error quotes the value, and says what the flag accepts.
+// Set sets a flag to a value from the command line or from any other source. Numbers are decimal,
+// even with leading zeros, and lists may have blanks or line ends between their entries. The error
+// quotes the value, and says what the flag accepts.
 func Set(fs *pflag.FlagSet, f *pflag.Flag, value string) error {
 	kind := f.Value.Type()
 	text, err := normalize(kind, value)
@@ -40,7 +40,7 @@ func Set(fs *pflag.FlagSet, f *pflag.Flag, value string) error {
 // emptyList is the annotation that [AllowEmptyList] sets.
 const emptyList = "empty list"
 
-// AllowEmptyList makes [Set] accept "" for the named lists of words. That value adds no entry.
+// AllowEmptyList makes [Set] accept "" for the named list flags. That value adds no entry.
 func AllowEmptyList(fs *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		_ = fs.SetAnnotation(name, emptyList, []string{}) // fails only for an unknown name
@@ -133,7 +133,7 @@ func Decimal[C Command[C]](c C) {
 type decimalValue struct{ pflag.Value }
 
 func (v decimalValue) Set(text string) error {
-	if strings.HasPrefix(text, "0x") { // hexadecimal cannot be a mistake for decimal
+	if strings.HasPrefix(text, "0x") { // unlike a leading 0, 0x is never meant as decimal
 		return v.Value.Set(text)
 	}
 	text, err := decimal(strings.TrimSpace(text))
@@ -143,9 +143,9 @@ func (v decimalValue) Set(text string) error {
 	return v.Value.Set(text)
 }
 
-// RefuseEmpty returns an error if an option was given with an empty text or an empty list. Such
-// a value usually comes from a shell variable that is not set, so it must not select the default.
-// The options named in except may be empty.
+// RefuseEmpty returns an error if an option was given with an empty text or an empty list. Such a
+// value usually comes from a shell variable that is not set, and silently using the default would
+// hide the mistake. The options named in except may be empty.
 func RefuseEmpty(fs *pflag.FlagSet, except ...string) (err error) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		kind, text := f.Value.Type(), f.Value.String()
@@ -157,8 +157,8 @@ func RefuseEmpty(fs *pflag.FlagSet, except ...string) (err error) {
 	return err
 }
 
-// Unquote removes the blanks and quotes around the value of a variable. A shell would have removed
-// them. But some programs, for example docker run --env-file, read variables without a shell.
+// Unquote removes the blanks and quotes around the value of an environment variable. A shell
+// removes them when it sets the variable, but docker run --env-file, for example, does not.
 func Unquote(v string) string {
 	v = strings.TrimSpace(v)
 	if n := len(v); n > 1 && v[0] == v[n-1] && (v[0] == '"' || v[0] == '\'') {
@@ -184,9 +184,9 @@ func IsPathList(path string) bool {
 	return false
 }
 
-// Fields splits a list. Commas, semicolons, blanks and line ends separate its entries. A
-// separator at the end is ignored. Paths may contain blanks. So if the list contains a slash,
-// only commas and line ends separate its entries.
+// Fields splits a list. Commas, semicolons, blanks and line ends separate its entries. Empty
+// entries are dropped. If the list contains a slash, only commas and line ends separate entries,
+// because paths may contain blanks.
 func Fields(list string) []string {
 	separators := ",; \t\r\n"
 	if strings.Contains(list, "/") {
@@ -213,7 +213,8 @@ func Quote(text string) string {
 }
 
 // Printable escapes the control characters and the invalid UTF-8 in a message, so that a terminal
-// does not obey them. Unlike transport.Printable, it adds no quotes and keeps newlines and tabs.
+// does not interpret them. Unlike transport.Printable, it adds no quotes and keeps newlines and
+// tabs.
 func Printable(message string) string {
 	var b strings.Builder
 	for message != "" {

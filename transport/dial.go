@@ -8,25 +8,25 @@ import (
 	"time"
 )
 
-// These constants are time limits for hosts that are silent. The values depend on each other.
-// Clients, servers and leaders all use them.
+// Timeouts for a host that has stopped answering. Clients and servers both use them. They are
+// defined together because they depend on each other.
 const (
 	// UserTimeout is how long the other node may be silent before the kernel ends a connection
 	// between nodes. Without it, a node would retransmit for about 15 minutes before it
 	// noticed that the other node has lost its power.
 	UserTimeout = 10 * time.Second
 
-	// ServerSilence is how long the host of a server may be silent before a client that waits
-	// in a queue there asks another server.
+	// ServerSilence is how long a waiting client tolerates silence from its server's host before it
+	// retries at another server.
 	ServerSilence = 9 * time.Second
 
-	// returnTime is how long a client whose server is silent may need until another server has
-	// its request. In the worst case, it tries two more dead servers for 5 s each, and then
-	// waits for an election.
+	// returnTime is how long that client may then need to get its request to another server. In the
+	// worst case, it tries two more dead servers for 5 s each, and then waits for an election.
 	returnTime = 15 * time.Second
 
-	// PlaceKept is how long the cluster keeps the waiters of a node's clients after it last
-	// heard from that node. The additional 6 s are a margin for a busy machine.
+	// PlaceKept is how long the cluster keeps a node's waiters after it last heard from the node,
+	// so that their clients can retry elsewhere and keep their places. The additional 6 s are a
+	// margin for a busy machine.
 	PlaceKept = ServerSilence + returnTime + 6*time.Second
 
 	// ClientSilence is how long a server keeps the connection of a silent client. If a client
@@ -38,18 +38,16 @@ const (
 // nodeProbe is the idle time after which a connection between nodes is probed.
 const nodeProbe = 3 * time.Second
 
-// keepAlive returns a setting with which the kernel probes a silent connection. The parameter
-// idle is the time until the first probe. The next probes follow at intervals of idle/3. The
-// connection ends when there has been no answer for the time in the parameter limit.
+// keepAlive returns settings that send the first probe after a silence of idle, and further probes
+// every idle/3. The connection ends after a silence of limit.
 func keepAlive(idle, limit time.Duration) net.KeepAliveConfig {
 	interval := idle / 3
 	return net.KeepAliveConfig{Enable: true, Idle: idle, Interval: interval, Count: int((limit - idle + interval - 1) / interval)}
 }
 
-// SetSilence makes the kernel end a TCP connection when the other host has been silent for the
-// time in the parameter limit, whether there is something to send or not. When the other host
-// has been silent for the time in the parameter idle, the kernel begins to probe it. For
-// connections that are not TCP, SetSilence does nothing.
+// SetSilence makes the kernel probe the other host after a silence of idle, and end the TCP
+// connection after a silence of limit, whether there is something to send or not. For connections
+// that are not TCP, SetSilence does nothing.
 //
 // TCP_USER_TIMEOUT and keepalive have to be set together: TCP_USER_TIMEOUT overrides the number
 // of keepalive probes (tcp(7)). If TCP_USER_TIMEOUT is shorter than the idle time, the first

@@ -1,6 +1,6 @@
-// Package transport turns bytes and connections into the messages that nodes and clients
-// exchange. It handles verbs, addresses and frames. It contains no logic of locks. The only
-// other package of this module that it imports is internal/jsonname.
+// Package transport turns bytes and connections into the messages that nodes and clients exchange.
+// It handles verbs, addresses and frames. It contains no locking logic. The only other package of
+// this module that it imports is internal/jsonname.
 //
 // # The line protocol
 //
@@ -30,38 +30,36 @@
 //
 // and the verbs
 //
-//	RENEW    renews the lease of the hold with this fence; if the hold is lost later, this connection gets the "lost" line
+//	RENEW    renews the lease of the hold with this fence; this connection then gets its "lost" line
 //	CANCEL   ends the waiting LOCK, or releases the hold that the last LOCK got
 //	HOLDS    "hold JSON" and "waiter JSON" lines, and a blank line
 //	PING     "pong"
 //	ANCHOR   "anchored FENCE": see below
-//	FEATURES "features WORD ...": what the server can do beyond this; older servers do not answer
+//	FEATURES "features WORD ...": the server's optional features; older servers do not answer
 //	WHY      "why JSON": the holders, the queue and the last runs of the first lock
 //
 // The settings of [Extras] apply to the next verb only. docs/protocol.md lists them.
 //
-// TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered
-// with "superseded" if one of these has arrived before it: a LOCK of the same request with a
-// higher turn, or an UNLOCK that names this request and no fence. This is so even if the higher
-// turn got a hold that has ended meanwhile. The cluster remembers the turn of a request only if
-// the request was sent more than once, or if an UNLOCK without a fence named it. The cluster
-// keeps each such turn for an hour, and keeps at most the latest 16,384. A client that numbers
-// its turns must use a new request id for its next lock. With the old id, the new LOCK could be
-// answered with "superseded".
+// TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered with
+// "superseded" if it arrives after a LOCK with the same request id and a higher turn, even if that
+// LOCK's hold has ended meanwhile. It is also superseded if it arrives after an UNLOCK with the
+// same request id and no fence. The cluster remembers the turn of a request only if the request was
+// sent more than once, or if an UNLOCK without a fence named it. It keeps each turn for an hour,
+// and keeps at most the latest 16,384. A client that numbers its turns must use a new request id
+// for its next lock. With the old id, the new LOCK could be answered with "superseded".
 //
-// CANCEL is the one verb that is read while a LOCK waits. Its answer is a status block with
-// the error cancelled. This block is also the answer to the LOCK that CANCEL ends. If the LOCK
-// ended just before, it has already been answered with its own status block. So the client
-// reads on until it sees the error cancelled.
+// CANCEL is the only verb that the server executes while a LOCK waits. Its answer is a status block
+// with the error cancelled. This block is also the answer to the LOCK that CANCEL ends. But a LOCK
+// that ended just before the CANCEL arrived has a status block of its own. So the client must read
+// on until it sees the error cancelled.
 //
-// ANCHOR is sent on a connection of its own. The connection becomes an anchor of the hold with
-// this fence. The settings pid, hostname, start and boot name the process of the hold, as in
-// its LOCK. A hold with autounlock then lasts as long as its process runs, or any process has
-// an anchor of the hold open. Descendants of the process inherit the connection, so the
-// lock lasts until the last of them has ended. After the answer, neither side sends anything.
-// The server closes the connection when the hold has ended, or when the server stops. If the
-// process runs on another host, the node cannot watch it, and answers with the error
-// elsewhere.
+// ANCHOR is sent on a connection of its own. The connection becomes an anchor of the hold that the
+// fence setting names. The settings pid, hostname, start and boot name the process of the hold, as
+// in its LOCK. A hold with autounlock then lasts as long as its process runs, or any process has an
+// anchor of the hold open. Descendants of the process inherit the connection, so the lock lasts
+// until the last of them has ended. After the answer, neither side sends anything. The server
+// closes the connection when the hold has ended, or when the server stops. If the process runs on
+// another host, the node cannot watch it, and answers with the error elsewhere.
 //
 // With "streams", one connection carries the requests of many clients. The server answers the next
 // VERSION with the line "streams" only. From then on, both sides send frames with the number of
@@ -83,7 +81,7 @@
 //
 // # Bounds and faults
 //
-// [Reader] follows all of these rules. [ReplyReader] follows those that apply to replies.
+// [Reader] follows all the rules below. [ReplyReader] follows those that apply to replies.
 //
 //   - Input is bounded: [MaxLine], [MaxPending], [MaxReplyLine], [MaxNames], [MaxName]. Input
 //     beyond one of the first three limits ends the connection. If a request exceeds

@@ -28,9 +28,8 @@ type Extras struct {
 
 	Record bool // the cluster remembers the hold as a run
 
-	// If Once is not 0, the cluster skips the LOCK when there is a recent run whose request also
-	// set Once. A run is recent if it began within this time before the request, or if it begins
-	// after the request.
+	// If Once is not 0, the cluster skips the LOCK if a run that also set Once began less than Once
+	// before the request, or begins while the request waits.
 	Once  time.Duration
 	Retry bool          // with Once: only a run that has succeeded counts
 	Age   time.Duration // with Once: how long ago the client began to ask
@@ -106,7 +105,7 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// take processes a line if it is one of these settings.
+// take applies the line "key rest" if it is a setting of Extras, and ignores any other line.
 func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 	switch key {
 	case "priority":

@@ -51,10 +51,10 @@ func foreignStart(first byte) *Foreign {
 	return nil
 }
 
-// foreignLine recognises a request of HTTP, RTSP or SIP: by its first line, which ends with
-// the protocol's version, or by the header Host, which browsers always send. A line that
-// begins with "user", "lock", "locks" or "boot" never counts as such a request, even if the
-// name after that word looks like a protocol version.
+// foreignLine recognises a request of HTTP, RTSP or SIP by a line that begins with GET, that ends
+// with a version such as HTTP/1.1, or that is a Host header, which browsers always send. Our own
+// lines "user", "lock", "locks" and "boot" may end with any name, even HTTP/1.1, so they never
+// count.
 func foreignLine(line []byte) *Foreign {
 	line = bytes.TrimRight(line, " \t\r")
 	n := len(line)

@@ -13,8 +13,8 @@ import (
 // payload (u32, big-endian) and its kind (u8).
 const FrameHeader = 5
 
-// frameStep is how many bytes ReadFrame adds to a full buffer before it waits for more data. So
-// a sender cannot make us allocate much memory by only announcing a long frame.
+// frameStep is how many bytes ReadFrame adds to a full buffer before it waits for more data. The
+// buffer grows only as data arrives, so a header that announces a long frame costs little memory.
 const frameStep = 64 << 10
 
 // ErrFrameTooLarge is returned by [ReadFrame] for a frame longer than its reader allows. The

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Limits of the line protocol, in bytes if the comment does not name another unit.
+// Limits of the line protocol. All but MaxNames are in bytes.
 const (
 	MaxLine      = 64 << 10  // a request line with its newline
 	MaxPending   = 256 << 10 // requests that arrive while a LOCK waits
@@ -35,9 +35,9 @@ const (
 	WordDeadlock   = "deadlock"
 )
 
-// SuspendedText is the start of the text after WordLost if the hold is suspended: its job was
-// saved to disk, and the cluster keeps the lock for it. Clients that do not know this text
-// treat it like any other loss.
+// SuspendedText is the start of the text after WordLost if the hold is suspended: its job was saved
+// to disk, and the cluster keeps the lock for it. Clients that do not know this text treat the
+// error like any other lost hold.
 const SuspendedText = "suspended: "
 
 // Fault is the content of an "error" line: a word for programs and a text for people.
@@ -58,8 +58,8 @@ func Faultf(word, format string, args ...any) *Fault {
 	return &Fault{Word: word, Text: fmt.Sprintf(format, args...)}
 }
 
-// Buffer sizes. Most requests fit into a buffer of the first size, so an idle connection needs
-// little memory. A buffer that has grown beyond the second size is freed when it is empty.
+// Buffer sizes. Most requests fit into smallBuffer, so an idle connection needs little memory. A
+// buffer that has grown beyond largeBuffer is freed when it is empty.
 const (
 	smallBuffer = 512
 	largeBuffer = 4096
@@ -76,7 +76,7 @@ type lines struct {
 	scanned int
 	end     int
 	memory  *Memory
-	charged int // bytes of buf that are counted in the field memory
+	charged int // bytes that are reserved in memory for buf
 }
 
 // next returns the next complete line of the input that has been read, without its newline. The
@@ -101,8 +101,7 @@ func (l *lines) skipBlank() {
 	l.scanned = max(l.scanned, l.start)
 }
 
-// fill reads from the source once. The parameter limit is the largest number of bytes that may
-// wait in the buffer for the method next. If so many bytes wait already, fill reads nothing,
+// fill reads from the source once. If limit or more bytes are buffered already, it reads nothing,
 // and fails with too_long.
 func (l *lines) fill(limit int) error {
 	if l.end-l.start >= limit {
@@ -114,7 +113,7 @@ func (l *lines) fill(limit int) error {
 	n, err := l.src.Read(l.buf[l.end:])
 	l.end += n
 	if n > 0 {
-		return nil // an error comes again with the next read
+		return nil // if Read also returned an error, the next Read returns it again
 	}
 	if err == nil {
 		return io.ErrNoProgress

@@ -59,10 +59,9 @@ func NewMux(ln net.Listener) *Mux {
 	}
 }
 
-// Listen returns a listener for the connections whose first byte is the parameter first. Call
-// Listen before [Mux.Serve], and only once for each byte. A second call for the same byte
-// panics. When the listener has been closed, the Mux closes new connections that begin with
-// this byte.
+// Listen returns a listener for the connections that begin with the given byte. Call Listen before
+// [Mux.Serve], and only once for each byte. A second call for the same byte panics. When the
+// listener has been closed, the Mux closes new connections that begin with this byte.
 func (m *Mux) Listen(first byte) net.Listener {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -196,8 +195,7 @@ type muxConn struct {
 	mux *Mux
 }
 
-// NetConn returns the underlying connection. Its type may have options that muxConn does not
-// have.
+// NetConn returns the underlying connection, for [Find].
 func (c *muxConn) NetConn() net.Conn { return c.Conn }
 
 func (c *muxConn) Close() error {

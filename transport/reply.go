@@ -17,9 +17,9 @@ type Status struct {
 	Fault    *Fault
 }
 
-// Append writes the block for a client. The parameter proto is the version of the protocol
-// that the client speaks. An IPC::Locker client gets only one lock name, because it reads no
-// more. It also gets only the word of an error, without the text.
+// Append writes the block for a client that speaks version proto of the protocol. An IPC::Locker
+// client gets only one lock name, because it reads no more. It also gets only the word of an error,
+// without the text.
 func (s Status) Append(dst []byte, proto int) []byte {
 	if s.Obtained {
 		dst = append(dst, "print_obtained\n"...)
@@ -58,7 +58,8 @@ func AppendWaiting(dst []byte, owner string, place int) []byte {
 	return dst
 }
 
-// AppendDeadlock tells the client that its waiting LOCK is part of a cycle.
+// AppendDeadlock tells the client that its waiting LOCK is part of a deadlock, which cycle
+// describes.
 func AppendDeadlock(dst []byte, cycle string) []byte {
 	return appendLine(dst, "deadlock", oneLine(cycle))
 }

@@ -20,7 +20,7 @@ const (
 	ReplyLock                          // Lock, Owner: one line of LOCK_LIST
 	ReplyVersion                       // Text: the server's version and start time, as sent
 	ReplyProto                         // Text: the name of the node
-	ReplyPong                          //
+	ReplyPong                          // no fields
 	ReplyHold                          // Text: JSON
 	ReplyWaiter                        // Text: JSON
 	ReplyLost                          // Fence, Cause, By
@@ -62,8 +62,8 @@ var ErrReply = errors.New("the server sent an invalid reply")
 
 // ReplyReader yields the replies of one connection. Only one goroutine may use it at a time.
 //
-// The blank lines at the end of a status block, or of the answer to VERSION, belong to this
-// reply. ReplyReader reports other blank lines as [ReplyBlank].
+// The blank lines at the end of a status block, or of the answer to VERSION, belong to that block
+// or answer. ReplyReader reports other blank lines as [ReplyBlank].
 type ReplyReader struct {
 	in        lines
 	inBlock   bool // a block has begun

@@ -86,16 +86,16 @@ type Request struct {
 
 	User       string
 	Locks      []string // each name once, in the order given
-	LocksGen   uint64   // how many lists of locks this connection has sent; see Reader.Narrow
+	LocksGen   uint64   // counts the "locks" lines of this connection; see Reader.Narrow
 	Block      bool
 	Timeout    time.Duration // longest time to hold; 0 = no limit
 	Autounlock bool
 	Host       string // of the process; "" = the host that the connection comes from
 	PID        int32  // 0 = not known
 
-	Proto  int // 1, or 2 after the client has sent "proto 2"; the fields from ID to Streams are zero before that
+	Proto  int // 1, or 2 after the line "proto 2"; with 1, the fields from ID to Streams are zero
 	ID     [16]byte
-	Turn   uint64 // for a LOCK: how often the client has sent the request with this ID, counted from 1; 0 = not counted
+	Turn   uint64 // for a LOCK: 1 for the first attempt with this ID, 2 for the next, and so on; 0 = not numbered
 	Choice Choice
 	Mode   Mode
 	Slots  uint32
@@ -112,12 +112,12 @@ type Request struct {
 	DeadPID  int32
 }
 
-// Append writes the request as a client sends it, with the settings first. With Proto 1, the
-// result is exactly what IPC::Locker 1.48 and later send. With Proto 2, Append writes every
-// setting that could differ from an earlier request on the connection, even if the value is the
-// default. The exception is a PID of 0 without Autounlock, in a request other than ANCHOR: an
-// earlier pid and hostname then stay in effect. If last is true, the server closes the connection
-// after its answer.
+// Append writes the request as a client sends it, with the settings first. With Proto 1, the result
+// is exactly what IPC::Locker 1.48 and later send. Settings stay in effect on a connection. So with
+// Proto 2, Append writes the verb's settings even if they have their default values. The exception
+// is a PID of 0 without Autounlock: unless the verb is ANCHOR, Append then omits pid and hostname,
+// and their earlier values stay in effect. If last is true, the server closes the connection after
+// its answer.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
 func (q *Request) Append(dst []byte, last bool) []byte {

@@ -16,8 +16,8 @@ type Reader struct {
 	in       lines
 	set      Request // the current settings
 	faults   [settingCount]*Fault
-	searched int // number of bytes after in.start that TakeCancel has searched without finding a verb
-	begun    bool
+	searched int  // number of bytes after in.start that TakeCancel has searched without finding a verb
+	begun    bool // Next has checked the first byte of the connection
 }
 
 // NewReader reads requests from src.
@@ -72,8 +72,8 @@ func (r *Reader) Next() (Request, error) {
 // If MaxPending bytes are kept already, Fill fails with a *Fault.
 func (r *Reader) Fill() error { return r.in.fill(MaxPending) }
 
-// Empty drops the blank lines at the start of the input that has been read, and reports
-// whether no other input is left.
+// Empty drops the blank lines at the start of the buffered input, and reports whether the buffer is
+// then empty.
 func (r *Reader) Empty() bool {
 	r.searched = 0
 	r.in.skipBlank()
@@ -83,9 +83,8 @@ func (r *Reader) Empty() bool {
 // Buffered returns the number of bytes that were read, but not yet returned as requests.
 func (r *Reader) Buffered() int { return r.in.buffered() }
 
-// TakeCancel reports whether the next verb in the input that has been read is CANCEL. If so,
-// TakeCancel processes the setting lines before the CANCEL, and removes them and the CANCEL
-// from the input.
+// TakeCancel reports whether the next verb in the buffered input is CANCEL. If so, TakeCancel
+// processes the setting lines before the CANCEL, and removes them and the CANCEL from the input.
 func (r *Reader) TakeCancel() bool {
 	for {
 		rest := r.in.buf[r.in.start+r.searched : r.in.end]
@@ -112,9 +111,9 @@ func (r *Reader) TakeCancel() bool {
 	}
 }
 
-// Narrow replaces the current list of locks with the locks that the server has granted. A later
-// UNLOCK then releases these. gen is the LocksGen of the request that got them. If the client
-// has sent another list since then, Narrow does nothing.
+// Narrow replaces the "locks" setting with the locks that the server has granted, so that a later
+// UNLOCK releases only those. gen is the LocksGen of the granted request. If the client has sent
+// another "locks" line since then, Narrow does nothing.
 func (r *Reader) Narrow(gen uint64, locks []string) {
 	if r.set.LocksGen == gen {
 		r.set.Locks = locks
@@ -382,8 +381,8 @@ func number(what, v string) (uint64, *Fault) {
 	return n, nil
 }
 
-// seconds reads a time. A time above zero never becomes zero, because zero means no limit. A
-// time that is too long for a Duration becomes 292 years.
+// seconds reads a duration. A positive value is never rounded to zero, because zero means no limit.
+// A value that is too large becomes the longest Duration, about 292 years.
 func seconds(what string, rest []byte) (time.Duration, *Fault) {
 	v := firstWord(rest)
 	s, err := strconv.ParseFloat(v, 64)

@@ -8,10 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// Printable makes text of another user safe for a terminal and a log. It turns the text into a
-// quoted Go string if the text has bytes that are not UTF-8, or characters that are not
-// printable. These include control characters (C1 too) and directional characters. All other
-// text stays as it is.
+// Printable makes untrusted text safe for a terminal and a log. It turns the text into a quoted Go
+// string if the text has bytes that are not UTF-8, or characters that are not printable. These
+// include control characters (C1 too) and directional characters. All other text stays as it is.
 func Printable(s string) string {
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return s

@@ -41,8 +41,8 @@ type Conn struct {
 	wdl      deadline
 }
 
-// deadline is a read or write deadline. When it has passed, its timer wakes the goroutines that
-// wait for the link.
+// deadline is a read or write deadline. When it passes, its timer wakes the goroutines that wait on
+// link.cond.
 type deadline struct {
 	at    time.Time
 	timer *time.Timer

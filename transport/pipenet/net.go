@@ -23,8 +23,7 @@ import (
 	"time"
 )
 
-// Window is how many bytes one end can send before the other end has read any of them. Further
-// writes wait.
+// Window is how many unread bytes a connection buffers in each direction. Further writes wait.
 const Window = 64 << 10
 
 // backlog is how many connections a listener queues. When the queue is full, a dial waits.
