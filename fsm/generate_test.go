@@ -248,8 +248,8 @@ func (s *script) suspension() Command {
 	return c
 }
 
-// order makes a command about an order. Most are reports of progress, because few orders would
-// be carried out otherwise.
+// order makes a command about an order. Most are reports of progress, because with random commands
+// alone few orders would ever freeze.
 func (s *script) order() Command {
 	if s.orders == 0 || s.next(8) == 0 {
 		s.orders++

@@ -73,7 +73,7 @@ func (t *twin) ran(w Wait) (owner string, skip bool) {
 	return "", false
 }
 
-// skip ends all waiters that a run has made needless.
+// skip ends all waiters that must be skipped because of a run.
 func (t *twin) skip() {
 	for _, w := range t.queue() {
 		if owner, skip := t.ran(w); skip {

@@ -401,8 +401,8 @@ func (t *twin) find(n Incarnation) (Node, bool) {
 	return t.nodes[i], true
 }
 
-// setPauses replaces the pauses. It adds an event for each waiter that begins or ceases to be
-// passed over as a result.
+// setPauses replaces the pauses. It adds an event for each waiter that the change sets aside or
+// puts back.
 func (t *twin) setPauses(list []Unpause) {
 	var before []bool
 	for _, w := range t.waits {
@@ -415,7 +415,7 @@ func (t *twin) setPauses(list []Unpause) {
 	t.settle()
 }
 
-// noteAway adds an event if the waiter has begun or ceased to be passed over.
+// noteAway adds an event if the waiter has been set aside or put back.
 func (t *twin) noteAway(before bool, w Wait) {
 	if now := t.away(w); now != before {
 		t.event(map[bool]EventKind{true: EventAway, false: EventBack}[now], waitEvent(w))

@@ -9,8 +9,8 @@ import (
 	"testing/iotest"
 )
 
-// Reader recognises a request of another protocol before it returns any verb of it. Empty lines
-// before the request, and its division into reads, make no difference.
+// Reader recognises a request of another protocol before it returns any verb of it. It does not
+// matter whether empty lines come first, or how the input is split into reads.
 func TestOtherProtocolsAreRecognised(t *testing.T) {
 	body := "Accept: */*\r\n\r\nuser x\nlocks a\nBREAK_LOCK\nLOCK\n"
 	for in, want := range map[string]string{

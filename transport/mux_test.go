@@ -105,7 +105,7 @@ func TestMuxRejectsInvalidConnections(t *testing.T) {
 	t.Run("too many pending", func(t *testing.T) {
 		var a net.Listener
 		m := serveMux(t, func(m *Mux) { a = m.Listen('A'); m.MaxPending = 1 })
-		first := dial(t, m, "") // sends nothing yet, and uses the only place
+		first := dial(t, m, "") // sends nothing yet, so it alone fills MaxPending
 		awaitClose(t, dial(t, m, "A"))
 		if s := m.Stats(); s.Refused != 1 {
 			t.Errorf("got %+v, want Refused to be 1", s)

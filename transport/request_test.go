@@ -343,8 +343,8 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Long requests are refused while the shared Memory is used up. Short ones need none of it.
-// Release returns a reader's part.
+// Long requests are refused while the shared Memory is used up. Short ones need none of it. Release
+// gives a reader's memory back.
 func TestLongRequestsShareAMemoryLimit(t *testing.T) {
 	long := "locks" + strings.Repeat(" "+strings.Repeat("a", 900), 9) + "\nSTATUS\n"
 	m := NewMemory(12 << 10)
