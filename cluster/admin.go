@@ -31,27 +31,19 @@ type adminReply struct {
 	Refused string `json:"refused,omitempty"` // why the leader refuses the command
 	Failed  string `json:"failed,omitempty"`  // why the command failed; a retry may succeed
 	AskNext string `json:"away,omitempty"`    // why the next leader must be asked: this node does not lead, or no longer leads
-	Begun   bool   `json:"begun,omitempty"`   // with AskNext: this node had already begun to carry out the command
+	Begun   bool   `json:"begun,omitempty"`   // with AskNext: this node had begun the command; only older releases read it
 }
 
-// admin passes an operator's command to the leader, which may be this node, and returns its
-// answer. If the leader changes, admin asks the new one, so the command must be safe to repeat.
-// If this node leads, admin calls the function own, which carries out the command. Otherwise
-// the function query makes the request that is sent to the leader. Both functions get the id of
-// the first leader that may have begun to carry out the command.
-func (n *Node) admin(ctx context.Context, method byte, query func(first string) any, own func(ctx context.Context, first string) adminReply) (adminReply, error) {
-	first := ""
+// admin passes an operator's command to the leader, which may be this node, and returns its answer.
+// If the leader changes, admin asks the new one, so the command must be safe to repeat. If this
+// node leads, admin calls local to carry out the command. Otherwise it sends query to the leader.
+func (n *Node) admin(ctx context.Context, method byte, query any, local func() adminReply) (adminReply, error) {
 	var reply adminReply
 	err := n.callLeader(ctx, func(leading *leaderTerm, other *link) (err error) {
-		asked := n.id
 		if leading != nil {
-			reply = own(ctx, cmp.Or(first, asked))
+			reply = local()
 		} else {
-			asked = other.id
-			reply, err = decoded[adminReply](other.ask(ctx, method, mustJSON(query(cmp.Or(first, asked)))))
-		}
-		if err != nil || reply.Begun {
-			first = cmp.Or(first, asked)
+			reply, err = decoded[adminReply](other.ask(ctx, method, mustJSON(query)))
 		}
 		return cmp.Or(finalIfAnswered(err), reply.err())
 	})

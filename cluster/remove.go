@@ -27,9 +27,7 @@ type removeQuery struct {
 // no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
 	q := removeQuery{Node: node, Force: force}
-	reply, err := n.admin(ctx, peerwire.AskRemove,
-		func(string) any { return q },
-		func(ctx context.Context, _ string) adminReply { return n.removeServer(ctx, q) })
+	reply, err := n.admin(ctx, peerwire.AskRemove, q, func() adminReply { return n.removeServer(ctx, q) })
 	return api.RemovedServer{ID: reply.ID, Name: reply.Name, Addr: reply.Addr}, err
 }
 

@@ -32,9 +32,7 @@ func (n *Node) Transfer(ctx context.Context, to string) (leader string, err erro
 			return "", err
 		}
 	}
-	reply, err := n.admin(ctx, peerwire.AskTransfer,
-		func(string) any { return q },
-		func(ctx context.Context, _ string) adminReply { return n.transferTo(ctx, q) })
+	reply, err := n.admin(ctx, peerwire.AskTransfer, q, func() adminReply { return n.transferTo(ctx, q) })
 	return cmp.Or(reply.Name, reply.ID), err
 }
 
