@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -114,9 +113,8 @@ func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.Serve
 			continue
 		}
 		asked.Go(func() {
-			b, err := l.ask(ctx, peerwire.AskHealth, nil)
-			var h logState
-			if err != nil || json.Unmarshal(b, &h) != nil {
+			h, err := decoded[logState](l.ask(ctx, peerwire.AskHealth, nil))
+			if err != nil {
 				return
 			}
 			mu.Lock()

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )

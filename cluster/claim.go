@@ -102,12 +102,7 @@ func (c *Claim) Withdraw(ctx context.Context) {
 }
 
 func (c *Claim) awaitsNumber() bool {
-	for _, e := range c.pending.unnumbered {
-		if e.claim == c {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.pending.unnumbered, func(next *call) bool { return next.claim == c })
 }
 
 // undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the

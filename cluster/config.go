@@ -9,10 +9,9 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -195,38 +194,18 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Name == "" {
 		return c, errors.New("config: the node has no name: give one with --name")
 	}
-	if c.BootstrapExpect == 0 {
-		c.BootstrapExpect = 1
-	}
-	if c.MaxClients == 0 {
-		c.MaxClients = 200_000
-	}
-	if c.ClientIdle == 0 {
-		c.ClientIdle = 5 * time.Minute
-	}
-	if c.HeartbeatTimeout == 0 {
-		c.HeartbeatTimeout = time.Second
-	}
-	if c.NodeGrace == 0 {
-		c.NodeGrace = transport.PlaceKept
-	}
-	if c.NoLeaderGrace == 0 {
-		c.NoLeaderGrace = 10 * time.Second
-	}
-	if c.OrderGrace == 0 {
-		c.OrderGrace = 2 * time.Second
-	}
+	c.BootstrapExpect = cmp.Or(c.BootstrapExpect, 1)
+	c.MaxClients = cmp.Or(c.MaxClients, 200_000)
+	c.ClientIdle = cmp.Or(c.ClientIdle, 5*time.Minute)
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
+	c.NodeGrace = cmp.Or(c.NodeGrace, transport.PlaceKept)
+	c.NoLeaderGrace = cmp.Or(c.NoLeaderGrace, 10*time.Second)
+	c.OrderGrace = cmp.Or(c.OrderGrace, 2*time.Second)
+	c.MinFreeBytes = cmp.Or(c.MinFreeBytes, 64<<20)
+	c.PidstatPort = cmp.Or(c.PidstatPort, pidprobe.DefaultPort)
+	c.LogStore = cmp.Or(c.LogStore, LogStoreWAL)
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 64 << 20
-	}
-	if c.MinFreeBytes == 0 {
-		c.MinFreeBytes = 64 << 20
-	}
-	if c.PidstatPort == 0 {
-		c.PidstatPort = pidprobe.DefaultPort
-	}
-	if c.LogStore == "" {
-		c.LogStore = LogStoreWAL
 	}
 	if c.wallClock == nil {
 		c.wallClock = time.Now

@@ -22,7 +22,9 @@ const candidateGap = 150 * time.Millisecond
 func (n *Node) serverDied(id string) {
 	// Another voter may have noticed the death first. Its request for votes makes Raft forget
 	// the leader. That voter may lose, so this node must still become a candidate.
-	if lead := n.leader().ID; n.raft == nil || lead != id && (lead != "" || !n.elections.LostWithin(id, candidateGap)) {
+	lead := n.leader().ID
+	wasLeader := lead == id || lead == "" && n.elections.LostWithin(id, candidateGap)
+	if n.raft == nil || !wasLeader {
 		return
 	}
 	var voters []string
@@ -41,12 +43,9 @@ func (n *Node) serverDied(id string) {
 
 // standForElection waits, and then makes this node a candidate if there is no new leader.
 func (n *Node) standForElection(dead string, delay time.Duration) {
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-n.ctx.Done():
+	pause(n.ctx, delay)
+	if n.ctx.Err() != nil {
 		return
-	case <-timer.C:
 	}
 	if _, id := n.raft.LeaderWithID(); id != "" && string(id) != dead || n.raft.State() != raft.Follower || !n.elections.Allow() {
 		return

@@ -67,7 +67,8 @@ func (n *Node) usedFormat(ctx context.Context) (uint64, error) {
 		return n.format(), err
 	}
 	f, err := decoded[uint64](n.askServer(ctx, peerwire.AskFormat, nil))
-	if n.heardFormat.Store(f); errors.As(err, new(remoteError)) {
+	n.heardFormat.Store(f)
+	if errors.As(err, new(remoteError)) {
 		return 1, nil // the leader's release does not know the question
 	}
 	return f, err

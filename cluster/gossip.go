@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/fsm"
 )

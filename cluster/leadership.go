@@ -142,11 +142,9 @@ func (n *Node) tick(ctx context.Context, lead *leaderTerm) {
 			}
 		}
 		if due, ok := n.deadline(); ok {
-			wait := tickEvery
-			if now := lead.now(); due <= now {
-				wait = 0
-			} else if d := time.Duration(due-now) * time.Millisecond; d < wait {
-				wait = d
+			var wait time.Duration
+			if now := lead.now(); due > now {
+				wait = min(time.Duration(due-now)*time.Millisecond, tickEvery)
 			}
 			timer.Reset(wait)
 		}

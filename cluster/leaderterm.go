@@ -26,9 +26,8 @@ const (
 	// entryHead is the largest size of an entry without its commands: a version and three numbers.
 	entryHead = 1 + 3*binary.MaxVarintLen64
 
-	// maxBatch is the largest number of commands in one entry. The table's decoder has the
-	// same limit.
-	maxBatch = 4096
+	// maxBatch is the largest number of commands in one entry.
+	maxBatch = fsm.MaxProposals
 
 	// pipelined is the largest number of entries that Raft commits at the same time. With two,
 	// Raft always has an entry to work on while the next batch forms. With more, the batches
@@ -132,10 +131,7 @@ func (t *leaderTerm) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fs
 	}
 	t.queue = append(t.queue, queued)
 	t.mu.Unlock()
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	signal(t.wake)
 }
 
 // do proposes a command of the leader's own and waits for its result.

@@ -79,10 +79,7 @@ func (l *link) setAddr(addr string) {
 	l.addr = addr
 	l.mu.Unlock()
 	if changed {
-		select {
-		case l.redial <- struct{}{}:
-		default:
-		}
+		signal(l.redial)
 	}
 }
 
@@ -196,7 +193,7 @@ func (l *link) connect(ctx context.Context) error {
 		// The new process has started before this node could notice that the old one had ended.
 		l.node.serverDied(l.id)
 	}
-	l.node.linkUp(l, welcome)
+	l.node.linkUp(welcome)
 	defer func() {
 		l.mu.Lock()
 		l.out = nil
@@ -206,7 +203,7 @@ func (l *link) connect(ctx context.Context) error {
 		for _, ch := range asks {
 			ch <- peerReply{err: errLinkDown}
 		}
-		l.node.linkDown(l)
+		l.node.reroute()
 	}()
 
 	pingCtx, endPings := context.WithCancel(ctx)

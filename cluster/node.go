@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
@@ -19,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/autobackup"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/health"
@@ -409,6 +408,25 @@ func waitFor(ctx context.Context, f func() error) error {
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("not finished in time: %w", context.Cause(ctx))
+	}
+}
+
+// pause waits for the time d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+	}
+}
+
+// signal wakes the receiver of ch, whose buffer must have size 1. It never blocks: signals that
+// have not been received yet merge into one.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
 	}
 }
 

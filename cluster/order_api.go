@@ -102,16 +102,14 @@ func (n *Node) AbandonOrder(id uint64) {
 func (n *Node) FollowOrder(ctx context.Context, id uint64, after string) (api.OrderInfo, error) {
 	for {
 		o, err := n.follow(ctx, orderQuery{ID: id, After: after})
-		if err != nil || o != nil {
-			if err == nil && o.ID == 0 {
-				err = adminhttp.Refusal(fmt.Sprintf("order %d was closed so long ago that the cluster no longer remembers it", id))
-			}
-			if err != nil {
-				return api.OrderInfo{}, err
-			}
+		switch {
+		case err != nil:
+			return api.OrderInfo{}, err
+		case o != nil && o.ID == 0:
+			return api.OrderInfo{}, adminhttp.Refusal(fmt.Sprintf("order %d was closed so long ago that the cluster no longer remembers it", id))
+		case o != nil:
 			return *o, nil
-		}
-		if ctx.Err() != nil {
+		case ctx.Err() != nil:
 			return api.OrderInfo{}, context.Cause(ctx)
 		}
 	}

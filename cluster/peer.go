@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -137,12 +138,7 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	}
 }
 
-func (ps *peers) signalChange() {
-	select {
-	case ps.changed <- struct{}{}:
-	default:
-	}
-}
+func (ps *peers) signalChange() { signal(ps.changed) }
 
 // noteConnected notes that an incarnation is connected through this connection.
 func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
@@ -182,11 +178,7 @@ func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
 func (ps *peers) forget(alive map[fsm.Incarnation]bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	for inc := range ps.lastContact {
-		if !alive[inc] {
-			delete(ps.lastContact, inc)
-		}
-	}
+	maps.DeleteFunc(ps.lastContact, func(inc fsm.Incarnation, _ time.Time) bool { return !alive[inc] })
 }
 
 // push sends each event to the nodes that need it. An event about a request goes to the node of

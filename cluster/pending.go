@@ -1,12 +1,12 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -166,14 +166,7 @@ func (p *pendingRequests) resend() {
 	}
 }
 
-func (p *pendingRequests) openSeqs() []uint64 {
-	seqs := make([]uint64, 0, len(p.open))
-	for seq := range p.open {
-		seqs = append(seqs, seq)
-	}
-	slices.Sort(seqs)
-	return seqs
-}
+func (p *pendingRequests) openSeqs() []uint64 { return slices.Sorted(maps.Keys(p.open)) }
 
 // bounce notes that the route has refused a command. All open commands are sent again after a
 // pause. If the route changes before that, setRoute sends them instead.
@@ -364,10 +357,7 @@ func (p *pendingRequests) rejoin() (tell []func()) {
 	p.past = p.node
 	p.reset()
 	p.sendJoin()
-	select {
-	case p.reconcileDue <- struct{}{}:
-	default:
-	}
+	signal(p.reconcileDue)
 	return tell
 }
 

@@ -70,15 +70,7 @@ func (l *link) decideRest() bool {
 	return may
 }
 
-// endRest makes this link send a ping now, and return to one ping a second.
-func (l *link) endRest() {
-	select {
-	case l.restOver <- struct{}{}:
-	default:
-	}
-}
-
-// endRest ends the rest on all links, if this node rests.
+// endRest ends this node's rest, if it rests: each link sends a ping now, and then one a second.
 func (n *Node) endRest() {
 	if !n.rests.Swap(false) {
 		return
@@ -86,7 +78,7 @@ func (n *Node) endRest() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, l := range n.links {
-		l.endRest()
+		signal(l.restOver)
 	}
 }
 

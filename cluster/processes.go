@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -39,16 +38,6 @@ func (n *Node) openLiveness() error {
 		return err
 	}
 	return n.liveness.Start(past, n.cfg.Processes)
-}
-
-// pause waits for the time d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // pastBoots returns the earlier boots of this machine, whose processes have all ended.

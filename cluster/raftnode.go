@@ -13,10 +13,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
@@ -191,10 +190,7 @@ func (n *Node) entryApplied(o fsm.Outcome) {
 			p.Note(o.Events)
 		}
 	}
-	select {
-	case n.applied <- struct{}{}:
-	default:
-	}
+	signal(n.applied)
 }
 
 // logWritten takes a snapshot when enough has been written since the last one.

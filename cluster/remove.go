@@ -94,10 +94,7 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 	if err == nil {
 		return target, nil
 	}
-	var ambiguous bool
-	for _, s := range list {
-		ambiguous = ambiguous || s.hasName(what)
-	}
+	ambiguous := slices.ContainsFunc(list, func(s namedServer) bool { return s.hasName(what) })
 	if c, ok := gone.Find(what); ok && !ambiguous {
 		s := raft.Server{ID: raft.ServerID(c.ID), Address: raft.ServerAddress(c.Addr)}
 		return namedServer{Server: s, Name: c.Name}, nil

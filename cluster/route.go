@@ -125,14 +125,12 @@ func (n *Node) leaderLink() *link {
 }
 
 // linkUp is called by a link when it has connected.
-func (n *Node) linkUp(l *link, w peerwire.Welcome) {
+func (n *Node) linkUp(w peerwire.Welcome) {
 	n.heardFormat.Store(0) // the server may belong to a cluster that was restored from an old backup
 	n.heardLeader(w.Leader)
 	n.reroute()
 	n.reloadIfAgent()
 }
-
-func (n *Node) linkDown(*link) { n.reroute() }
 
 // noLeader returns ErrNoLeader, with the number of servers that can be reached.
 func (n *Node) noLeader() error {

@@ -19,8 +19,8 @@ import (
 // Report returns the node's status. It works even without a leader. An agent that is connected
 // to the leader asks it which servers have a vote. With digest, Report also hashes the whole
 // table, which takes about as long as a snapshot.
-func (n *Node) Report(ctx context.Context, digest bool) (Status, error) {
-	s := Status{
+func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
+	s := api.Status{
 		Name: n.cfg.Name, ID: n.id, Cluster: n.clusterID(), Host: n.host,
 		Role: "agent", Version: n.cfg.Version, Started: n.started,
 		Term: n.leader().Term, Servers: n.serverStatus(ctx),

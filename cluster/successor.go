@@ -41,8 +41,10 @@ func (n *Node) yieldToSuccessor() {
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
 // a leader. It checks only during the settle time, in which the new cluster grants nothing yet.
 func (n *Node) watchPredecessor() {
-	for settles := true; n.ctx.Err() == nil; pause(n.ctx, pingInterval/4) {
-		if n.replica.View(func(m *fsm.Machine) { settles = m.Settled() != 0 }); !settles {
+	for ; n.ctx.Err() == nil; pause(n.ctx, pingInterval/4) {
+		var settling bool
+		n.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
+		if !settling {
 			return
 		}
 		for _, m := range n.gossip.Foreign() {

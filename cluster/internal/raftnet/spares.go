@@ -74,9 +74,11 @@ func (t *Transport) KeepSpares(servers func() []raft.Server) {
 	for {
 		wanted := make(map[raft.ServerAddress]int)
 		for _, s := range servers() {
-			if wanted[t.target(s.ID, s.Address)] = sparesEach; s.ID == t.layer.own {
-				wanted[t.target(s.ID, s.Address)] = 1
+			n := sparesEach
+			if s.ID == t.layer.own {
+				n = 1
 			}
+			wanted[t.target(s.ID, s.Address)] = n
 		}
 		t.layer.spares.keepOnly(wanted)
 		for target, n := range wanted {
