@@ -171,20 +171,20 @@ func findServer(list []namedServer, what string) (namedServer, error) {
 	if i := slices.IndexFunc(list, func(s namedServer) bool { return string(s.ID) == what }); i >= 0 {
 		return list[i], nil
 	}
-	var fit []namedServer
+	var matches []namedServer
 	for _, s := range list {
 		if s.hasName(what) {
-			fit = append(fit, s)
+			matches = append(matches, s)
 		}
 	}
-	switch len(fit) {
+	switch len(matches) {
 	case 0:
 		return namedServer{}, adminhttp.Refusal(fmt.Sprintf("no server is called %s: lockctl status lists the servers", what))
 	case 1:
-		return fit[0], nil
+		return matches[0], nil
 	}
 	var ids []string
-	for _, s := range fit {
+	for _, s := range matches {
 		state := "disconnected"
 		if s.Up {
 			state = "connected"
@@ -194,5 +194,5 @@ func findServer(list []namedServer, what string) (namedServer, error) {
 		}
 		ids = append(ids, fmt.Sprintf("%s (%s)", s.ID, state))
 	}
-	return namedServer{}, adminhttp.Refusal(fmt.Sprintf("%d servers are called %s: give the id instead, %s", len(fit), what, strings.Join(ids, " or ")))
+	return namedServer{}, adminhttp.Refusal(fmt.Sprintf("%d servers are called %s: give the id instead, %s", len(matches), what, strings.Join(ids, " or ")))
 }

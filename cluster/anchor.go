@@ -52,21 +52,21 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 	if len(fences) == 0 {
 		return fences, nil
 	}
-	kept := n.liveness.Anchored(fences)
+	anchored := n.liveness.Anchored(fences)
 	for _, l := range n.neighbours() {
-		kept = append(kept, l.askAnchored(ctx, fences)...)
+		anchored = append(anchored, l.askAnchored(ctx, fences)...)
 	}
 	if n.replica == nil {
 		list, err := decoded[[]fsm.Fence](n.askServer(ctx, peerwire.AskAnchors, mustJSON(fences)))
 		if err != nil {
 			return nil, fmt.Errorf("cannot learn which holds have an anchor at another node of this host: %w", err)
 		}
-		kept = append(kept, list...)
+		anchored = append(anchored, list...)
 	}
 	for _, p := range n.peers.agents(liveness.KeyOf(fsm.Process{Boot: n.liveness.Place().Boot})) {
-		kept = append(kept, p.askAnchored(ctx, fences)...)
+		anchored = append(anchored, p.askAnchored(ctx, fences)...)
 	}
-	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(kept, f) }), nil
+	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
 }
 
 // anchored answers another node's question: which of the fences have an anchor? It returns
@@ -74,9 +74,9 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 // asks these agents. A single agent need not be asked: the question comes from that agent, or
 // from a server on its host, and such a server asks the agent directly.
 func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
-	kept := n.liveness.Anchored(fences)
+	anchored := n.liveness.Anchored(fences)
 	if n.replica == nil {
-		return kept, nil
+		return anchored, nil
 	}
 	keys := make(map[string]bool)
 	n.replica.View(func(m *fsm.Machine) {
@@ -89,11 +89,11 @@ func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, e
 	for key := range keys {
 		if list := n.peers.agents(key); len(list) > 1 {
 			for _, p := range list {
-				kept = append(kept, p.askAnchored(ctx, fences)...)
+				anchored = append(anchored, p.askAnchored(ctx, fences)...)
 			}
 		}
 	}
-	return kept, nil
+	return anchored, nil
 }
 
 // neighbours returns the connected servers that also watch the processes of this host. If this

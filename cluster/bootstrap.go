@@ -28,7 +28,7 @@ func (n *Node) bootstrapCluster() {
 	}
 	t := time.NewTicker(bootstrapEvery)
 	defer t.Stop()
-	var said string
+	var lastReason string
 	for {
 		select {
 		case <-n.ctx.Done():
@@ -39,12 +39,12 @@ func (n *Node) bootstrapCluster() {
 			return
 		}
 		err := n.tryBootstrap(n.gossip.Servers())
-		if err != nil && err.Error() != said {
-			said = err.Error()
+		if err != nil && err.Error() != lastReason {
+			lastReason = err.Error()
 			n.mu.Lock()
-			n.bootstrapWait = said
+			n.bootstrapWait = lastReason
 			n.mu.Unlock()
-			n.log.Info("waiting to create the cluster", "reason", said)
+			n.log.Info("waiting to create the cluster", "reason", lastReason)
 		}
 	}
 }

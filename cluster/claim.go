@@ -442,15 +442,15 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	c := &call{command: cmd, claim: claim, finish: func(_ fsm.Ask, res fsm.Result) { answered <- res }}
 	n.pending.add(c)
 	n.endRest()
-	patience, ok := n.timers.Get().(*time.Timer)
+	graceTimer, ok := n.timers.Get().(*time.Timer)
 	if ok {
-		patience.Reset(n.cfg.NoLeaderGrace) // since Go 1.23, no old value is left in the channel
+		graceTimer.Reset(n.cfg.NoLeaderGrace) // since Go 1.23, no old value is left in the channel
 	} else {
-		patience = time.NewTimer(n.cfg.NoLeaderGrace)
+		graceTimer = time.NewTimer(n.cfg.NoLeaderGrace)
 	}
 	defer func() {
-		patience.Stop()
-		n.timers.Put(patience)
+		graceTimer.Stop()
+		n.timers.Put(graceTimer)
 		if _, breaks := cmd.(fsm.Break); breaks && err != nil {
 			n.pending.abandon(c)
 		}
@@ -466,12 +466,12 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 			return fsm.Result{}, fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
 		case <-n.ctx.Done():
 			return fsm.Result{}, clientport.ErrClosed
-		case <-patience.C:
+		case <-graceTimer.C:
 			d := n.pending.leaderless()
 			if d >= n.cfg.NoLeaderGrace {
 				return fsm.Result{}, n.noLeader()
 			}
-			patience.Reset(n.cfg.NoLeaderGrace - d)
+			graceTimer.Reset(n.cfg.NoLeaderGrace - d)
 		}
 	}
 }

@@ -45,18 +45,18 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fsm.Incarnation) {
 	t := time.NewTicker(nodeCheckEvery)
 	defer t.Stop()
-	patience := time.NewTimer(n.cfg.OrderGrace)
-	defer patience.Stop()
+	graceTimer := time.NewTimer(n.cfg.OrderGrace)
+	defer graceTimer.Stop()
 	awaited := n.nodesInOrders()
 	for {
-		n.remind()
-		n.endSilent(ctx, lead)
+		n.resendOrders()
+		n.endSilentOrders(ctx, lead)
 		select {
 		case <-ctx.Done():
 			return
 		case <-n.peers.changed:
 		case <-t.C:
-		case <-patience.C:
+		case <-graceTimer.C:
 			awaited = nil
 		}
 		for _, c := range n.connectionChanges(before, awaited) {

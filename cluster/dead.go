@@ -27,7 +27,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	} else if n.gossip != nil {
 		for _, m := range n.gossip.All() {
 			if m.ID != n.id && polls.SameHost(m.Host, p.Host) {
-				return n.pass(ctx, m, p)
+				return n.forwardDeath(ctx, m, p)
 			}
 		}
 	}
@@ -65,9 +65,9 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	return err
 }
 
-// pass forwards the report to the node on the process's host. If that node is disconnected, or is
-// an agent (links go only to servers), pass returns an error and the lock stays held.
-func (n *Node) pass(ctx context.Context, m gossip.Member, p fsm.Process) error {
+// forwardDeath forwards the report to the node on the process's host. If that node is disconnected, or is
+// an agent (links go only to servers), forwardDeath returns an error and the lock stays held.
+func (n *Node) forwardDeath(ctx context.Context, m gossip.Member, p fsm.Process) error {
 	n.mu.Lock()
 	l := n.links[m.ID]
 	n.mu.Unlock()

@@ -23,7 +23,7 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
-	lead.stamps.Store(shared >= fsm.FormatRuns) // set this before UseFormat is proposed: a follower may apply UseFormat, and use the format, before this node does
+	lead.writeUnixTime.Store(shared >= fsm.FormatRuns) // set this before UseFormat is proposed: a follower may apply UseFormat, and use the format, before this node does
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
 	} // after an error, the next round tries again

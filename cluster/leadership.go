@@ -94,7 +94,7 @@ func (n *Node) serveTerm(ctx context.Context) {
 	known := n.syncConnected(base)
 	lead := newLeaderTerm(n.raft, term, base)
 	lead.wallClock = n.cfg.wallClock
-	lead.stamps.Store(n.format() >= fsm.FormatRuns)
+	lead.writeUnixTime.Store(n.format() >= fsm.FormatRuns)
 	lead.refuse = func(c fsm.Command) (string, bool) { return n.refuse(lead, c) }
 	lead.reads = &readindex.Checker{
 		Committed: n.committed,

@@ -59,8 +59,8 @@ type leaderTerm struct {
 	base fsm.Millis // the table's time when the term began
 	from time.Time  // when the term began, on the monotonic clock
 
-	wallClock func() time.Time
-	stamps    atomic.Bool // all servers can read entries with a Unix time
+	wallClock     func() time.Time
+	writeUnixTime atomic.Bool // all servers can read entries with a Unix time
 
 	refuse  veto
 	reads   *readindex.Checker
@@ -223,7 +223,7 @@ func (t *leaderTerm) entry(batch []proposal) []byte {
 		size += len(p.encoded)
 	}
 	var unix fsm.Millis
-	if t.stamps.Load() {
+	if t.writeUnixTime.Load() {
 		unix = fsm.Millis(max(t.wallClock().UnixMilli(), 0))
 	}
 	b := fsm.AppendUnixEntryHead(make([]byte, 0, size), t.now(), unix, len(batch))

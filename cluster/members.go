@@ -73,13 +73,13 @@ func (m *membership) addServers(ctx context.Context) {
 		return
 	}
 	defer done()
-	servers, near, gone, own := n.voters(), n.liveServers(), n.removed(), n.clusterID()
-	blocked := blockedServers(servers, near)
-	got := n.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
-	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, there := got[id]; return !there })
+	servers, live, gone, own := n.voters(), n.liveServers(), n.removed(), n.clusterID()
+	blocked := blockedServers(servers, live)
+	states := n.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
+	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, answered := states[id]; return !answered })
 	caughtUp := m.commit
 	m.commit = n.raft.CommitIndex()
-	for _, g := range near {
+	for _, g := range live {
 		id, addr := raft.ServerID(g.ID), raft.ServerAddress(g.Addr)
 		if _, removed := gone.Get(g.ID); removed || ctx.Err() != nil {
 			continue
@@ -102,8 +102,8 @@ func (m *membership) addServers(ctx context.Context) {
 				err = n.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()
 			}
 		case servers[i].Suffrage != raft.Voter:
-			h, there := got[id]
-			if !there || m.since[id].IsZero() {
+			h, answered := states[id]
+			if !answered || m.since[id].IsZero() {
 				m.since[id] = time.Now()
 				break
 			}
@@ -144,15 +144,15 @@ func (m *membership) warnOnce(id, msg string, args ...any) {
 // blockedServers returns the servers that cannot be added because another server in the
 // configuration has their address. The result maps each blocked id to the id that blocks it.
 // Normally the two ids belong to one server, which has lost its data and has got a new id.
-func blockedServers(servers []raft.Server, near []gossip.Member) map[string]string {
+func blockedServers(servers []raft.Server, live []gossip.Member) map[string]string {
 	list := make(map[string]string)
-	for _, g := range near {
+	for _, g := range live {
 		if slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == g.ID }) {
 			continue
 		}
 		i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.Address) == g.Addr })
 		// A server that has moved no longer uses its old address.
-		if i >= 0 && !slices.ContainsFunc(near, func(o gossip.Member) bool { return o.ID == string(servers[i].ID) && o.Addr != g.Addr }) {
+		if i >= 0 && !slices.ContainsFunc(live, func(o gossip.Member) bool { return o.ID == string(servers[i].ID) && o.Addr != g.Addr }) {
 			list[g.ID] = string(servers[i].ID)
 		}
 	}

@@ -12,7 +12,7 @@ func (n *Node) storesNames() bool { return !n.cfg.Agent && n.cfg.Stores == nil }
 
 // keepNames stores the names of the servers when gossip has reported a new or changed name.
 func (n *Node) keepNames() {
-	noted, _ := datadir.LoadNames(n.cfg.DataDir)
+	saved, _ := datadir.LoadNames(n.cfg.DataDir)
 	for {
 		select {
 		case <-n.ctx.Done():
@@ -20,7 +20,7 @@ func (n *Node) keepNames() {
 		case <-n.gossip.Named():
 		}
 		names := n.serverNames()
-		if maps.Equal(names, noted) {
+		if maps.Equal(names, saved) {
 			continue
 		}
 		if err := datadir.SaveNames(n.cfg.DataDir, names); err != nil {
@@ -29,7 +29,7 @@ func (n *Node) keepNames() {
 			n.log.Warn("cannot save the names of servers: after a restart of all servers, those that stay down will be shown by id", "error", err)
 			continue
 		}
-		noted = names
+		saved = names
 	}
 }
 

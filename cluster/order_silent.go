@@ -6,10 +6,10 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// endSilent ends an open order if one of its nodes is silent. Until an order ends, each node
+// endSilentOrders ends an open order if one of its nodes is silent. Until an order ends, each node
 // with a part in it has to keep asking the leader for the order's state. Only the leader calls
-// endSilent.
-func (n *Node) endSilent(ctx context.Context, lead *leaderTerm) {
+// endSilentOrders.
+func (n *Node) endSilentOrders(ctx context.Context, lead *leaderTerm) {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	for _, c := range lead.askers.Silent(open, 2*n.cfg.OrderGrace) {

@@ -61,9 +61,9 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	return nil
 }
 
-// remind sends each connected node the parts of orders that it still has to carry out. Only the
+// resendOrders sends each connected node the parts of orders that it still has to carry out. Only the
 // leader calls it. Earlier messages may have been lost with a connection or a leader.
-func (n *Node) remind() {
+func (n *Node) resendOrders() {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	own := n.pending.incarnation()

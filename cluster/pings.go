@@ -92,11 +92,11 @@ func (n *Node) idle() bool {
 func (l *link) extendDeadline(conn net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	patience := pingTimeout
+	timeout := pingTimeout
 	if l.rests {
-		patience += restInterval
+		timeout += restInterval
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(patience)) // if it fails, the connection has ended
+	_ = conn.SetReadDeadline(time.Now().Add(timeout)) // if it fails, the connection has ended
 }
 
 func (l *link) sendPing(out *outbox.Outbox) {

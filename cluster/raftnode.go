@@ -178,7 +178,7 @@ func (n *Node) entryApplied(o fsm.Outcome) {
 			if slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
 				// The nodes must know all earlier orders before this one. Messages about those
 				// may have been lost with a connection.
-				n.remind()
+				n.resendOrders()
 			}
 			n.peers.push(o.Events)
 		}

@@ -59,12 +59,12 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 		return reply
 	}
 	if target.Member {
-		got := n.survey(ctx, n.voters())
-		if err := checkRemovable(list, target, got, q.Force); err != nil {
+		states := n.survey(ctx, n.voters())
+		if err := checkRemovable(list, target, states, q.Force); err != nil {
 			return adminReply{Refused: err.Error()}
 		}
 		if reply.ID == n.id {
-			return n.handOverBeforeRemoval(ctx, lead, list, got)
+			return n.handOverBeforeRemoval(ctx, lead, list, states)
 		}
 	}
 	n.log.Info("removing a server", "name", target.Name, "id", target.ID, "addr", target.Address, "force", q.Force)
@@ -111,7 +111,7 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 
 // checkRemovable returns an error if the cluster would have no leader without the server
 // target. With force, it only checks that another voter remains, connected or not.
-func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerID]logState, force bool) error {
+func checkRemovable(list []namedServer, target namedServer, states map[raft.ServerID]logState, force bool) error {
 	if target.Suffrage != raft.Voter {
 		return nil
 	}
@@ -119,7 +119,7 @@ func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerI
 	for _, s := range list {
 		if s.Suffrage == raft.Voter && s.ID != target.ID {
 			left++
-			if _, ok := got[s.ID]; ok {
+			if _, ok := states[s.ID]; ok {
 				connected++
 			}
 		}
@@ -135,8 +135,8 @@ func checkRemovable(list []namedServer, target namedServer, got map[raft.ServerI
 }
 
 // handOverBeforeRemoval hands leadership over, so that the next leader removes this server.
-func (n *Node) handOverBeforeRemoval(ctx context.Context, lead *leaderTerm, list []namedServer, got map[raft.ServerID]logState) adminReply {
-	to, err := chooseLeader(list, n.id, namedServer{}, got)
+func (n *Node) handOverBeforeRemoval(ctx context.Context, lead *leaderTerm, list []namedServer, states map[raft.ServerID]logState) adminReply {
+	to, err := chooseLeader(list, n.id, namedServer{}, states)
 	if err != nil {
 		return adminReply{Refused: fmt.Sprintf("%s is the leader, and cannot hand leadership over: %v", n.cfg.Name, err)}
 	}

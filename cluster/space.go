@@ -48,15 +48,15 @@ func (n *Node) measureSpace() {
 // again and again while the disk is nearly full, because this node may be elected later, or
 // another server may get disk space later.
 func (n *Node) tryHandOver() {
-	heirs := n.possibleLeaders()
-	if !n.space.BeginHandOver(n.leading.Load() != nil, len(heirs) > 0) {
+	candidates := n.possibleLeaders()
+	if !n.space.BeginHandOver(n.leading.Load() != nil, len(candidates) > 0) {
 		return
 	}
 	// This runs in a goroutine of its own: Raft hangs when its disk hangs, and watchDisk has
 	// to notice that.
 	n.run(func() {
 		defer n.space.EndHandOver()
-		for _, s := range heirs {
+		for _, s := range candidates {
 			err := n.raft.LeadershipTransferToServer(s.ID, s.Address).Error()
 			if err == nil {
 				return

@@ -138,13 +138,13 @@ func (n *Node) awaitNewLeader(ctx context.Context, term uint64) (id string, err 
 // chooseLeader chooses the server that gets leadership. If an operator has named a server,
 // target is that server, and chooseLeader only checks it. Otherwise chooseLeader chooses the
 // suitable server with the longest log. The parameter own is this node's id.
-func chooseLeader(list []namedServer, own string, target namedServer, got map[raft.ServerID]logState) (namedServer, error) {
+func chooseLeader(list []namedServer, own string, target namedServer, states map[raft.ServerID]logState) (namedServer, error) {
 	if target.ID != "" {
-		h, there := got[target.ID]
+		h, answered := states[target.ID]
 		switch {
 		case target.Suffrage != raft.Voter:
 			return target, adminhttp.Refusal(fmt.Sprintf("%s has no vote yet: a new server gets one some seconds after it has the log", target.title()))
-		case !there:
+		case !answered:
 			return target, adminhttp.Refusal(fmt.Sprintf("%s is not connected to the leader: start it, or name another server", target.title()))
 		case h.LowDisk:
 			return target, adminhttp.Refusal(fmt.Sprintf("the disk of %s is nearly full: make room there, or name another server", target.title()))
@@ -153,8 +153,8 @@ func chooseLeader(list []namedServer, own string, target namedServer, got map[ra
 	}
 	var fit []namedServer
 	for _, s := range list {
-		h, there := got[s.ID]
-		if there && !h.LowDisk && s.Suffrage == raft.Voter && string(s.ID) != own {
+		h, answered := states[s.ID]
+		if answered && !h.LowDisk && s.Suffrage == raft.Voter && string(s.ID) != own {
 			fit = append(fit, s)
 		}
 	}
@@ -162,6 +162,6 @@ func chooseLeader(list []namedServer, own string, target namedServer, got map[ra
 		return target, adminhttp.Refusal("no other server can lead: no other server with a vote is connected and has free disk space")
 	}
 	return slices.MinFunc(fit, func(a, b namedServer) int {
-		return cmp.Or(cmp.Compare(got[b.ID].Last, got[a.ID].Last), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(states[b.ID].Last, states[a.ID].Last), cmp.Compare(a.ID, b.ID))
 	}), nil
 }

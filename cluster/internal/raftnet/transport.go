@@ -97,7 +97,7 @@ func (t *Transport) target(id raft.ServerID, addr raft.ServerAddress) raft.Serve
 
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	sent := t.now()
+	sent := t.latestCheck()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, addr), req, resp)
 	if err == nil && resp.Success {
 		t.note(id, req.Term, sent)
@@ -160,37 +160,37 @@ func brokenConn(err error) bool {
 // another leader may have been elected meanwhile. So Confirmations counts only answers to
 // requests that were sent after the check began.
 //
-// Each check is a numbered question: see [Confirmations.Ask]. These numbers take the place of a
-// clock. The field named time holds the number of the latest question.
+// The checks are numbered by [Confirmations.Ask]. Comparing these numbers tells which came first, a
+// request or a check, without reading a clock.
 type Confirmations struct {
-	mu   sync.Mutex
-	time uint64
-	from map[raft.ServerID]confirmation
+	mu     sync.Mutex
+	latest uint64 // the number of the latest check
+	from   map[raft.ServerID]confirmation
 }
 
 // confirmation is the latest answer of a server.
 type confirmation struct {
 	term uint64 // of this leader
-	sent uint64 // the number of the latest question when the request was sent
+	sent uint64 // the number of the latest check when the request was sent
 }
 
 func newConfirmations() *Confirmations {
 	return &Confirmations{from: make(map[raft.ServerID]confirmation)}
 }
 
-func (a *Confirmations) now() uint64 {
+func (a *Confirmations) latestCheck() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.time
+	return a.latest
 }
 
-// Ask starts a new question and returns its number. Only answers to requests that are sent
-// from now on count for it.
+// Ask starts a new check and returns its number. Only answers to requests that are sent from now on
+// count for it.
 func (a *Confirmations) Ask() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.time++
-	return a.time
+	a.latest++
+	return a.latest
 }
 
 func (a *Confirmations) note(id raft.ServerID, term, sent uint64) {
@@ -199,10 +199,10 @@ func (a *Confirmations) note(id raft.ServerID, term, sent uint64) {
 	a.from[id] = confirmation{term: term, sent: sent}
 }
 
-// Confirmed reports whether a majority of the voters has confirmed the leader of a term. The
-// parameter asked is a question's number, from [Confirmations.Ask]. An answer counts only if
-// its request was sent after that question began. The parameter own is the id of this server,
-// which always counts as confirmed.
+// Confirmed reports whether a majority of the voters has confirmed the leader of a term. asked is
+// the number of a check, from [Confirmations.Ask]. An answer counts only if its request was sent
+// after that check began. The parameter own is the id of this server, which always counts as
+// confirmed.
 func (a *Confirmations) Confirmed(voters []raft.Server, own raft.ServerID, term, asked uint64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -115,7 +115,7 @@ func (o *Options) toSegments(old *checkedLog, spans logSpans, list *segmentMeta)
 		return err
 	}
 	state := types.PersistentState{}
-	s, err := openSegments(dir, &segmentMeta{path: list.path, held: &state}, o.Log)
+	s, err := openSegments(dir, &segmentMeta{path: list.path, deferred: &state}, o.Log)
 	if err != nil {
 		return err
 	}

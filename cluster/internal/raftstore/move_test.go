@@ -371,7 +371,7 @@ func (f countedFile) Sync() error {
 func TestAppendNeedsOneSync(t *testing.T) {
 	dir := t.TempDir()
 	files := &countedFiles{VFS: fs.New()}
-	s, err := openSegmentsOn(files, dir, &segmentMeta{path: filepath.Join(dir, segmentList), held: &types.PersistentState{}}, hclog.NewNullLogger())
+	s, err := openSegmentsOn(files, dir, &segmentMeta{path: filepath.Join(dir, segmentList), deferred: &types.PersistentState{}}, hclog.NewNullLogger())
 	must(t, err)
 	const appends = 50
 	next := uint64(1)

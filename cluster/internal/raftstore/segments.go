@@ -196,8 +196,8 @@ func (e *logEnd) Close() error { return e.f.Close() }
 // The file exists if and only if the log is in segments: it is written for the first time when
 // the segments have all entries.
 type segmentMeta struct {
-	path string
-	held *types.PersistentState // not nil while the list must not be written yet
+	path     string
+	deferred *types.PersistentState // not nil while the list must not be written yet
 
 	failure atomic.Pointer[error] // see segments
 }
@@ -210,7 +210,7 @@ type segmentListFile struct {
 // Load implements types.MetaStore.
 func (m *segmentMeta) Load(string) (s types.PersistentState, err error) {
 	b, err := os.ReadFile(m.path)
-	if errors.Is(err, os.ErrNotExist) && m.held != nil {
+	if errors.Is(err, os.ErrNotExist) && m.deferred != nil {
 		return s, nil
 	}
 	if err != nil {
@@ -229,8 +229,8 @@ func (m *segmentMeta) Load(string) (s types.PersistentState, err error) {
 
 // CommitState implements types.MetaStore.
 func (m *segmentMeta) CommitState(s types.PersistentState) error {
-	if m.held != nil {
-		*m.held = s
+	if m.deferred != nil {
+		*m.deferred = s
 		return nil
 	}
 	state, err := json.Marshal(s)

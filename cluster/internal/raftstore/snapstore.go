@@ -57,7 +57,7 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 		c.discard(fmt.Sprintf("%d-%d-*", term, index))
 		return nil, err
 	}
-	sink := &steadySink{SnapshotSink: made, store: c}
+	sink := &syncingSink{SnapshotSink: made, store: c}
 	if sink.file, err = os.Open(filepath.Join(c.dir, made.ID()+".tmp", stateFile)); err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
@@ -68,34 +68,34 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 	return sink, nil
 }
 
-// steadySink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs
+// syncingSink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs
 // only once, at the end. If Raft's sink were used alone, a write to the log would wait until
 // the whole snapshot is on the disk.
 //
-// steadySink also removes all files of a snapshot that has failed. If the disk is full, Raft's own
+// syncingSink also removes all files of a snapshot that has failed. If the disk is full, Raft's own
 // sink leaves these files behind, and they keep the disk full.
-type steadySink struct {
+type syncingSink struct {
 	raft.SnapshotSink
-	store   *checkedSnapshots
-	file    *os.File // that the snapshot is written to
-	pending int      // bytes written since the last step
+	store    *checkedSnapshots
+	file     *os.File // that the snapshot is written to
+	unsynced int      // bytes written since the last step
 }
 
 // snapshotStep is the size of one step, in bytes.
 const snapshotStep = 1 << 20
 
 // Write implements raft.SnapshotSink.
-func (s *steadySink) Write(b []byte) (int, error) {
+func (s *syncingSink) Write(b []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(b)
-	if s.pending += n; err == nil && s.pending >= snapshotStep {
-		s.pending = 0
+	if s.unsynced += n; err == nil && s.unsynced >= snapshotStep {
+		s.unsynced = 0
 		err = s.file.Sync()
 	}
 	return n, err
 }
 
 // Close implements raft.SnapshotSink.
-func (s *steadySink) Close() error {
+func (s *syncingSink) Close() error {
 	_ = s.file.Close()
 	err := s.SnapshotSink.Close()
 	if err != nil {
@@ -105,7 +105,7 @@ func (s *steadySink) Close() error {
 }
 
 // Cancel implements raft.SnapshotSink.
-func (s *steadySink) Cancel() error {
+func (s *syncingSink) Cancel() error {
 	if s.file != nil {
 		_ = s.file.Close()
 	}

@@ -164,7 +164,7 @@ func TestFailedSnapshotsLeaveNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		full := sink.(*steadySink)
+		full := sink.(*syncingSink)
 		full.SnapshotSink = fullSink{full.SnapshotSink}
 		if err := end(full); err != syscall.ENOSPC {
 			t.Errorf("%s: got %v, want %v", name, err, syscall.ENOSPC)

@@ -19,7 +19,7 @@ type Space struct {
 	known        bool
 	free         int64     // bytes, once known
 	since        time.Time // when low last became true
-	hasSuccessor bool      // another server has a vote and disk space, and could lead
+	otherCanLead bool      // another server has a vote and disk space, and could lead
 	handingOver  bool      // a hand-over is under way
 }
 
@@ -61,17 +61,17 @@ func (s *Space) MayHandOver(from time.Time) bool {
 	if from.Before(s.since) {
 		from = s.since
 	}
-	return s.low && s.hasSuccessor && time.Since(from) < HandOverTime
+	return s.low && s.otherCanLead && time.Since(from) < HandOverTime
 }
 
 // BeginHandOver notes whether another server could lead. It returns true if the caller should
 // hand over now: this node leads, another server could lead, and no hand-over is under way. After
 // true, the caller must call EndHandOver when its attempt has ended.
-func (s *Space) BeginHandOver(leads, hasSuccessor bool) bool {
+func (s *Space) BeginHandOver(leads, otherCanLead bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.hasSuccessor = hasSuccessor
-	begins := !s.handingOver && hasSuccessor && leads
+	s.otherCanLead = otherCanLead
+	begins := !s.handingOver && otherCanLead && leads
 	s.handingOver = s.handingOver || begins
 	return begins
 }

@@ -47,7 +47,7 @@ func (m *segmentMeta) cleanTail() error {
 	if err != nil {
 		return err
 	}
-	last, end, entries, index := intact(b)
+	last, end, entries, index := lastIntactAppend(b)
 	if err := m.checkEnd(path, tail.BaseIndex+uint64(entries)-1); err != nil {
 		return err
 	}
@@ -125,11 +125,11 @@ func frame(b []byte) (kind byte, size int) {
 	return b[0], int(n)
 }
 
-// intact finds the last append before the first damage in a segment. It returns the byte where
+// lastIntactAppend finds the last append before the first damage in a segment. It returns the byte where
 // this append starts, the byte where it ends, and the number of entries up to that end. If the
 // segment was full, the result index is the byte where the segment's index starts. Otherwise
 // it is 0.
-func intact(b []byte) (last, end, entries, index int) {
+func lastIntactAppend(b []byte) (last, end, entries, index int) {
 	seen, full := 0, 0
 	for at := min(segmentHeader, len(b)); ; {
 		kind, size := frame(b[at:])
