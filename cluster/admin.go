@@ -17,19 +17,19 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// surveyTime bounds the wait for the servers' health reports. A server that takes longer
-// counts as disconnected.
+// surveyTime bounds the wait for the servers' answers in survey. A server that takes longer counts
+// as disconnected.
 const surveyTime = time.Second
 
 // adminReply is a leader's answer to an operator's command.
 type adminReply struct {
-	Name string `json:"name,omitempty"` // name of the server that the command was about; ID and Addr are of the same server
+	Name string `json:"name,omitempty"` // Name, ID and Addr identify the server that the command was about
 	ID   string `json:"id,omitempty"`
 	Addr string `json:"addr,omitempty"`
 
 	Refused string `json:"refused,omitempty"` // why the leader refuses the command
 	Failed  string `json:"failed,omitempty"`  // why the command failed; a retry may succeed
-	AskNext string `json:"away,omitempty"`    // why the next leader must be asked: this node does not lead, or no longer leads
+	AskNext string `json:"away,omitempty"`    // why the command must be sent again, to whichever node leads then
 	Begun   bool   `json:"begun,omitempty"`   // with AskNext: this node had begun the command; only older releases read it
 }
 
@@ -49,7 +49,8 @@ func (n *Node) admin(ctx context.Context, method byte, query any, local func() a
 	return reply, err
 }
 
-// err returns the error for the caller of admin, or the reason to ask the next leader.
+// err converts the reply to an error for callLeader. Refused and Failed are final. AskNext makes
+// callLeader try again.
 func (r adminReply) err() error {
 	switch {
 	case r.Refused != "":
@@ -91,8 +92,8 @@ func (n *Node) logState() logState {
 	return h
 }
 
-// survey asks servers for their health. Servers that do not answer within surveyTime are
-// missing from the result.
+// survey asks each of the servers for its logState. Servers that do not answer within surveyTime
+// are missing from the result.
 func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()

@@ -24,11 +24,10 @@ var (
 	errNotWatching = transport.Faultf(transport.WordElsewhere, "this node watches no processes")
 )
 
-// Anchor adds an anchor to a hold. Until the function named lift is called, the hold does not
-// end when its process p ends. When the node learns that the hold has ended, it calls the
-// function named over. That call may come from any goroutine, and before Anchor returns. The
-// client may hear of its grant before this node's table has it. So Anchor also accepts a fence
-// that the table does not have yet.
+// Anchor adds an anchor to the hold with this fence: until lift is called, the hold outlives its
+// process p. When the node learns that the hold has ended, it calls the function over. That call
+// may come from any goroutine, even before Anchor returns. Anchor also accepts a fence that this
+// node's table does not have yet, because the client may hear of its grant first.
 func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error) {
 	l := n.liveness
 	switch {
@@ -44,10 +43,10 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 	return lift, nil
 }
 
-// unanchored returns the fences that have no anchor. Several nodes of one host may notice the
-// end of a process, but only one of them has the anchor's connection. So this node asks the
-// others. An agent has connections to servers only. So it asks the leader, and the leader asks
-// the other agents.
+// unanchored returns the fences that have no anchor at any node of this host. Several nodes of one
+// host may notice the end of a process, but only one of them has the anchor's connection, so this
+// node asks the others. Agents are not connected to each other, so an agent asks the leader, which
+// asks the other agents.
 func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	if len(fences) == 0 {
 		return fences, nil
@@ -69,10 +68,10 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
 }
 
-// anchored answers another node's question: which of the fences have an anchor? It returns
-// those with an anchor at this node. If several agents watch the same processes, a server also
-// asks these agents. A single agent need not be asked: the question comes from that agent, or
-// from a server on its host, and such a server asks the agent directly.
+// anchored answers another node's question: which of the fences have an anchor? It returns those
+// with an anchor at this node. A server also asks the agents that watch a hold's process, but only
+// if there are several. If there is just one, the question came either from that agent, or from a
+// server on its host, which asks the agent directly.
 func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	anchored := n.liveness.Anchored(fences)
 	if n.replica == nil {
@@ -110,9 +109,9 @@ func (n *Node) neighbours() (list []*link) {
 	return list
 }
 
-// askAnchored asks a neighbour which of the fences have an anchor there. If the neighbour does
-// not answer in time, all of the fences count as anchored. If it is disconnected, it counts as
-// dead, and its anchors as closed.
+// askAnchored asks another server of this host which of the fences have an anchor there. If that
+// server does not answer in time, all of the fences count as anchored. If it is disconnected, it
+// counts as dead, and its anchors as closed.
 func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
 	defer cancel()

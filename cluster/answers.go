@@ -13,7 +13,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// answerer answers the questions of one method.
+// answerer answers one kind of question from other nodes. The kinds are called methods: see the Ask
+// constants in package peerwire.
 type answerer func(ctx context.Context, payload []byte) ([]byte, error)
 
 // The type nothing is an empty payload. It is for a question without parameters, or an answer

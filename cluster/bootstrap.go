@@ -17,10 +17,10 @@ const bootstrapEvery = 250 * time.Millisecond
 // bootstrapCluster makes a new cluster of Config.BootstrapExpect servers, once they have
 // found each other.
 //
-// The server with the smallest id invites the others. Each server joins one cluster in its
-// life, and remembers it on disk. When all have accepted, the inviter alone writes the first
-// configuration. The others get it from Raft. Two servers that see different members in the
-// gossip may both invite. A server that gets both invitations accepts only one. So only one of
+// The server with the smallest id invites the others. A server accepts invitations to only one
+// cluster, and saves that cluster's id on disk. When all have accepted, the inviter alone writes
+// the first configuration. The others get it from Raft. Two servers that see different members in
+// the gossip may both invite. A server that gets both invitations accepts only one. So only one of
 // the two inviters can succeed.
 func (n *Node) bootstrapCluster() {
 	if n.cfg.BootstrapExpect < 2 {
@@ -71,8 +71,8 @@ func (n *Node) tryBootstrap(servers []gossip.Member) error {
 	}
 	cluster := own
 	if cluster == "" {
-		// Save the cluster's id before the first invitation. If this node dies now, it invites
-		// to the same cluster after its restart.
+		// Save the cluster's id before the first invitation. If this node dies now, it invites the
+		// others to the same cluster after its restart.
 		cluster = datadir.NewID()
 		if err := n.adopt(cluster); err != nil {
 			return err

@@ -11,9 +11,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// callLeader calls the given function until it succeeds. If this node leads, the function gets
-// this node's present term as its parameter own. Otherwise it gets the link to the leader's
-// node as its parameter other. The parameter that is not used is nil.
+// callLeader calls the given function until it succeeds. If this node leads, own is its present
+// term. Otherwise own is nil, and other is the link to the leader.
 //
 // callLeader returns two kinds of error at once: a finalError, and peerwire.ErrGarbage (the answer
 // could not be decoded). After any other error, it tries again when the leader or the
@@ -87,7 +86,7 @@ func (n *Node) askServer(ctx context.Context, method byte, payload []byte) (answ
 	return answer, err
 }
 
-// decoded reads an answer in JSON.
+// decoded decodes a JSON answer, unless err is set. Use it as decoded[T](l.ask(...)).
 func decoded[A any](b []byte, err error) (answer A, _ error) {
 	if err == nil && json.Unmarshal(b, &answer) != nil {
 		err = peerwire.ErrGarbage

@@ -18,12 +18,12 @@ type Claim struct {
 	pending     *pendingRequests
 	request     fsm.Acquire // for an attached hold, only Owner is set
 	made        time.Time   // when the request arrived
-	attach      bool        // made by Attach: the hold belongs to an earlier request, so the node must not end it if this request is refused
+	attach      bool        // made by Attach; the hold is an earlier request's, and must survive a refusal
 	ask         fsm.Ask     // the number of the latest request; it changes when the node joins again
 	notify      func(fsm.Event)
 	earlyEvents []fsm.Event   // events that came before the answer to the request
 	fence       fsm.Fence     // of the hold, or 0 if this node knows of none
-	renewed     bool          // the latest request is a Renew, not an Acquire, so a Withdraw of that request would not end the hold
+	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
 	undone      chan struct{} // closed when the cluster has undone the request; nil until undo has made the Withdraw
@@ -43,8 +43,8 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 	return c, res, err
 }
 
-// Attach proves that the owner of a hold is alive. From then on, notify gets the events of
-// that hold. The result is Done or NotHeld.
+// Attach renews an existing hold, and redirects the hold's events to notify. The result is Done or
+// NotHeld.
 func (n *Node) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
 	c := &Claim{pending: n.pending, request: fsm.Acquire{Owner: owner}, attach: true, fence: fence, notify: notify}
 	res, err := n.submit(ctx, fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c)
@@ -55,9 +55,9 @@ func (n *Node) Attach(ctx context.Context, owner string, fence fsm.Fence, notify
 	return c, res, nil
 }
 
-// Cancel undoes the request, because its client has gone or given up. A waiter is withdrawn. A
-// hold is released: the client was never told of its grant. Cancel returns at once. The node
-// retries until the cluster has answered.
+// Cancel undoes the request, because its client has gone or given up. A waiter is withdrawn. If the
+// request was granted meanwhile, the hold is released. Cancel returns at once. The node retries
+// until the cluster has answered.
 func (c *Claim) Cancel() {
 	pending := c.pending
 	pending.mu.Lock()
@@ -78,7 +78,8 @@ func (c *Claim) Cancel() {
 		// meanwhile, and a late copy of this request would take the lock away.
 		pending.close(open)
 	case c.awaitsNumber():
-		return // the claim's next request waits for a number: either it is never sent, or updateClaim undoes it after its answer
+		// The claim's next request is either never sent, or undone by updateClaim after its answer.
+		return
 	}
 	pending.undo(c)
 	pending.number()
@@ -106,8 +107,8 @@ func (c *Claim) awaitsNumber() bool {
 }
 
 // undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the
-// number of the claim's request. A release by fence would be unsafe: the client may have got the
-// same hold from another node.
+// number of the claim's request. A release by fence would be unsafe: the client may have repeated
+// its request at another node, and be using the hold there.
 //
 // There is an exception if the latest request is a Renew, because withdrawing a Renew ends no hold.
 // Then undo repeats the Acquire, and updateClaim withdraws that Acquire after its answer. If the
@@ -165,11 +166,10 @@ func (p *pendingRequests) updateClaim(open *call, res fsm.Result) {
 	}
 }
 
-// answerFromEvents makes the missing answer to a request from the events of the request. The
-// request was granted or queued, but its hold or waiter ended before this node got an answer.
-// In three cases it returns again = true instead: no event came, the last event is the grant,
-// or the hold was suspended or ended without a release by its owner. The client then still
-// waits, and the request has to be sent again.
+// answerFromEvents reconstructs a lost answer from the request's events. The request was granted or
+// queued, but its hold or waiter ended before this node got an answer. If again is true, the client
+// still waits, and the request must be sent again. That is the case if no event came, if the last
+// event is the grant, or if the hold was suspended or ended without its owner's release.
 func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	if len(c.earlyEvents) == 0 {
 		return res, true
@@ -232,7 +232,8 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
-	c.request.NoDeadlock = false // this request was queued before: if there is a deadlock now, another request has caused the deadlock
+	// The request was queued before, so a deadlock now would be the fault of a later request.
+	c.request.NoDeadlock = false
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
@@ -260,7 +261,8 @@ func (p *pendingRequests) deliver(events []fsm.Event) {
 			continue
 		}
 		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
-			calls = append(calls, p.rejoin()...) // the cluster has given this node up; if no request is open, this event may be the first sign of that
+			// The cluster has given this node up. Without an open request, this may be the first sign.
+			calls = append(calls, p.rejoin()...)
 			continue
 		}
 		c := p.claims[e.Ask.Seq]
@@ -318,9 +320,10 @@ func (p *pendingRequests) claimStates() []claimState {
 	return list
 }
 
-// claimState has the state of one request: first what its node knew, and then what the table
-// says. In the table, the request is held (Fence is not zero), waiting, or neither. Nodes send
-// claimStates to each other as JSON, so the names of the fields must stay.
+// claimState is the state of one request. The node fills in the first group of fields from its
+// Claim, and readFrom fills in the second group from the table. In the table, the request is held
+// (Fence is not zero), waiting, or neither. Nodes send claimStates to each other as JSON, so the
+// names of the fields must stay.
 type claimState struct {
 	Ask   fsm.Ask
 	Known fsm.Fence // the fence that the node knew, or 0

@@ -19,7 +19,8 @@ import (
 const commandWait = 300 * time.Millisecond
 
 // Commands returns the command lines of processes, or "" for those that are not known. The table
-// has no command lines, so a server asks a node on each process's host. An agent asks nobody.
+// has no command lines, so a server asks a node on each process's host. An agent knows only the
+// command lines of its own host.
 func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	lines := n.ownCommands(list)
 	hosts := make(map[*peer][]int)
@@ -55,8 +56,9 @@ func (n *Node) ownCommands(list []fsm.Process) []string {
 	return n.commandLines.Read(n.liveness.Place(), list, commandWait/2)
 }
 
-// Why describes the holders, the queue and the last runs of a lock. The read is linearizable.
-// If the queue is long, Why lists the first waiters, and later ones whose owner ends in asker.
+// Why describes the holders, the queue and the last runs of a lock. The read is linearizable. If
+// the queue is long, Why lists only the first waiters, and later ones whose owner has the suffix
+// asker.
 func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
 	if n.replica == nil {
 		q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}

@@ -78,8 +78,8 @@ type Config struct {
 	// port tells this address to browsers and other HTTP clients.
 	HTTP string
 
-	// HTTPNames are further names of this host. They go into the certificate that the node
-	// issues itself, for programs such as curl.
+	// HTTPNames are additional names of this host. The node adds them to the certificate that it
+	// issues for itself, so that programs such as curl accept them.
 	HTTPNames []string
 
 	// Access has the node's keys, and says who may do what.
@@ -96,10 +96,10 @@ type Config struct {
 	// sooner, but disconnects people who type slowly.
 	ClientIdle time.Duration
 
-	// HeartbeatTimeout is how long a follower waits for a message of the leader before it
-	// starts an election. Default 1 s. The minimum is 500 ms: with less, a busy machine would
-	// hold one election after another. If only the leader's process crashes, the others notice
-	// it within milliseconds, without this timeout.
+	// HeartbeatTimeout is how long a follower waits for a message of the leader before it starts an
+	// election. Default 1 s. The minimum is 500 ms: with less, a busy machine would cause constant
+	// elections. If only the leader's process crashes, the others notice it within milliseconds,
+	// without this timeout.
 	HeartbeatTimeout time.Duration
 
 	// NodeGrace is how long the waiters of a node's clients are kept after the node is lost.
@@ -124,10 +124,10 @@ type Config struct {
 	// requests, together with their process. The kernel's name of the host is accepted, too.
 	Host string
 
-	// Processes opens the watcher for processes of this host. The watcher calls the function
-	// named dead when a process has ended. It calls the function named warn when it may miss
-	// the end of a process, or notice it late. If Processes is nil, this node watches no
-	// processes, and holds of this host do not end with their processes.
+	// Processes opens the watcher for processes of this host. The watcher calls dead() when a
+	// process has ended, and warn() when it may miss the end of a process, or notice it late. If
+	// Processes is nil, this node watches no processes, and holds of this host do not end with
+	// their processes.
 	Processes func(dead func(pidprobe.Process), warn func(error)) (Processes, error)
 
 	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks
@@ -149,11 +149,11 @@ type Config struct {
 	// hosts of a partitioned cluster stay frozen longer.
 	OrderGrace time.Duration
 
-	// Backups makes the node save the table at regular times.
+	// Backups makes the node save the table periodically.
 	Backups Backups
 
 	// LongWait is how long a request may wait before the health checks report it. Default 1 h.
-	// Negative: they report no wait.
+	// Negative: long waits are never reported.
 	LongWait time.Duration
 
 	machine     *datadir.Machine       // where the node runs; tests set it
@@ -167,7 +167,7 @@ type Config struct {
 
 // The values of Config.LogStore.
 const (
-	LogStoreWAL  = "wal"  // files that are only appended to, and deleted as a whole: an append needs one write to the disk
+	LogStoreWAL  = "wal"  // append-only segment files: an append needs only one sync to disk
 	LogStoreBolt = "bolt" // raft.db, the format of the first release. That release can open no other format
 )
 

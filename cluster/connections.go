@@ -17,8 +17,9 @@ import (
 // passed over until their node connects. syncConnected runs before this term's first command,
 // and returns the newest incarnation in the table.
 //
-// Its log entries have the timestamp base, the table's present time. With a later timestamp, holds
-// could expire and locks could be granted before the table knows which nodes are connected.
+// The log entries that it writes are stamped with base, which is the table's present time. With a
+// later timestamp, holds could expire and locks could be granted before the table knows which nodes
+// are connected.
 func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 	for _, c := range n.connectionChanges(math.MaxUint64, n.nodesInOrders()) {
 		n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
@@ -32,12 +33,12 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 	return last
 }
 
-// trackConnections keeps the table's record of connected nodes up to date while this node
-// leads. When a connection ends, trackConnections writes that to the log, after all requests
-// that came over the connection. The node's waiters are passed over until it connects again.
-// One entry covers many nodes. A node that connects is told its open orders. While no node
-// connects or disconnects, nothing is written. A change may be signalled too early, for example
-// before the table has the node. The ticker finds such changes later.
+// trackConnections keeps the table's record of connected nodes up to date while this node leads.
+// When a connection ends, trackConnections writes that to the log, after all requests that came
+// over the connection. The node's waiters are passed over until it connects again. One entry covers
+// many nodes. A node that connects is told its open orders. While no node connects or disconnects,
+// nothing is written. The signal peers.changed may come too early, for example before the table has
+// the node, so a ticker also repeats the check.
 //
 // Marking a node disconnected ends the orders that need it, and all nodes of those orders thaw.
 // A new leader therefore gives the nodes of open orders time to reconnect. That time is
@@ -61,20 +62,21 @@ func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fs
 		}
 		for _, c := range n.connectionChanges(before, awaited) {
 			if _, err := lead.do(ctx, c); err != nil {
-				break // the term ends
+				break // the term is ending
 			}
 		}
 		n.tellGivenUp()
 	}
 }
 
-// tellGivenUp tells connected nodes that the table has dropped their incarnations. This
-// happens to a node that reconnects just as it is given up. Every incarnation comes from the
-// table, and this leader has applied the log entries that created them. An incarnation that is
-// missing from the table is therefore over.
+// tellGivenUp tells connected nodes that the leader has given them up, that is, ended their
+// incarnations. This happens to a node that reconnects just as its grace runs out. An incarnation
+// that is missing from the table has ended and cannot be a new one, because this leader has applied
+// every log entry that created an incarnation.
 func (n *Node) tellGivenUp() {
+	// Copy the map first. Otherwise a node that joins in between would seem missing from the table.
 	n.peers.mu.Lock()
-	by := maps.Clone(n.peers.byIncarnation) // copy this before reading the table: otherwise a node that joins in between would seem to be missing from the table
+	by := maps.Clone(n.peers.byIncarnation)
 	n.peers.mu.Unlock()
 	own := n.pending.incarnation()
 	known := make(map[fsm.Incarnation]bool)

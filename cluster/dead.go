@@ -15,8 +15,9 @@ import (
 
 // Dead handles a client's report that a process has ended. If the process ran on this host, this
 // node checks the report. Otherwise Dead picks the first node, by name, on the process's host. A
-// server there gets the report and checks it. An agent cannot be asked, but reports the death
-// itself. If that host has no node, Dead believes the report, like the server of IPC::Locker.
+// server there gets the report and checks it. If that node is an agent, it cannot be asked, and
+// Dead returns an error; the agent reports the death by itself. If that host has no node, Dead
+// believes the report, like the server of IPC::Locker.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {
@@ -65,8 +66,9 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	return err
 }
 
-// forwardDeath forwards the report to the node on the process's host. If that node is disconnected, or is
-// an agent (links go only to servers), forwardDeath returns an error and the lock stays held.
+// forwardDeath passes a client's report to m, the node on the process's host. If that node is
+// disconnected, or is an agent (links go only to servers), forwardDeath returns an error and the
+// lock stays held.
 func (n *Node) forwardDeath(ctx context.Context, m gossip.Member, p fsm.Process) error {
 	n.mu.Lock()
 	l := n.links[m.ID]

@@ -17,26 +17,32 @@
 //     route is in pending.go, too.
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
 //     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
-//  5. leaderterm.go: leaderTerm.enqueueEncoded puts it into the leader's queue. leaderTerm.run
-//     makes one log entry of all queued commands, and gives it to Raft.
+//  5. leaderterm.go: leaderTerm.enqueueEncoded adds the command to the leader's queue.
+//     leaderTerm.run batches the queued commands into one log entry, and gives that to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
 //     (../fsm/acquire.go) then queues the request, or calls Machine.grant (../fsm/grant.go).
-//  7. leaderterm.go: inFlight.answer passes the result on. If this node leads, it goes to the
-//     callback in ownTerm.send. Otherwise the callback in peer.submit sends it to link.handle. Both
-//     call pendingRequests.answer, and Node.submit returns the result to session.lock.
+//  7. leaderterm.go: inFlight.answer passes the result to the command's callback. If this node
+//     leads, that is the callback in ownTerm.send. Otherwise it is the callback in peer.submit,
+//     which sends the result back to link.handle. Both ways end in pendingRequests.answer, and
+//     Node.submit returns the result to session.lock.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
 // Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one
-// with a release. The replica's hook Applied calls Node.entryApplied (raftnode.go) with the event.
-// On the leader, peers.push sends it to the client's node. There pendingRequests.deliver (claim.go)
-// finds the Claim, and calls session.notify (session.go). That wakes session.await (lock.go), which
-// writes the grant to the client. If the client's node is a server, its own log brings the same
-// event a moment later; the first one counts.
+// with a release. The replica's hook Applied calls Node.entryApplied (raftnode.go) with the event
+// of that grant. On the leader, peers.push sends the event to the client's node. There
+// pendingRequests.deliver (claim.go) finds the Claim, and calls session.notify (session.go). That
+// wakes session.await (lock.go), which writes the grant to the client. If the client's node is a
+// server, it also gets the same event from its own log. Only the copy that arrives first has an
+// effect.
 //
-// When the leader changes, pendingRequests.setRoute sends every unanswered command to the new
-// one. The table remembers its answers, so a command takes effect once, however often it
-// arrives. The client notices only a delay.
+// When the leader changes, pendingRequests.setRoute sends every unanswered command to the new one.
+// The table remembers its answers, so a command takes effect once, however often it arrives. The
+// client notices only a delay.
+//
+// Each time a node joins, the table gives it a new number, its incarnation. If a node stays
+// disconnected for too long, the leader "gives it up": the incarnation ends, and its waiters are
+// withdrawn. Its holds stay. When the node returns, it joins again (pendingRequests.rejoin).
 //
 // # Links and peers
 //
@@ -48,10 +54,11 @@
 // # When a holder dies
 //
 // A client can ask for autounlock: the hold then ends with a process that the client names. Package
-// liveness watches such processes of this host. It learns of them from the table's events, and of
-// their ends from a pidprobe.Watcher. For a host without a node, the leader asks pidstatd, a small
-// daemon on that host (internal/polls). If a whole host is down, its holds stay until their lease or
-// time limit ends (Machine.expire), or until its node returns: see ../docs/guarantees.md.
+// liveness watches such processes of this host. The table's events tell it which processes to
+// watch, and a pidprobe.Watcher tells it when one has ended. For a host without a node, the leader
+// asks pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds
+// stay until their lease or time limit ends (Machine.expire), or until its node returns: see
+// ../docs/guarantees.md.
 //
 // A command can outlive the process that took the lock for it, or leave descendants behind. So a
 // client can open a second connection to the node, the anchor (anchor.go), which the command and its
@@ -74,16 +81,19 @@
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	internal/peerwire                  their protocol
 //	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks
-//	connections.go, poll.go            its other tasks: track connected nodes, check processes
-//	failover.go                        an election as soon as the leader's process has ended
+//	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
+//	failover.go                        starting an election as soon as the leader's process has ended
 //	raftnode.go, read.go               Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
-//	bootstrap.go, gossip.go            a new cluster's configuration, and live nodes
+//	bootstrap.go, gossip.go            forming a new cluster, and finding live nodes
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go                           the common code of the operator's commands above
-//	processes.go, anchor.go, dead.go   the end of processes: who reports it, and anchors
-//	status.go, health.go               what a node says about itself; internal/health judges it
+//	retire.go                          how a removed server learns of its removal, and stops
+//	format.go                          switching to a newer format after all nodes are upgraded
+//	space.go                           a disk that hangs or is nearly full
+//	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
+//	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
 //	query.go, commands.go              a server's questions about the hosts of other nodes
@@ -101,19 +111,19 @@
 // # What must hold
 //
 //   - A client gets an answer only for what a majority has written to disk.
-//   - A command is applied at most once. The log has its number, and the incarnation of its
-//     node: a number that the table gives a node each time it joins.
+//   - A command is applied at most once. In the log, it is identified by the incarnation of its
+//     node and its number within that incarnation.
 //   - A waiting request is registered before it is sent. So its session is known when the grant
 //     arrives.
-//   - Nothing is granted to a waiter whose node is disconnected from the leader. The client
-//     could not be told.
+//   - Nothing is granted to a waiter whose node is disconnected from the leader, because the
+//     client could not be told of the grant.
 //   - If a client has gone, the node withdraws its grant by the number of the request. This
 //     cannot end a later request of the same owner.
-//   - A linearizable read takes an index from the leader. The leader first proves that it still
-//     leads, and has applied the first entry of its term. The index is that of the last
-//     committed entry. The last entry that the leader has applied is not enough: a follower may
-//     have applied later entries, and may have answered a client from them.
-//   - The leader only proposes. The log decides what happens.
+//   - A linearizable read takes an index from the leader. The leader answers only after it has
+//     applied the first entry of its term, and a quorum has confirmed that it still leads. It
+//     returns its commit index. Its applied index would be too low: a follower may have applied
+//     later entries, and may have answered a client from them.
+//   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
 //     anchor open. The exception is a host without a node: Node.Dead then believes a client's
 //     report.
@@ -123,24 +133,25 @@
 //     hears of its removal only when it is out of Raft's configuration.
 //   - A restored or recovered cluster has a new id. No server of the lost one can join it with its
 //     old data.
-//   - Any error when Raft's log is read or written ends the node. A replica that cannot trust its log must not vote.
+//   - Any error in reading or writing Raft's log stops the node. A server that cannot trust its
+//     log must not vote.
 //   - Only administrators can give orders and change the cluster: see package access.
 //
 // # Orders
 //
-// The table keeps the state of each order (see package fsm). The leader tells each node its
-// part as soon as the order's state in the table requires it. It repeats this every second
-// until the node reports that the part is done. An order's state only moves forward, so late
-// and repeated messages do no harm. A node carries out its part with its Executor, and reports
-// to the table like a client. Nodes prepare orders in the sequence of the log: of two orders
-// for the same thing the first one wins.
+// An order asks several nodes to freeze, checkpoint or restart processes. The table keeps the state
+// of each order (see package fsm). When that state requires a node to act, the leader sends the
+// node its part of the order. The leader repeats the message every second until the node reports
+// that the part is done. An order's state only moves forward, so late and repeated messages do no
+// harm. A node carries out its part with its Executor, and reports to the table like a client.
+// Nodes prepare orders in the sequence of the log, so if two orders conflict, the earlier one wins.
 //
-// Nothing is frozen before every node of the order is ready. Without a leader, a working node
-// keeps nothing frozen for longer than Config.OrderGrace. A node with a part in an order keeps
-// asking the leader, and thaws when it has had no answer for that long. If the node hangs, its
-// guard process thaws after twice that time (Task.Lease). A new leader gives nodes
-// Config.OrderGrace to reconnect before it ends their orders. It does not wait for a server
-// whose process has certainly ended.
+// Nothing is frozen before every node of the order is ready. Without a leader, a working node keeps
+// nothing frozen for longer than Config.OrderGrace. A node with a part in an order keeps asking the
+// leader for the order's state, and thaws when it has had no answer for that long. If the node
+// hangs, its guard process thaws after twice that time (Task.Lease). A new leader gives nodes
+// Config.OrderGrace to reconnect before it ends their orders. It does not wait for a server whose
+// process has certainly ended.
 //
 // # Goroutines
 //

@@ -7,9 +7,9 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Ended returns the cause for which a hold has ended. The cause is CauseNone if the hold has
-// not ended, or if the server has forgotten the cause. Each server remembers the causes only
-// for the holds that ended most recently. An agent asks the leader.
+// Ended returns why a hold has ended. The result is CauseNone if the hold has not ended, or if the
+// server has forgotten the cause. Each server remembers the causes only for the holds that ended
+// most recently. An agent asks the leader.
 func (n *Node) Ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
 	if n.replica == nil {
 		return decoded[fsm.Cause](n.askServer(ctx, peerwire.AskEnded, mustJSON(f)))

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// candidateGap is the time between the elections that the voters start, one after the other. It
-// keeps them from splitting the vote, and is long enough for an election on a busy machine.
+// candidateGap staggers the voters' elections after the leader has died. It keeps the voters from
+// splitting the vote, and is long enough for an election on a busy machine.
 const candidateGap = 150 * time.Millisecond
 
 // serverDied is called when a server's process has ended. The node knows that because the
@@ -17,11 +17,11 @@ const candidateGap = 150 * time.Millisecond
 // once, one after the other in the order of their ids, until one wins. A voter whose log is
 // behind loses.
 //
-// To start an election, a voter sends itself the message that a leader sends to hand over. If
-// the leader is alive after all, this costs only an election.
+// To start an election, a voter sends itself TimeoutNow, the message with which a leader hands
+// over. If the leader is alive after all, this costs only an election.
 func (n *Node) serverDied(id string) {
-	// Another voter may have noticed the death first. Its request for votes makes Raft forget
-	// the leader. That voter may lose, so this node must still become a candidate.
+	// Raft may already have forgotten the leader, because another voter noticed the death first and
+	// asked for votes. That voter may lose, so this node must still become a candidate.
 	lead := n.leader().ID
 	wasLeader := lead == id || lead == "" && n.elections.LostWithin(id, candidateGap)
 	if n.raft == nil || !wasLeader {
@@ -63,6 +63,7 @@ func (n *Node) leadAlone() {
 	}
 }
 
+// campaign makes this server start an election now.
 func (n *Node) campaign() {
 	var resp raft.TimeoutNowResponse
 	self := raft.ServerID(n.id)

@@ -23,7 +23,8 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
-	lead.writeUnixTime.Store(shared >= fsm.FormatRuns) // set this before UseFormat is proposed: a follower may apply UseFormat, and use the format, before this node does
+	// Set this first: a follower may apply UseFormat, and use the new format, before this node does.
+	lead.writeUnixTime.Store(shared >= fsm.FormatRuns)
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
 	} // after an error, the next round tries again
@@ -41,7 +42,9 @@ func (n *Node) format() (f uint64) {
 // format a second or two after the last node was upgraded.
 const formatWait = 3 * time.Second
 
-// fitFormat returns a command that the leader can read, or the reason to refuse the command.
+// fitFormat adapts c, which uses fsm.FormatRuns, to the cluster's format. If that format is older,
+// it strips the newer fields from c. If stripping would change what c means, fitFormat waits up to
+// formatWait for the newer format, and then returns a refusal.
 func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
 	plain, refusal := fsm.WithoutRuns(c)
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
@@ -87,9 +90,10 @@ func (ps *peers) closeOutdated(format uint64) {
 	}
 }
 
-// sharedFormat returns the latest format that all nodes of the cluster know, and the nodes that
-// do not know this server's latest one. A disconnected node may come back with any release. So
-// it counts as knowing only the present format, until it is connected, removed or given up.
+// sharedFormat returns the latest format that all nodes of the cluster know, and the names of the
+// nodes that are not known to support fsm.LatestFormat. A disconnected node may come back with any
+// release. So it counts as knowing only the present format, until it is connected, removed or given
+// up.
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })

@@ -25,7 +25,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// ReportOf returns the status of a node of the cluster, as [Node.Report] gives it there.
+// ReportOf returns the result of [Node.Report] on the node with this name.
 func (n *Node) ReportOf(ctx context.Context, name string) (api.Status, error) {
 	select {
 	case <-n.opened:

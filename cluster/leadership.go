@@ -14,16 +14,15 @@ import (
 )
 
 const (
-	// While some hold or order has a deadline, the leader writes its time to the log at least
-	// once per tickEvery. An election therefore loses at most this much of the time that
-	// counts towards deadlines.
+	// While some hold or order has a deadline, the leader writes its time to the log at least once
+	// per tickEvery. A new leader continues from the last time in the log, so it loses at most this
+	// much of the time that its predecessor counted.
 	tickEvery = 5 * time.Second
 
 	nodeCheckEvery = time.Second
 
-	// emptyGrace replaces a longer Config.NodeGrace for a node without waiters. Giving up such
-	// a node loses nothing. But until the node is given up, every order with AllNodes is
-	// refused.
+	// emptyGrace caps Config.NodeGrace for a node without waiters. Giving up such a node (see
+	// giveUpNodes) loses nothing, and until then every order with AllNodes is refused.
 	emptyGrace = 10 * time.Second
 )
 
@@ -32,8 +31,8 @@ const (
 // the latest one to serveTerms, which may be busy.
 func (n *Node) watchLeadership(notify <-chan bool) {
 	latest := make(chan bool, 1)
-	// Do not use Node.run here. It starts no goroutine if the node has been stopped already,
-	// but Close waits for the end of serveTerms in any case.
+	// Do not use Node.run here: it starts no goroutine once the node has stopped, and Close would
+	// then wait in vain for serveTerms to end.
 	var serving sync.WaitGroup
 	serving.Go(func() { n.serveTerms(latest) })
 	defer serving.Wait()
@@ -121,8 +120,8 @@ func (n *Node) serveTerm(ctx context.Context) {
 	n.log.Info("no longer leading", "term", term)
 }
 
-// tick advances the replicated time when a hold or an order reaches its deadline. It also does
-// so every few seconds while any hold or order has a deadline.
+// tick advances the replicated time when a hold or an order reaches its deadline. It also does so
+// every tickEvery while any hold or order has a deadline.
 func (n *Node) tick(ctx context.Context, lead *leaderTerm) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -168,10 +167,10 @@ func (n *Node) deadline() (due fsm.Millis, ok bool) {
 }
 
 // giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for
-// emptyGrace if none of their clients waits for a lock. The grace counts from the latest of
-// three times: the node's last contact with this leader, the start of this leader's term, and the
-// creation of the incarnation. The creation counts because a new node connects only some time
-// after the table has given out its incarnation.
+// emptyGrace if none of their clients waits for a lock. The grace counts from the latest of three
+// times: the node's last contact with this leader, the start of this leader's term, and the moment
+// when this leader first saw the incarnation in the table. The last one matters because a new node
+// connects only some time after the table has given out its incarnation.
 func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	since := make(map[fsm.Incarnation]time.Time) // when this leader first saw the incarnation
 	t := time.NewTicker(nodeCheckEvery)
@@ -218,9 +217,9 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	}
 }
 
-// refuse is this leader's veto: while the disk is nearly full, it refuses requests for locks. The
-// exception is a repeated request. If that were refused, a waiter whose node has stopped could not
-// ask again at another node, and would lose its place in the queue.
+// refuse implements the type veto. While the disk is nearly full, it refuses requests for locks.
+// The exception is a repeated request. If that were refused, a waiter whose node has stopped could
+// not ask again at another node, and would lose its place in the queue.
 func (n *Node) refuse(lead *leaderTerm, c fsm.Command) (reason string, soon bool) {
 	accept := true
 	if a, ok := c.(fsm.Acquire); ok && n.space.IsLow() {

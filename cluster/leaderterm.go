@@ -42,7 +42,7 @@ var errNotLeading = readindex.ErrNotLeading
 // proposal is a command in the leader's queue.
 type proposal struct {
 	encoded []byte                  // the command, encoded for the log entry
-	aged    func() []byte           // set for an Acquire with Once: encodes the command again, with its time in this queue added to its Age
+	aged    func() []byte           // for an Acquire with Once: re-encodes it, adding the time spent queued to Age
 	done    func(fsm.Result, error) // called once; must not block
 }
 
@@ -51,8 +51,8 @@ type proposal struct {
 type veto func(fsm.Command) (reason string, soon bool)
 
 // leaderTerm is one term of this node as leader. It begins when the term's first entry has been
-// applied. While Raft commits an entry, new commands are queued. They then go into the next
-// entry together. These batches make the throughput high.
+// applied. While Raft commits an entry, new commands are queued. They then go into the next entry
+// together. This batching is what gives high throughput.
 type leaderTerm struct {
 	raft *raft.Raft
 	term uint64
@@ -70,7 +70,7 @@ type leaderTerm struct {
 	mu     sync.Mutex
 	queue  []proposal
 	closed bool
-	wake   chan struct{} // holds a token if the queue may have commands
+	wake   chan struct{} // signalled when a command is queued
 }
 
 func newLeaderTerm(r *raft.Raft, term uint64, base fsm.Millis) *leaderTerm {
@@ -90,9 +90,9 @@ func (t *leaderTerm) now() fsm.Millis {
 	return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)
 }
 
-// enqueue queues a command. The function done is called on another goroutine. It gets the
-// result when the command is committed and applied, or else an error. After an error it is not
-// known whether the command takes effect.
+// enqueue queues a command. The callback done runs on another goroutine. It gets the result when
+// the command is committed and applied, or else an error. After an error it is not known whether
+// the command takes effect.
 func (t *leaderTerm) enqueue(p fsm.Proposal, done func(fsm.Result, error)) {
 	t.enqueueEncoded(p, fsm.AppendProposal(make([]byte, 0, usualProposal), p), done)
 }
@@ -204,8 +204,8 @@ func (t *leaderTerm) run(ctx context.Context) {
 				return
 			case slots <- struct{}{}:
 			}
-			// Take the queue only now that there is a free slot: the slower the disk, the
-			// larger the batch.
+			// Form the batch only after a slot is free. Commands pile up during the wait, so a
+			// slower disk leads to larger batches.
 			batch := t.take()
 			if len(batch) == 0 {
 				<-slots

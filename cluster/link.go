@@ -50,12 +50,12 @@ type link struct {
 	place     liveness.Place // says which processes the server watches; from the last welcome
 	nextID    uint64
 	asks      map[uint64]chan peerReply
-	redial    chan struct{} // holds a token if the address has changed, so that run dials at once
+	redial    chan struct{} // signalled when the address changes, so that run dials at once
 	refusal   string        // why the server refused the last connection; only for run's goroutine
 
 	mayRest  bool          // the server allows an idle agent to rest, which means to send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
-	restOver chan struct{} // holds a token when the rest is over
+	restOver chan struct{} // signalled when the rest is over
 }
 
 type peerReply struct {
@@ -114,11 +114,13 @@ func (l *link) run(ctx context.Context) {
 			l.mu.Lock()
 			l.ended = true
 			l.mu.Unlock()
-			l.node.peers.signalChange() // if this node leads and waits for that server to reconnect, it can stop waiting
+			l.node.peers.signalChange() // a leader that waits for this server to reconnect can stop waiting
 			l.node.serverDied(l.id)
 		}
 		if l.lastBoot() != "" && time.Since(began) > redialMax {
-			delay = 0 // the link was up, or this attempt took long. Dial again at once, to find out whether the server's process has ended: if it has, the connection is refused
+			// The link was up, or this attempt took long. Dial again at once: a refused connection
+			// would show that the server's process has ended.
+			delay = 0
 		}
 		timer := time.NewTimer(delay)
 		select {
@@ -245,7 +247,9 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 		if changed { // otherwise the same line would come every second
 			l.node.log.Warn("another node refuses this node's connection", "peer", w.Name, "reason", w.Error)
 			if l.node.gossip != nil && datadir.Succeeds(w.Cluster, l.node.clusterID()) {
-				l.node.gossip.JoinNow() // a later cluster has replaced this one: look for its servers now, since gossip may list the lost ones for another half minute
+				// A restored or recovered cluster has replaced ours. Look for its servers now, since
+				// gossip may list the lost servers for another half minute.
+				l.node.gossip.JoinNow()
 			}
 		}
 		return w, fmt.Errorf("the other node rejects this node: %s", w.Error)
@@ -317,7 +321,7 @@ func (l *link) handle(kind byte, b []byte) error {
 		return err
 	case peerwire.FrameReportQuery:
 		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
-		l.node.run(send) // on another goroutine: an agent's report waits for answers that this goroutine must read
+		l.node.run(send) // not here: an agent's report waits for answers that this goroutine must read
 		return err
 	case peerwire.FrameGivenUp:
 		inc, _, err := peerwire.Uvarint(b)
@@ -325,7 +329,7 @@ func (l *link) handle(kind byte, b []byte) error {
 			return err
 		}
 		l.node.pending.givenUp(fsm.Incarnation(inc))
-		l.node.endRest() // a ping must name the node's next incarnation soon, or the leader gives that up too
+		l.node.endRest() // the new incarnation must appear in a ping soon, or the leader ends it too
 	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
 	}
@@ -379,9 +383,8 @@ func (l *link) ask(ctx context.Context, method byte, payload []byte) ([]byte, er
 	defer l.node.openQuestions.Add(-1)
 	l.node.endRest()
 	if method == peerwire.AskClaimStates {
-		// After its answer, the server sends this node the later events of the node's
-		// requests. For this it needs the node's incarnation, which is in the ping. So the
-		// ping must arrive before the question.
+		// Send a ping first, because the ping carries this node's incarnation. The server needs the
+		// incarnation to send this node the events that happen after its answer.
 		l.sendPing(out)
 	}
 	b := append(binary.AppendUvarint(nil, id), method)

@@ -123,8 +123,8 @@ func (m *membership) addServers(ctx context.Context) {
 	}
 }
 
-// refusesAll reports whether Raft has refused a command for a reason that holds for all
-// commands now, and not only for this one.
+// refusesAll reports whether Raft has refused a command for a reason that currently applies to
+// every command, such as lost leadership.
 func refusesAll(err error) bool {
 	return slices.ContainsFunc([]error{
 		raft.ErrNotLeader, raft.ErrLeadershipLost, raft.ErrLeadershipTransferInProgress, raft.ErrRaftShutdown, raft.ErrEnqueueTimeout,

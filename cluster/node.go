@@ -41,7 +41,7 @@ var (
 	// ErrJoin was the error of a node that could not reach any of the nodes it was told to
 	// join.
 	//
-	// Deprecated: a node now looks for them as long as it runs.
+	// Deprecated: it is never returned, because a node now keeps trying for as long as it runs.
 	ErrJoin = errors.New("no node answers at the addresses to join")
 
 	// ErrRemoved is the error of a server that stopped because it was removed (see [Node.Remove]),
@@ -104,7 +104,9 @@ type Node struct {
 	heardFormat   atomic.Uint64 // on an agent: the cluster's format as the leader last reported it, or 0
 	openQuestions atomic.Int64  // questions to servers that are not answered yet
 
-	timers  sync.Pool // timers that submit reuses. The pool is not global, because a timer made in a simulation uses the simulated clock, and does not work outside that simulation
+	// timers are reused by submit. The pool is not global, because a timer made in a simulation
+	// uses the simulated clock, and does not work outside that simulation.
+	timers  sync.Pool
 	pending *pendingRequests
 	peers   *peers
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
@@ -131,13 +133,13 @@ type Node struct {
 	leading       atomic.Pointer[leaderTerm]
 	polls         atomic.Pointer[polls.Polls] // while leading
 	termsOver     chan struct{}               // closed when this node will not lead again
-	applied       chan struct{}               // holds a token after an entry was applied, so that the leader checks the deadlines again
+	applied       chan struct{}               // signalled after each entry, so that the leader rechecks deadlines
 	sinceSnapshot atomic.Int64                // bytes written to the log since the last snapshot
 	snapshotting  atomic.Bool                 // a snapshot is being taken
 	space         raftstore.Space
 	diskWrites    health.Mean
 	elections     raftnet.Elections
-	adminBusy     chan struct{} // holds a token while a command about membership or leadership runs
+	adminBusy     chan struct{} // a semaphore: see serialize
 }
 
 // linkRun is a link, and the function that ends its goroutine.
@@ -259,8 +261,8 @@ func (n *Node) openIdentity() error {
 		return nil
 	}
 	if n.cfg.Agent {
-		// An agent's identity in the cluster ends with its process. The agent remembers on
-		// which machine and in which boot it has run, if it can write to its data directory.
+		// An agent gets a new id at each start. Its data directory, if writable, only records on
+		// which machine and in which boots the agent has run.
 		n.identity = datadir.ForAgent(n.cfg.DataDir, n.log)
 		n.id = n.identity.ID
 		return nil
@@ -477,8 +479,9 @@ func (n *Node) clusterID() string {
 	return n.identity.Cluster
 }
 
-// adopt stores the id of the cluster that this node has joined. With the same data directory,
-// a server can never join another cluster. An agent can, after a restart.
+// adopt stores the id of the cluster that this node has joined. With the same data directory, a
+// server can never join another cluster. An agent can: after a restart, or through
+// yieldToSuccessor.
 func (n *Node) adopt(cluster string) error {
 	if n.identity == nil {
 		return nil

@@ -21,9 +21,9 @@ func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// absent returns the names of the disconnected servers in Raft's configuration. Only the leader
-// can call it. The table says which nodes are connected. A server that is missing from the
-// table was given up or never connected, so it counts as disconnected.
+// absent returns the names of the disconnected servers in Raft's configuration. Only the leader can
+// call it. The table says which nodes are connected. A server that is missing from the table was
+// disconnected for too long or never connected, so it counts as disconnected.
 func (n *Node) absent() (list []string) {
 	here := make(map[string]bool)
 	n.replica.View(func(m *fsm.Machine) {

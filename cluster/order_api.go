@@ -21,16 +21,17 @@ import (
 // there is none yet.
 const followFor = 5 * time.Second
 
-// OpenOrder opens an order and returns its id. Either all nodes of the order carry it out, or
-// none does. If the order is refused, the error is a [Refusal], which says why. After any other
-// error, the cluster might still open the order. In that case this node ends the order at once.
+// OpenOrder opens an order and returns its id. Either all nodes of the order carry it out, or none
+// does. If the order is refused, the error is a [Refusal], which says why. After any other error,
+// the cluster might still open the order. If it does, this node ends the order at once.
 func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (uint64, error) {
 	c, err := orders.OpenCommand(req, by)
 	if err != nil {
 		return 0, err
 	}
 	if req.All {
-		// Servers that were given up, or that never connected, are missing from the table.
+		// The table cannot check this alone: it does not list servers that never connected, or that
+		// were disconnected for too long.
 		absent, err := n.absentServers(ctx)
 		if err != nil {
 			return 0, err
@@ -54,7 +55,7 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 				if err == nil {
 					return
 				}
-				<-left // the cluster might still open the order: retry to learn its id, and then end it
+				<-left // the order may open after all: once the caller has left, retry to learn its id, and end it
 			case <-left:
 				if err == nil && res.Order != 0 {
 					n.AbandonOrder(uint64(res.Order))

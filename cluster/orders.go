@@ -61,8 +61,8 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	return nil
 }
 
-// resendOrders sends each connected node the parts of orders that it still has to carry out. Only the
-// leader calls it. Earlier messages may have been lost with a connection or a leader.
+// resendOrders sends each connected node the parts of orders that it still has to carry out. Only
+// the leader calls it. Earlier messages may have been lost with a connection or a leader.
 func (n *Node) resendOrders() {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
@@ -81,7 +81,7 @@ func (n *Node) resendOrders() {
 	}
 }
 
-// order sends an order to the node of one of its parts, if that node is connected.
+// order sends one part of o to the node that must carry it out, if that node is connected.
 func (ps *peers) order(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -35,10 +35,10 @@ const (
 	// maxPeers is the largest number of connections from other nodes, mostly agents.
 	maxPeers = 20_000
 
-	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes
-	// send a ping every second, unless they rest (see pings.go). Closing drops any request that is
-	// stuck in the network. The limit is short because such a request must not arrive after its
-	// client has asked another node.
+	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes send a
+	// ping every second, unless they rest (see pings.go). Closing the connection drops requests
+	// that are stuck in the network. The limit is short so that a stuck request cannot arrive after
+	// its client has asked another node.
 	peerSilence = 3 * time.Second
 
 	// maxPeerRequest is the largest size of a frame from a peer, in bytes.
@@ -51,10 +51,10 @@ type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
 	byIncarnation map[fsm.Incarnation]*peer
-	byPlace       map[string][]*peer            // finds the peers that watch a process; the key is a host name or a boot id (liveness.KeyOf)
+	byPlace       map[string][]*peer            // the peers that watch a process, by liveness.KeyOf
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
 	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
-	changed       chan struct{}                 // holds a token after an incarnation has connected or disconnected
+	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
 	losses        int                           // how many connections have ended
 	closed        bool
 }
@@ -132,7 +132,7 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	if p != nil && ps.byIncarnation[inc] == p {
 		delete(ps.byIncarnation, inc)
 		if p.rests.Load() {
-			ps.lastContact[inc] = time.Now() // a resting node sends few pings, so the time of its last ping may be too early
+			ps.lastContact[inc] = time.Now() // its last ping may be up to restInterval old
 		}
 		ps.signalChange()
 	}
@@ -150,8 +150,8 @@ func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 	if p.inc != inc {
 		ps.noteDisconnected(p, p.inc)
 		p.inc = inc
-		// The node has a new incarnation, so the old one counts as disconnected now. This
-		// server may notice much later that the node's old connection has ended.
+		// The node has a new incarnation, so mark the old one as disconnected now. It could take
+		// much longer for this server to notice that the old connection has ended.
 		if old := ps.latest[p.hello.ID]; old < inc {
 			ps.latest[p.hello.ID] = inc
 			ps.noteDisconnected(ps.byIncarnation[old], old)
@@ -244,7 +244,7 @@ func (ps *peers) lost() int {
 	return ps.losses
 }
 
-// places returns the places whose processes the connected nodes watch.
+// places returns each connected node's liveness.Place, which says what processes it watches.
 func (ps *peers) places() []liveness.Place {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -397,8 +397,9 @@ func (p *peer) handle(kind byte, b []byte) error {
 	return nil
 }
 
-// submit queues a peer's command for the log. If this node does not lead, submit tells the peer
-// that the command is refused. The parameter encoded is prop in the form that the peer has sent.
+// submit queues a peer's command for the log. If this node does not lead, or cannot commit the
+// command, submit bounces it, and the other node sends it again. The parameter encoded is prop in
+// the form that the peer has sent.
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.node.peers.noteConnected(p, prop.Ask.Node)
 	lead := p.node.leading.Load()

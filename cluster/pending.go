@@ -11,12 +11,12 @@ import (
 )
 
 // maxOpen is the size of the send window, which begins at the oldest unanswered command. Commands
-// beyond the window wait. The table can remember more than maxOpen answers for each node, so the
-// table never runs out of room for them.
+// beyond the window wait. To recognize repeated commands, the table remembers the answers within
+// the window. maxOpen is below the table's limit of remembered answers per node.
 const maxOpen = 32 << 10
 
-// resendPause is the pause before a refused command is sent again. A node refuses commands
-// while it does not lead. A newly elected leader needs about this time to begin.
+// resendPause is the pause before a bounced command is sent again. A node bounces commands while it
+// does not lead. A newly elected leader needs about this long before it accepts commands.
 const resendPause = 20 * time.Millisecond
 
 // A route carries commands to the present leader: directly if this node leads, or else over the
@@ -30,7 +30,7 @@ type call struct {
 	seq      uint64
 	command  fsm.Command
 	claim    *Claim                            // set for an Acquire, and for a Renew with Attach
-	finish   func(ask fsm.Ask, res fsm.Result) // called once, with only notifyMu locked; must not block
+	finish   func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
 	repeated bool                              // an earlier copy of the request may have taken effect
 	sent     int                               // how often it was sent
 }
@@ -44,9 +44,9 @@ type pendingRequests struct {
 	name  string
 	nonce [16]byte // identifies this node's request to join
 
-	// notifyMu is locked while answers and events are passed to clients. A server gets them
-	// from the leader and from its own log, on different goroutines. The lock keeps them in
-	// order. It is locked before mu.
+	// notifyMu is locked while answers and events are passed to clients. A server gets them from
+	// the leader and from its own log, on different goroutines. notifyMu keeps them in sequence.
+	// Lock it before mu.
 	notifyMu sync.Mutex
 
 	mu           sync.Mutex
@@ -60,7 +60,7 @@ type pendingRequests struct {
 	unnumbered   []*call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
 	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
 	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
-	reconcileDue chan struct{}      // holds a token if pastClaims may have claims to compare
+	reconcileDue chan struct{}      // signalled when pastClaims may have claims to compare
 	resendSet    bool               // a timer will send the open commands again, if the route is still resendRoute
 	resendRoute  route
 }
@@ -87,7 +87,8 @@ func (p *pendingRequests) add(c *call) {
 	p.number()
 }
 
-// number gives numbers to the commands in unnumbered, as far as possible, and sends them.
+// number numbers and sends the commands in unnumbered, until the send window is full. It does
+// nothing while the node has no incarnation.
 func (p *pendingRequests) number() {
 	for len(p.unnumbered) > 0 && p.node != 0 && p.next-p.floor < maxOpen {
 		c := p.unnumbered[0]
@@ -168,8 +169,9 @@ func (p *pendingRequests) resend() {
 
 func (p *pendingRequests) openSeqs() []uint64 { return slices.Sorted(maps.Keys(p.open)) }
 
-// bounce notes that the route has refused a command. All open commands are sent again after a
-// pause. If the route changes before that, setRoute sends them instead.
+// bounce notes that a route could not get a command committed, usually because its node does not
+// lead. All open commands are sent again after a pause. If the route changes before that, setRoute
+// sends them instead.
 func (p *pendingRequests) bounce(from route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -209,9 +211,9 @@ func (p *pendingRequests) answer(ask fsm.Ask, res fsm.Result) {
 	}
 }
 
-// handleAnswer updates the state of a command and its claim. It returns functions, which the
-// caller must call to pass the result and the stored events to the client. There are none if
-// the command is sent again, if this is its second answer, or if the answer is for an earlier
+// handleAnswer updates the state of a command and its claim. It returns functions, which the caller
+// must call to pass the result and the stored events to the client. It returns none if the command
+// has to be sent again, if the command was already answered, or if the answer is for an earlier
 // incarnation.
 func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func()) {
 	if ask == (fsm.Ask{}) {
@@ -223,7 +225,7 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 		return nil
 	}
 	switch {
-	case res.Code == fsm.Stranger:
+	case res.Code == fsm.Stranger: // the table has ended this node's incarnation
 		c.sent-- // this copy had no effect
 		return p.rejoin()
 	case res.Code == fsm.Stale:
@@ -261,9 +263,9 @@ func (c *call) acquires() bool {
 	return ok && c.claim != nil && !c.claim.ended
 }
 
-// unsure returns true if the hold has ended, but perhaps not by this command. That happens if
-// the command was sent twice, and the answer to the second copy is that there is no hold. The
-// first copy may have ended the hold, but its answer was lost.
+// unsure reports whether res leaves it open if this Release or Break ended the hold. That is the
+// case if the command was repeated under a new number, and the answer is NotHeld. The first copy,
+// whose answer was lost, may or may not have ended the hold.
 func (c *call) unsure(res fsm.Result) bool {
 	switch c.command.(type) {
 	case fsm.Release, fsm.Break:
@@ -272,6 +274,7 @@ func (c *call) unsure(res fsm.Result) bool {
 	return false
 }
 
+// close removes c from the open commands, and advances floor.
 func (p *pendingRequests) close(c *call) {
 	delete(p.open, c.seq)
 	for p.floor < p.next && p.open[p.floor] == nil {
@@ -302,8 +305,9 @@ func (p *pendingRequests) joined(res fsm.Result) {
 	p.number()
 }
 
-// givenUp handles the message that the cluster has given up an incarnation. Without the
-// message, an idle node would find out only at its next request, and so delay that request.
+// givenUp handles the message that the cluster has ended the incarnation inc (see rejoin). Without
+// the message, an idle node would find out only at its next request, which would delay that
+// request.
 func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
@@ -318,7 +322,7 @@ func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
 	}
 }
 
-// perhapsBroken is the answer to a break whose own answer was lost.
+// perhapsBroken is what the client is told if the table's answer to a Break was lost.
 const perhapsBroken = "this node was disconnected before it had the answer, so the locks may be broken or not: see who holds them now"
 
 // rejoin begins a new incarnation after the cluster has given up the present one: the node was
@@ -327,9 +331,9 @@ const perhapsBroken = "this node was disconnected before it had the answer, so t
 // nothing is sent yet. The node first compares such a claim with the table, because the client
 // may have moved to another node meanwhile.
 //
-// There is one more exception: a Break without a fence is not sent a second time. The first copy
-// may have taken effect, and a second could end the hold of a new holder. For each such Break,
-// rejoin returns a function that answers it with perhapsBroken. The caller must call them all.
+// A Break without a fence is not sent again either. The first copy may have taken effect, and a
+// second could end the hold of a new holder. For each such Break, rejoin returns a function that
+// answers it with perhapsBroken. The caller must call them all.
 func (p *pendingRequests) rejoin() (tell []func()) {
 	again := make([]*call, 0, len(p.open)+len(p.unnumbered))
 	for _, seq := range p.openSeqs() {

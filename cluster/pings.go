@@ -41,7 +41,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		}
 		l.sendPing(out)
 		if rests != was {
-			l.extendDeadline(conn) // a rest begins or ends; otherwise only a frame from the server extends the deadline
+			l.extendDeadline(conn) // not at every ping: only the server's frames show that it is alive
 		}
 		t.Reset(interval)
 		select {
@@ -59,8 +59,9 @@ func (l *link) decideRest() bool {
 	may := l.mayRest
 	l.mu.Unlock()
 	if may = may && l.node.idle(); may {
-		// Set Node.rests, and then look for work again. Work that arrives after this second
-		// check calls Node.endRest, which finds the flag set and ends the rest.
+		// Set Node.rests, and then check for work again, so that no work is missed. Work that
+		// arrives after this second check calls Node.endRest, which finds the flag set and ends the
+		// rest.
 		l.node.rests.Store(true)
 		may = l.node.idle()
 	}

@@ -15,8 +15,8 @@ const pollGrace = 3 * time.Second
 // Remote asks the pidstatds on other hosts whether processes are alive.
 type Remote = polls.Remote
 
-// poll checks the processes that hold locks or wait for them, and that no node watches. It
-// asks the hosts whether these processes are alive. Only the leader calls poll.
+// poll asks other hosts whether processes are alive. It covers the processes that hold locks or
+// wait for them, and that no node watches. Only the leader calls poll.
 func (n *Node) poll(ctx context.Context, lead *leaderTerm) {
 	if n.cfg.PidstatPort < 0 {
 		return

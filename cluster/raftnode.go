@@ -95,8 +95,8 @@ func (n *Node) openRaft() error {
 }
 
 // openStores opens Raft's stores in the data directory. The log is either in raft.db or in
-// segments, as Config.LogStore says. If it is at the other place, for example because an older
-// release has written it, openStores moves it.
+// segments, as Config.LogStore says. If the log is in the other format, for example because an
+// older release has written it, openStores converts it.
 func (n *Node) openStores() (*raftstore.Stores, func() error, error) {
 	return raftstore.Open(raftstore.Options{
 		Dir: n.cfg.DataDir, ID: n.id, Log: n.log, Bolt: n.cfg.LogStore == LogStoreBolt,
@@ -176,8 +176,8 @@ func (n *Node) entryApplied(o fsm.Outcome) {
 	if len(o.Events) > 0 {
 		if n.leading.Load() != nil {
 			if slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
-				// The nodes must know all earlier orders before this one. Messages about those
-				// may have been lost with a connection.
+				// A node must hear of earlier orders before the new one. Resend them, since the
+				// first messages may have been lost with a connection.
 				n.resendOrders()
 			}
 			n.peers.push(o.Events)

@@ -55,7 +55,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if err != nil {
 			return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
 		}
-		var r readIndex // needed for the leader's time; the table's own time advances only with log entries
+		var r readIndex // for the leader's time; the table's own time advances only with log entries
 		if l := n.leaderLink(); l != nil {
 			r, _ = readIndexOf(ctx, l)
 		}
@@ -86,8 +86,8 @@ func (n *Node) view(ctx context.Context, f func(*fsm.Machine)) error {
 // question is smaller than maxPeerRequest.
 const claimBatch = 40
 
-// readClaimStates fills in what the table says about the requests in list. They may be of any
-// node.
+// readClaimStates fills in what the table says about the requests in list. The requests may come
+// from any node.
 func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 	if n.replica == nil {
 		for part := range slices.Chunk(list, claimBatch) {
@@ -109,7 +109,8 @@ func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 	})
 }
 
-// recoded returns a copy of list in which f has converted all names. JSON carries only UTF-8.
+// recoded returns a copy of list with all owners and lock names converted by f. They may contain
+// any bytes, but JSON carries only UTF-8.
 func recoded(list []claimState, f func([]string) []string) []claimState {
 	list = slices.Clone(list)
 	for i, s := range list {
@@ -194,9 +195,9 @@ func (n *Node) verifyLeader(term uint64) error {
 	}
 }
 
-// committed returns the index of the last committed entry with commands, as far as this
-// node's Raft knows. This node may not have applied that entry yet. But a follower may have
-// applied it, and told a client of a grant.
+// committed returns the index of the last committed entry with commands, as far as this node's Raft
+// knows. A read must wait for that entry even if this node has not applied it yet, because a
+// follower may have applied it, and told a client of a grant.
 func (n *Node) committed() (uint64, error) {
 	return readindex.LastCommand(n.entries, n.replica.AppliedIndex(), n.raft.CommitIndex())
 }

@@ -109,8 +109,9 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 	return target, err
 }
 
-// checkRemovable returns an error if the cluster would have no leader without the server
-// target. With force, it only checks that another voter remains, connected or not.
+// checkRemovable returns an error if the cluster would have no leader without the server target.
+// states is the result of survey, and shows which servers are connected. With force, checkRemovable
+// only checks that another voter remains, connected or not.
 func checkRemovable(list []namedServer, target namedServer, states map[raft.ServerID]logState, force bool) error {
 	if target.Suffrage != raft.Voter {
 		return nil

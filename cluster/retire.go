@@ -7,9 +7,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// retireDelay is how long a server continues to run after it has learned of its removal. The
-// operator may have sent lockctl remove to this same server. In this time the server can still
-// answer.
+// retireDelay is how long a server continues to run after it has learned of its removal. The delay
+// lets the server answer lockctl remove, if the operator has sent that command to this same server.
 const retireDelay = 500 * time.Millisecond
 
 func removedFrom(dir string) error {
@@ -40,9 +39,9 @@ func (n *Node) toldRemoved(cluster string) {
 	}
 }
 
-// retire stops this server, after another server of its cluster has said that it was removed.
-// It first writes the removal to disk, so that the node does not start with this data again.
-// If the node did start, the other servers would refuse its connections.
+// retire stops this server, after another server of its cluster has said that it was removed. It
+// first writes the removal to disk, so that the node does not start with this data again. If that
+// write fails, the other servers still refuse the node's connections.
 func (n *Node) retire() {
 	n.mu.Lock()
 	if n.retired || n.cfg.Agent {
@@ -65,8 +64,8 @@ func (n *Node) retire() {
 	})
 }
 
-// leave is like fail, for a server that no longer belongs to the cluster. fail would end
-// everything at once, but the clients must first be told which other nodes to use.
+// leave is like fail, for a server that no longer belongs to the cluster. Unlike fail, it does not
+// cancel n.ctx, so that Close can still tell the clients which other nodes to use.
 func (n *Node) leave(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -65,8 +65,8 @@ func (n *Node) reloadIfAgent() {
 	}
 }
 
-// reload compares this node's clients and processes with the table, after events were missed.
-// It ends an earlier comparison, which may still be waiting for a leader.
+// reload compares this node's clients and processes with the table, after events were missed. It
+// cancels the previous comparison, which may still be waiting for a leader.
 func (n *Node) reload() {
 	ctx, cancel := context.WithCancel(n.ctx)
 	n.mu.Lock()
@@ -126,7 +126,7 @@ func (n *Node) leaderLink() *link {
 
 // linkUp is called by a link when it has connected.
 func (n *Node) linkUp(w peerwire.Welcome) {
-	n.heardFormat.Store(0) // the server may belong to a cluster that was restored from an old backup
+	n.heardFormat.Store(0) // ask again: a cluster restored from an old backup may use an older format
 	n.heardLeader(w.Leader)
 	n.reroute()
 	n.reloadIfAgent()
@@ -208,7 +208,7 @@ func (n *Node) reloadOwned(ctx context.Context) {
 	}
 }
 
-// owned returns the holds and waiters that have Autounlock and belong to a process of place p.
+// owned returns the holds and waiters with Autounlock whose process runs in p.
 func (n *Node) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
 	if n.replica == nil {
 		return decoded[[]liveness.Hold](n.askServer(ctx, peerwire.AskOwned, mustJSON(p)))
@@ -329,7 +329,8 @@ func (n *Node) serversChanged() <-chan struct{} {
 	return n.gossip.Changed()
 }
 
-// voters returns the servers of Raft's latest configuration. Some may not have a vote yet.
+// voters returns all servers of Raft's latest configuration. Despite the name, learners are
+// included.
 func (n *Node) voters() []raft.Server {
 	if n.raft == nil {
 		return nil

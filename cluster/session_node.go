@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// nodeForSessions makes Node implement clientport.Node. Its methods return claims as
-// clientport.Claim.
+// nodeForSessions makes Node implement clientport.Node. The wrapper is needed because that
+// interface returns clientport.Claim where Node returns *Claim.
 type nodeForSessions struct{ *Node }
 
 func (n nodeForSessions) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {

@@ -10,8 +10,9 @@ import (
 )
 
 // yieldToSuccessor acts if a restored or recovered cluster has replaced this node's cluster. An
-// agent joins the new cluster, and the agent's clients learn which holds are lost. A server
-// stops, so that the old servers do not form a second cluster when more of them return.
+// agent joins the new cluster, and the agent's clients learn which holds are lost. A server stops.
+// Otherwise the old servers could regain a quorum when more of them return, and there would be two
+// clusters.
 func (n *Node) yieldToSuccessor() {
 	if n.gossip == nil || n.identity == nil {
 		return

@@ -13,9 +13,9 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// transferQuery asks the leader to hand over. From is set only if To is empty. From names the
-// server that led when the operator asked. The transfer is then complete as soon as any other
-// server leads.
+// transferQuery asks the leader to hand over to the server To. If To is empty, any other server
+// will do, and From is the id of the server that led when the operator asked. The transfer is then
+// complete as soon as a server other than From leads.
 type transferQuery struct {
 	To   string `json:"to,omitempty"`
 	From string `json:"from,omitempty"`
@@ -143,7 +143,7 @@ func chooseLeader(list []namedServer, own string, target namedServer, states map
 		h, answered := states[target.ID]
 		switch {
 		case target.Suffrage != raft.Voter:
-			return target, adminhttp.Refusal(fmt.Sprintf("%s has no vote yet: a new server gets one some seconds after it has the log", target.title()))
+			return target, adminhttp.Refusal(fmt.Sprintf("%s has no vote yet: a new server gets its vote a few seconds after it has caught up with the log", target.title()))
 		case !answered:
 			return target, adminhttp.Refusal(fmt.Sprintf("%s is not connected to the leader: start it, or name another server", target.title()))
 		case h.LowDisk:

@@ -46,7 +46,7 @@ type RevokeRequest struct {
 const (
 	ScopeLock   = "lock"   // one lock
 	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
-	ScopeHost   = "host"   // all lock requests from processes on the host Name; a PauseRequest may name a node on that host instead
+	ScopeHost   = "host"   // all requests from the host Name; in a PauseRequest, Name may also be a node on that host
 )
 
 // PauseRequest is the body of POST /v1/pause and of POST /v1/resume.

@@ -1,8 +1,9 @@
 // Package api has the JSON types of lockerd's HTTP API, for the server and its clients.
 //
 // Names of locks and owners are UTF-8 here, though the line protocol allows any bytes; see
-// transport.ToUTF8. Fields that end in MS are milliseconds. Some of them are points in time,
-// and not durations. These use replicated time, which counts from the start of the cluster.
+// transport.ToUTF8. Fields that end in MS are milliseconds. Most are durations. Those that are
+// points in time use replicated time: the clock in the cluster's log, which counts from the start
+// of the cluster.
 package api
 
 // Failure is the body of an error response under /v1/, and the last line of a stream that the

@@ -17,9 +17,9 @@ const (
 
 // OrderRequest is the body of POST /v1/orders.
 //
-// If All is set, the order is refused while any server or agent is disconnected. The exception
-// is an agent that has been disconnected for Config.NodeGrace: the order goes ahead without it.
-// For an agent without waiters, that time is at most 10 s.
+// If All is set, the order is refused while any server or agent is disconnected. The exception is
+// an agent that has been disconnected for cluster.Config.NodeGrace: the order goes ahead without
+// it. For an agent without waiters, that time is at most 10 s.
 type OrderRequest struct {
 	Action      string          `json:"action"`                 // freeze, fsfreeze, checkpoint or restart
 	Spec        json.RawMessage `json:"spec"`                   // what exactly to do; only the nodes' executors read it
@@ -70,10 +70,12 @@ type OrderInfo struct {
 	ReleaseLock bool   `json:"release_lock,omitempty"`
 }
 
-// OrderNode is one node's part of an order. Cause says why the node thawed:
+// OrderNode is one node's part of an order. State is preparing, ready, frozen, failed or thawed. It
+// is unknown if the node is disconnected and has reported neither failed nor thawed. Cause says why
+// the node thawed:
 //
 //   - asked: the order had ended
-//   - deadline: the order's time was over by the node's own clock
+//   - deadline: the order timed out by the node's own clock
 //   - quorum: the node was disconnected from the leader
 //   - guard: the guard of the freeze was lost, or the freeze failed
 //   - stopping: lockerd was stopping on the node
@@ -81,9 +83,9 @@ type OrderInfo struct {
 //   - local: a user thawed it on the host itself
 type OrderNode struct {
 	Node   string `json:"node"`
-	State  string `json:"state"`           // preparing, ready, frozen, failed or thawed; unknown if the node is disconnected and has reported neither failed nor thawed
+	State  string `json:"state"`           // the values are listed above
 	Text   string `json:"text,omitempty"`  // what is frozen, or why it failed
-	TookMS uint64 `json:"took_ms"`         // to freeze
+	TookMS uint64 `json:"took_ms"`         // how long the node took to freeze
 	Cause  string `json:"cause,omitempty"` // why the node thawed; the values are listed above
 }
 

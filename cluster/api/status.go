@@ -21,7 +21,7 @@ type Status struct {
 	CommitMS      float64 `json:"commit_ms,omitempty"`       // recent average time to commit a log entry; only on the leader
 	DiskWriteMS   float64 `json:"disk_write_ms,omitempty"`   // recent average time to write to the log on disk
 
-	LastBackup time.Time `json:"last_backup,omitzero"` // of this node's latest automatic backup
+	LastBackup time.Time `json:"last_backup,omitzero"` // time of this node's latest automatic backup
 
 	DiskFree int64 `json:"disk_free_bytes"` // on the disk with the data directory; -1 if it is not known, as on an agent
 	DiskLow  bool  `json:"disk_low"`        // the disk is nearly full: as leader, the node refuses new locks
@@ -39,7 +39,7 @@ type Status struct {
 	Servers []ServerStatus `json:"servers"`
 
 	Format   uint64   `json:"format,omitempty"`   // the format version that the cluster uses for its log and messages; 0 on an agent
-	Outdated []string `json:"outdated,omitempty"` // nodes that are older or disconnected; they delay the switch to the latest format that this node knows
+	Outdated []string `json:"outdated,omitempty"` // older or disconnected nodes, which delay the switch to a newer format
 
 	Counts *TableCounts `json:"counts"`                 // null on an agent
 	Digest string       `json:"digest,omitempty"`       // digest of the lock table, if the request asked for it
@@ -79,7 +79,7 @@ type TableCounts struct {
 	Nodes  int    `json:"nodes"`           // nodes that are registered in the table
 	Fence  uint64 `json:"fence"`           // the last fence given out
 	Ticket uint64 `json:"ticket"`          // the last ticket given out
-	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, fences and tickets have continued from this number
+	Floor  uint64 `json:"floor,omitempty"` // the number from which fences and tickets continued after a restore or a recovery
 
 	Orders      int               `json:"orders"`       // open orders
 	OrdersEnded map[string]uint64 `json:"orders_ended"` // orders ended since the cluster began, by reason

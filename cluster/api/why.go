@@ -10,7 +10,8 @@ type Why struct {
 	Waiters []Waiter `json:"waiters"` // the first 20, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 that have ended, the latest first
 
-	// Usual is the median duration of Runs. If some of them have succeeded, only these count.
+	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
+	// count.
 	Usual  *int64  `json:"usual_ms,omitempty"`
 	Paused *Pauses `json:"paused,omitempty"` // what may keep this lock from being granted
 }

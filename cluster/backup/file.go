@@ -1,14 +1,14 @@
 // Package backup saves the lock table to a file, and prepares a new cluster that continues from
 // such a file ([Restore]) or from the data of one surviving server ([Survivor]).
 //
-// Both ways only put a table into a data directory. lockerd creates the cluster at its next
-// start, when it knows its address and the time.
+// Restore and [Survivor.Recover] only put a table into a data directory. lockerd creates the
+// cluster at its next start, when it knows its address and the time.
 //
 // # What must hold
 //
-//   - A file is read whole and unchanged, or not at all: it ends with a checksum.
-//   - A data directory changes its meaning in one step, when its identity file is replaced. A
-//     crash before that step leaves the directory as it was.
+//   - A truncated or changed file is refused: every file ends with a checksum.
+//   - A restore or a recovery takes effect atomically, when the data directory's identity file
+//     is replaced. After a crash before that step, lockerd treats the directory as before.
 package backup
 
 import (
@@ -40,7 +40,7 @@ const (
 	version = "1"
 
 	maxHeader = 4 << 10
-	maxFile   = 4 << 30 // bytes; like a snapshot of Raft, it has room for about 20 million locks
+	maxFile   = 4 << 30 // bytes; the same limit as for a Raft snapshot, enough for about 20 million locks
 )
 
 // ErrDamaged is the error for a file that has changed since it was written.

@@ -23,7 +23,7 @@ type Survivor struct {
 	Header Header       // Time is when a leader made the last entry of the log; zero if that is not known
 	Table  *fsm.Machine // with all entries of the log
 	Index  uint64       // of the last entry
-	Term   uint64       // of the last entry. Of several survivors, the one with the highest term, and then index, knows most
+	Term   uint64       // of the last entry; the most recent survivor has the highest Term, then the highest Index
 	Others []string     // names of the other servers, or their addresses if the names are not known
 
 	// Skipped has the directories of damaged snapshots that may be ahead of Table. Changes that

@@ -59,8 +59,8 @@ func NewID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// Open reads the node's identity from dir. If dir does not exist or is empty, it
-// creates dir and a new identity. A directory that holds something else is refused.
+// Open reads the node's identity from dir. If dir does not exist or is empty, it creates dir and a
+// new identity. It refuses a directory that has other files, but no identity.
 func Open(dir string) (*Identity, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w (give another one with --data-dir)", err)
@@ -90,10 +90,9 @@ func Open(dir string) (*Identity, error) {
 	return id, nil
 }
 
-// ForAgent makes a new identity for an agent. It takes the agent's earlier machine and
-// boots from dir, if they are there. The agent also works without a writable directory. But
-// then, after a reboot of its machine, it cannot report that the processes of earlier boots
-// have ended.
+// ForAgent makes a new identity for an agent. If an earlier start has saved Machine, Boot and Past
+// in dir, they are kept. The agent also works without a writable directory. But then, after a
+// reboot of its machine, it cannot report that the processes of earlier boots have ended.
 func ForAgent(dir string, log hclog.Logger) *Identity {
 	id := &Identity{Version: boltVersion, ID: NewID()}
 	if dir == "" {
@@ -134,7 +133,7 @@ func refuseForeign(dir string) error {
 	}
 	for _, e := range entries {
 		if e.Name() != "lost+found" && !strings.HasPrefix(e.Name(), atomicfile.TempPrefix) {
-			return fmt.Errorf("%s is not a lockerd data directory (it holds %s but no %s): give an empty or a new one with --data-dir", dir, e.Name(), IdentityFile)
+			return fmt.Errorf("%s is not a lockerd data directory (it contains %s but no %s): give an empty or a new one with --data-dir", dir, e.Name(), IdentityFile)
 		}
 	}
 	return nil

@@ -39,7 +39,8 @@ func (id *Identity) SetSeed(settle time.Duration) error {
 	return id.Save()
 }
 
-// Begin makes this the identity of a new server of a new cluster, whose log is in raft.db.
+// Begin makes this the identity of a new server of a new cluster, and clears Seed. The server's log
+// must be in raft.db.
 func (id *Identity) Begin(server, cluster string) error {
 	id.Version, id.Seed, id.Segments = boltVersion, nil, false
 	id.ID, id.Cluster = server, cluster
@@ -79,7 +80,8 @@ func SuccessorID(lost string, now time.Time) string {
 	return fmt.Sprintf("%s-%011x", lost[:familyLength], max(now.UnixMilli(), created(lost)+1))
 }
 
-// Related reports whether two clusters go back to the same first cluster.
+// Related reports whether two clusters descend from the same original cluster, through restores or
+// recoveries.
 func Related(a, b string) bool { return IsID(a) && IsID(b) && a[:familyLength] == b[:familyLength] }
 
 // Succeeds reports whether cluster a is related to cluster b, and was created later.

@@ -26,12 +26,12 @@ const (
 	FrameLeader       = 'l' // Leader as JSON, whenever it changes
 	FramePong         = 'o' // the answer to FramePing: a health.Report
 	FrameResults      = 'r' // the answers to proposals, each with incarnation, request number and result
-	FrameBounced      = 'b' // a proposal was refused, because the server does not lead
+	FrameBounced      = 'b' // the server could not commit a proposal, usually because it does not lead: send it again
 	FrameEvents       = 'e' // events that concern the node's clients, or the processes of an agent's host
 	FrameReply        = 'y' // id, status, payload
 	FrameRemoved      = 'x' // the node was removed: id of the cluster
 	FrameGivenUp      = 'g' // the node's incarnation, which is no longer in the table
-	FrameOrders       = 'd' // events of orders in which the node has a part; without other nodes' parts
+	FrameOrders       = 'd' // events of orders in which the node has a part; other nodes' parts are left out
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
@@ -41,10 +41,10 @@ const (
 	// Version is the version of the protocol.
 	Version = 1
 
-	// MaxFrame is the largest size of a frame from a server, in bytes. The largest frame
-	// has a whole table for an agent.
+	// MaxFrame is the largest size of a frame from a server, in bytes. It must fit the answer to
+	// AskTable, which is the whole table.
 	MaxFrame = 256 << 20
-	MaxHello = 16 << 10
+	MaxHello = 16 << 10 // the same for FrameHello and FrameWelcome
 )
 
 // Hello describes the node that dials.
@@ -83,7 +83,8 @@ type Leader struct {
 	Term uint64 `json:"term"`
 }
 
-// Methods of FrameAsk.
+// Methods of FrameAsk. The comments read "question -> answer". Types that are not defined here are
+// in package cluster or api, unless a package is named.
 const (
 	AskIndex       = 'i' // linearizable read index; answered by the leader
 	AskStatus      = 's' // StatusQuery -> fsm result
@@ -95,7 +96,7 @@ const (
 	AskOwned       = 'c' // place -> []liveness.Hold: holds and waiters that end with its processes
 	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
 	AskInvite      = 'v' // invitation to form a new cluster
-	AskHealth      = 'h' // -> the state of the disk and of the log
+	AskHealth      = 'h' // -> logState: the state of the disk and of the log
 	AskReport      = 'p' // name of a node -> api.Status
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
@@ -109,7 +110,7 @@ const (
 	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
 	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo
 	AskAbsent    = 'b' // -> names of the servers that are disconnected; answered by the leader
-	AskFollow    = 'u' // orderQuery -> OrderInfo, as soon as the order's state is later than the one in the query; null if that takes longer than followFor
+	AskFollow    = 'u' // orderQuery -> OrderInfo once the order has reached a later state; null after followFor
 )
 
 // Status bytes of FrameReply.

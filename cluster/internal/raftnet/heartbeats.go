@@ -4,9 +4,9 @@ import "github.com/hashicorp/raft"
 
 // SetHeartbeatHandler implements raft.Transport. It ignores Raft's handler, which is not safe.
 //
-// That handler would run Raft.appendEntries beside Raft's main loop, and change the term without
-// a lock. A server that has just won an election could then write entries with the term of its
-// successor, and the logs would differ permanently
+// That handler would run Raft.appendEntries concurrently with Raft's main loop, and change the term
+// without a lock. A server that has just won an election could then write entries with the term of
+// the next leader, and the logs would differ permanently
 // (https://github.com/hashicorp/raft/issues/695). A delayed handler could also set the term back.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
@@ -22,8 +22,9 @@ func (t *Transport) answerHeartbeats(r *raft.Raft) {
 			t.deliver(rpc)
 			return
 		}
-		// The copy keeps Raft from starting an election. It is dropped if another request is
-		// waiting already. Raft also counts every successful append as contact with the leader.
+		// Also pass a copy of the heartbeat to Raft, so that it starts no election. If another
+		// request is already waiting, drop the copy: Raft also counts every successful append as
+		// contact with the leader.
 		select {
 		case t.requests <- raft.RPC{Command: req, RespChan: make(chan raft.RPCResponse, 1)}:
 		default:

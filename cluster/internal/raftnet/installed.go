@@ -7,14 +7,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// installed describes the last entry of the latest snapshot that Raft has restored.
+// installed describes the last entry of the latest snapshot that Raft has restored. Its methods
+// keep a follower from rejecting the entries that follow the snapshot.
 //
-// The leader's next request names that entry as the previous one. If the follower's log reaches
-// that index, Raft.appendEntries compares the request with the log and ignores the snapshot.
-// But the log may begin after the entry: the follower has appended the request once already, and
-// its answer was lost. Or the log may hold another entry there, which was never committed
-// (https://github.com/hashicorp/raft/issues/697). Raft would reject the request, and the leader
-// would send the same snapshot again and again.
+// The leader's next AppendEntries request names that entry in PrevLogEntry. If the follower's log
+// reaches that index, Raft.appendEntries looks for the entry in the log and ignores the snapshot.
+// Raft then rejects the request in two cases, and the leader sends the same snapshot for ever:
+//
+//   - The log begins after the entry. This happens if the follower has already appended the
+//     request once, and its answer was lost.
+//   - The log has a different entry at that index, which was never committed
+//     (https://github.com/hashicorp/raft/issues/697).
 type installed struct{ index, term uint64 }
 
 // restored describes the snapshot that r has started with. Without one, the index is 0.
@@ -24,14 +27,16 @@ func restored(r *raft.Raft) (s installed, err error) {
 	return s, err
 }
 
-// skipCheck removes the previous entry from req if the snapshot ends with that entry. Raft still
-// compares the entries of req with its log, and replaces those that differ.
+// skipCheck clears PrevLogEntry in req if the snapshot ends with that entry, so that Raft does not
+// look for it in the log. Raft still compares the entries of req with its log, and replaces those
+// that differ.
 func (s installed) skipCheck(req *raft.AppendEntriesRequest) {
 	if s.index == 0 || req.PrevLogEntry != s.index || req.PrevLogTerm != s.term {
 		return
 	}
 	req.PrevLogEntry, req.PrevLogTerm = 0, 0
-	// Raft would commit up to the end of its log, but later entries have not been compared yet.
+	// Commit no further than the entries of req. The log may have later entries, which have not
+	// been compared with the leader's yet.
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, s.index+uint64(len(req.Entries)))
 }
 

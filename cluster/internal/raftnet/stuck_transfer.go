@@ -12,8 +12,9 @@ const (
 	// transferPoll is the time between two checks whether Raft has finished a transfer.
 	transferPoll = 5 * time.Millisecond
 
-	// transferEnds bounds the wait for the end of a transfer. Its last step is a request. One
-	// attempt can take Timeout to connect and Timeout for the answer.
+	// transferEnds bounds the wait for the end of a transfer. The last step of a transfer is a
+	// TimeoutNow request. One attempt to send it can take Timeout to connect and Timeout for the
+	// answer.
 	transferEnds = 3 * Timeout
 )
 
@@ -28,7 +29,7 @@ var ErrTransferStuck = errors.New("cannot lead: an earlier transfer of leadershi
 // ended with that term (https://github.com/hashicorp/raft/issues/696). The leader would still
 // send heartbeats, so no other server would take over. BeginTerm then returns ErrTransferStuck.
 func BeginTerm(ctx context.Context, barrier func(time.Duration) raft.Future) error {
-	for range transferEnds / transferPoll { // a pause of this process does not count
+	for range transferEnds / transferPoll { // count rounds, so that time in which this process is stopped is left out
 		if err := barrier(0).Error(); !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return err
 		}

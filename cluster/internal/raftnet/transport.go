@@ -29,11 +29,10 @@ import (
 // The transport connects to the address that gossip reports for a server, because the server
 // may have moved.
 //
-// A stale connection does not make an election fail. The transport keeps idle connections. If
-// the peer has restarted, the transport notices only when it uses such a connection. Raft does
-// not repeat a vote request that could not be sent, and would lose a whole election timeout.
-// So the transport repeats the request. It is safe to ask for a vote twice, because the voter
-// gives the same answer.
+// The transport repeats a vote request that fails on a stale connection. If a peer has restarted,
+// the transport notices only when it next uses an idle connection to that peer. Raft would not
+// repeat the request, and would lose a whole election timeout. It is safe to ask for a vote twice,
+// because the voter gives the same answer.
 type Transport struct {
 	*raft.NetworkTransport
 	layer       *layer
@@ -56,7 +55,7 @@ const (
 
 // Config is what a Transport needs from its node.
 type Config struct {
-	Context   context.Context // its end closes the pipelines, and ends KeepSpares
+	Context   context.Context // when it ends, the pipelines are closed and KeepSpares returns
 	Log       hclog.Logger
 	Listener  net.Listener
 	Dial      func(context.Context, string) (net.Conn, error)

@@ -34,10 +34,9 @@ const (
 // boltWait is how long to wait for a file that another process has open.
 const boltWait = time.Second
 
-// Spans reads a bbolt file from end to end, and says which log entries it holds. bbolt also
-// reads the whole file when it opens the file for writing, but on its own goroutine. There,
-// damage causes a panic that lockerd cannot catch. A panic in Spans can be caught by its
-// caller.
+// Spans reads a whole bbolt file, and returns which log entries it contains. Call it before opening
+// the file for writing. bbolt then reads the whole file too, but on its own goroutine, where damage
+// causes a panic that lockerd cannot recover from. The caller of Spans can recover from a panic.
 func Spans(path string) (logSpans, error) {
 	if err := checkBoltSize(path); err != nil {
 		return nil, err

@@ -12,8 +12,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// sumSize is the size of a checksum in bytes. The checksum is CRC-32C. Processors compute it
-// in hardware, and it finds every change of up to 32 bits in a row.
+// sumSize is the size of a checksum in bytes. The checksum is CRC-32C. Processors compute it in
+// hardware, and it detects every burst error of up to 32 bits.
 const sumSize = 4
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

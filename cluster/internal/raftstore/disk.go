@@ -48,10 +48,10 @@ func NewDisk(s *Stores, fail func(error)) *Disk {
 	return &Disk{log: s.Log, stable: s.Stable, fail: fail, writing: make(map[uint64]int)}
 }
 
-// Hung reports whether a write has taken longer than HangTime. The node must call Hung once in
-// CheckEvery. Hung measures time by counting these calls, and reads no clock. The node itself
-// may be stopped for a while, for example by a signal or when its virtual machine is paused.
-// That time says nothing about the disk, and must not count.
+// Hung reports whether a write has taken longer than HangTime. The node must call Hung at intervals
+// of CheckEvery. Hung measures time by counting these calls, and reads no clock. The node itself
+// may be stopped for a while, for example by a signal or when its virtual machine is paused. That
+// time says nothing about the disk, and must not count.
 func (d *Disk) Hung() (hung bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

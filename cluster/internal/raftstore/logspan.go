@@ -96,19 +96,19 @@ func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 	return 0, nil, nil
 }
 
-// FollowingLog is a log that never holds a gap. After another server has sent a snapshot, the
-// index of the next entry may be much higher than that of the last old entry. FollowingLog
-// then deletes the old entries. They may never have been committed. If this server kept them
-// and became the leader, it could send them to a server whose log still ends among these
-// indexes.
+// FollowingLog is a log without gaps: each entry directly follows the previous one. After another
+// server has sent a snapshot, the index of the next entry may be much higher than that of the last
+// old entry. FollowingLog then deletes the old entries. They may never have been committed. If this
+// server kept them and became the leader, it could send them to a follower whose log ends in that
+// range.
 type FollowingLog struct{ *raft.LogCache }
 
 // IsMonotonic implements raft.MonotonicLogStore. FollowingLog accepts an entry that does not
 // follow the last one, so Raft need not delete the whole log when it gets a snapshot.
 //
-// With the result true, Raft would delete the log, but still remember the index of the last
-// entry. If that index is higher than the snapshot's, Raft would append after that index. The
-// log would then have a gap between the snapshot and the new entries.
+// If IsMonotonic returned true, Raft would delete the log, but still remember the index of the last
+// entry. If that index is higher than the snapshot's, Raft would append after that index. The log
+// would then have a gap between the snapshot and the new entries.
 func (FollowingLog) IsMonotonic() bool { return false }
 
 // StoreLog implements raft.LogStore.

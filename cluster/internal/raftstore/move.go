@@ -13,14 +13,14 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
 
-// openLog opens the log where the options want it, and moves it there if necessary. The
-// parameter old is the log in raft.db, and spans lists its entries.
+// openLog opens the log in raft.db or in segments, as o.Bolt says, and first moves it there if
+// necessary. The parameter old is the log in raft.db, and spans lists its entries.
 //
-// The log is in the segments if the list of the segments exists, and otherwise in raft.db. A
-// move to the segments writes the list when the segments have all entries. A move back removes
-// the list when raft.db has all entries. So one of the two places always has the whole log,
-// even if the machine dies during a move. The next Open removes what is left at the other
-// place.
+// The log is in the segments if the file segments.json (the list) exists, and otherwise in raft.db.
+// A move to the segments writes the list only after the segments have all entries. A move back
+// removes the list only after raft.db has all entries. So one of the two places always has the
+// whole log, even if the machine dies during a move. The next Open removes what is left at the
+// other place.
 func (o *Options) openLog(old *checkedLog, spans logSpans, closing *closers) (*checkedLog, logSpans, error) {
 	dir := filepath.Join(o.Dir, SegmentDir)
 	list := &segmentMeta{path: filepath.Join(dir, segmentList)}

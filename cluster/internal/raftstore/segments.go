@@ -46,7 +46,7 @@ type segments struct {
 	failure *atomic.Pointer[error] // the first error from writing the list or making a new segment
 }
 
-// watchedFiles notes why a segment cannot be made.
+// watchedFiles records the first error from creating a segment file, for segments.StoreLogs.
 type watchedFiles struct {
 	types.VFS
 	failure *atomic.Pointer[error]
@@ -61,8 +61,7 @@ func (w watchedFiles) Create(dir, name string, size uint64) (types.WritableFile,
 	return f, err
 }
 
-// openSegments opens the segments in dir. The log is in segments only if the file of the list
-// exists (see segmentMeta).
+// openSegments opens the segments in dir that list names.
 func openSegments(dir string, list *segmentMeta, log hclog.Logger) (*segments, error) {
 	return openSegmentsOn(fs.New(), dir, list, log)
 }
@@ -82,7 +81,7 @@ func openSegmentsOn(files types.VFS, dir string, list *segmentMeta, log hclog.Lo
 }
 
 // GetLog implements raft.LogStore. It works around two flaws of raft-wal:
-//   - It still returns deleted entries while they are in the segment that grows.
+//   - It still returns deleted entries while they are in the last segment.
 //   - Its decoder may panic on damaged data.
 func (s *segments) GetLog(index uint64, l *raft.Log) (err error) {
 	defer func() {
@@ -197,7 +196,7 @@ func (e *logEnd) Close() error { return e.f.Close() }
 // the segments have all entries.
 type segmentMeta struct {
 	path     string
-	deferred *types.PersistentState // not nil while the list must not be written yet
+	deferred *types.PersistentState // set during a move: CommitState stores the list here, not in the file
 
 	failure atomic.Pointer[error] // see segments
 }

@@ -77,7 +77,7 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 type syncingSink struct {
 	raft.SnapshotSink
 	store    *checkedSnapshots
-	file     *os.File // that the snapshot is written to
+	file     *os.File // the file that the snapshot is written to
 	unsynced int      // bytes written since the last step
 }
 
@@ -132,9 +132,8 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// after returns the directories of the snapshots that end after index. It leaves out a snapshot
-// if the log has the snapshot's last entry. The parameter logEnd is the last entry of the log.
-// If logEnd is zero, no snapshot is left out.
+// after returns the directories of the snapshots that end after index, and whose last entry is not
+// in the log. logEnd is the last entry of the log; pass a zero entry to ignore the log.
 //
 // To decide whether the log has a snapshot's last entry, the method compares the terms as well
 // as the indexes. A former leader keeps its uncommitted entries, so its log can be longer than

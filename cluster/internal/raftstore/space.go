@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HandOverTime is how long a leader without disk space lets requests for new holds wait.
-// Meanwhile it tries to hand over to a server that has disk space.
+// HandOverTime is how long a leader with a nearly full disk delays requests for new holds, instead
+// of refusing them. Meanwhile it tries to hand over to a server that has disk space.
 const HandOverTime = 5 * time.Second
 
 // Space records how much space is left on a node's disk. The zero value is ready for use.

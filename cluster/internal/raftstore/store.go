@@ -160,15 +160,15 @@ func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ raft.Snapsho
 			return nil, nil, unreadable("log", log.path, err)
 		}
 	}
-	// A snapshot may contain entries that the log lacks. If the other servers are lost, that
-	// snapshot is the only copy of these entries. So Open fails if the kernel refuses to open it.
+	// Fail if a newer snapshot exists but the kernel refuses to open it. It may contain entries
+	// that the log lacks, and if the other servers are lost, it is their only copy.
 	skipped = snaps.after(start, logEnd)
 	if err := checkAccess(skipped); err != nil {
 		return nil, nil, unreadable("snapshots", snaps.dir, err)
 	}
-	// The kernel can open the skipped snapshots, so they are damaged. This server can start
-	// without their entries: a leader sends only committed entries in a snapshot, so a majority
-	// has them.
+	// The skipped snapshots can be opened, so damage is the only reason why they were not used.
+	// This server can start without their entries: a leader sends only committed entries in a
+	// snapshot, so a majority has them.
 	for _, dir := range skipped {
 		o.Log.Warn("skipped a damaged snapshot; this server lacks its entries until the leader sends them again; check the disk", "path", dir)
 	}

@@ -42,7 +42,7 @@ func (m *segmentMeta) cleanTail() error {
 	path := filepath.Join(filepath.Dir(m.path), segment.FileName(*tail))
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // raft-wal makes a new one: the file was never synced
+		return nil // the file was never synced, and raft-wal creates it again
 	}
 	if err != nil {
 		return err
@@ -85,9 +85,9 @@ func (m *segmentMeta) checkEnd(path string, last uint64) error {
 // But if another append follows, the damage is in confirmed entries, which raft-wal would drop
 // silently. cleanEnd then returns an error.
 //
-// cleanEnd also writes the last undamaged append again, which is b[last:end]. The reason is that
-// this append may be only in the kernel's memory. The previous lockerd may have ended before the
-// kernel wrote the append to the disk. Or that write failed, and lockerd ended because of it.
+// cleanEnd also rewrites and syncs the last undamaged append, b[last:end], because it may exist
+// only in the page cache. The previous lockerd may have ended before the kernel wrote it to the
+// disk, or may have stopped because that write failed.
 func cleanEnd(path string, b []byte, last, end int) error {
 	rest := trimZeros(b[end:])
 	if len(rest) > 0 {
@@ -125,10 +125,9 @@ func frame(b []byte) (kind byte, size int) {
 	return b[0], int(n)
 }
 
-// lastIntactAppend finds the last append before the first damage in a segment. It returns the byte where
-// this append starts, the byte where it ends, and the number of entries up to that end. If the
-// segment was full, the result index is the byte where the segment's index starts. Otherwise
-// it is 0.
+// lastIntactAppend finds the last append before the first damage in a segment. That append is
+// b[last:end], and entries counts all entries in b[:end]. If the segment is full, index is the
+// offset of its index block, and otherwise 0.
 func lastIntactAppend(b []byte) (last, end, entries, index int) {
 	seen, full := 0, 0
 	for at := min(segmentHeader, len(b)); ; {

@@ -14,9 +14,9 @@ import (
 // ErrNotLeading is the error of a request that only the leader can carry out.
 var ErrNotLeading = errors.New("this node does not lead")
 
-// LastCommand returns the index of the last committed entry for the table. The parameter
-// commit is the index of the last committed entry of any kind. The parameter applied is the
-// index of the last entry that the table has applied. Raft's own entries are never applied to
+// LastCommand returns the index of the last committed entry with commands for the lock table. The
+// parameter commit is the index of the last committed entry of any kind. The parameter applied is
+// the index of the last entry that the table has applied. Raft's own entries are never applied to
 // the table, so a read must not wait for one.
 func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {

@@ -226,9 +226,9 @@ func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
 	return (&tableSnapshot{index: index, table: table}).Persist(sink)
 }
 
-// tableSnapshot is the table at one index, on its way to disk. The index is written first,
-// because Raft does not pass it to Restore. Reads that wait for an index need it: they must
-// not wait for entries that the snapshot already contains.
+// tableSnapshot is the table at one index, on its way to disk. The index is stored before the
+// table, because Raft does not pass it to Restore. Without it, WaitFor would wait for entries that
+// the snapshot already contains.
 type tableSnapshot struct {
 	index uint64
 	table *fsm.Snapshot

@@ -1,5 +1,6 @@
-// Package successor starts a cluster that continues for a lost one, and tells the nodes of the
-// lost cluster when to give way to it. Package backup prepares the data directory.
+// Package successor starts a successor: a new cluster that replaces a lost one after a restore or a
+// recovery. It also decides when the nodes of the lost cluster give way to the successor, that is,
+// when agents join it and servers stop. Package backup prepares the data directory.
 //
 // # What must hold
 //
@@ -67,7 +68,7 @@ func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 	if err := id.Begin(server, cluster); err != nil {
 		return err
 	}
-	log.Warn("a new cluster continues for a lost one", "cluster", cluster, "lost", from.Cluster,
+	log.Warn("created a new cluster that replaces a lost one", "cluster", cluster, "lost", from.Cluster,
 		"holds", table.Counts().Holds, "fences_above", table.Counts().Fence, "no_grants_for", settle)
 	return nil
 }
@@ -96,7 +97,7 @@ func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err
 		return err
 	}
 	const index = 1
-	_, addresses := raft.NewInmemTransport(server.Address) // Create uses it only to encode the address
+	_, addresses := raft.NewInmemTransport(server.Address) // Snapshot.Create uses it only to encode the address
 	sink, err := stores.Snapshot.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{Servers: []raft.Server{server}}, index, addresses)
 	if err != nil {
 		return err

@@ -16,19 +16,19 @@ const (
 	// server for the leader, but only for less than this time.
 	worksAfter = 30 * time.Second
 
-	// heardAfter is how long a starting agent waits before it joins a successor. This is enough
-	// for gossip to report all members of one member list, including the time that the servers
-	// need to prove their ids and addresses.
+	// heardAfter is how long a starting agent waits before it joins a successor. This is enough for
+	// gossip to report every member, including the time that the servers need to prove their ids
+	// and addresses.
 	heardAfter = time.Second
 )
 
-// Watch decides whether a node gives way to a successor that it sees in gossip. A user may
-// restore a backup only to test it, and start that server with the --join of the real cluster.
-// So a node gives way only if its own cluster looks lost. Once its cluster has worked for a
-// while beside a successor, the node ignores that successor. The zero value is ready for use.
+// Watch decides whether a node gives way to a successor that it sees in gossip. A user may restore
+// a backup only to test it, and start that server with the --join of the real cluster. So a node
+// gives way only if its own cluster looks lost. If its cluster still works a while after the
+// successor has appeared, the node ignores that successor. The zero value is ready for use.
 type Watch struct {
 	seen    map[string]time.Time // when the node first saw each successor
-	ignored map[string]bool      // the node's cluster has gone on working beside these
+	ignored map[string]bool      // successors that appeared while the node's cluster kept working
 	offered time.Time            // when MayJoin was first asked about a successor
 }
 
