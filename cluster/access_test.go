@@ -67,7 +67,8 @@ func (k *keyedNode) logged() string {
 	return k.text.String()
 }
 
-// wantRefusal calls try, which must fail. The node must count the refusal, and log it with text.
+// wantRefusal calls try, which must fail. The node must count the refusal, and log a line that
+// contains text.
 func (k *keyedNode) wantRefusal(name string, reason access.Reason, text string, try func() error) {
 	k.t.Helper()
 	counted, old := k.access.Refusals(reason), len(k.logged())
@@ -84,7 +85,7 @@ func (k *keyedNode) wantRefusal(name string, reason access.Reason, text string, 
 	})
 }
 
-// as returns a dialer with the key of a role.
+// The method as returns a dialer that uses the key of a role.
 func (k *keyedNode) as(role keys.Role, key keys.Key) access.DialFunc {
 	creds := keystest.Load(k.t, role, key)
 	return func(ctx context.Context, addr string) (net.Conn, error) {

@@ -173,7 +173,8 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 						t.Errorf("%s has the anchor: %v, want %v", n.Name(), n != f.nodes[i], n == f.nodes[i])
 					}
 					n.awaitDeath(t, proc.Process)
-					// Clients with autounlock report deaths like this while they wait.
+					// While they wait, clients with autounlock report a holder's death in the same
+					// way.
 					must(t, n.Dead(ctx, proc.Process))
 				}
 				if st, err := f.nodes[0].Status(ctx, holder, []string{"a"}); err != nil || st.Fence != res.Fence {

@@ -89,8 +89,8 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	// Kill a second holder, and wait until the node reports its death. A node that took the
-	// stopped process for dead would have reported that process by then.
+	// Kill a second holder, and wait until the node reports its death. If the node had mistaken the
+	// stopped process for a dead one, it would have reported that by then.
 	other, q := sleeper(t)
 	if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"b"}, Process: q, Autounlock: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
 		t.Fatalf("got %+v, %v; want granted", res, err)
@@ -158,8 +158,7 @@ func newFakeProcesses() *fakeProcesses {
 	}
 }
 
-// setPID gives a pid to a new process. If the parameter lives is false, no process has the pid
-// afterwards.
+// setPID gives a pid to a new process. If lives is false, setPID leaves the pid unused instead.
 func (m *fakeProcesses) setPID(pid int32, start uint64, lives bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -109,9 +109,9 @@ func (f *farm) leader() *Node {
 	return f.leaderOf(f.nodes)
 }
 
-// leaderOf waits until one of the nodes leads and all of them have a route to a leader. It
-// returns the leader. After a slow start, a node may have used up its NoLeaderGrace. It then fails
-// a request at once if it has not heard of the leader yet.
+// leaderOf waits until one of the nodes leads and all of them have a route to a leader. It returns
+// the leader. The routes matter after a slow start: a node that has used up its NoLeaderGrace fails
+// requests at once until it has heard of the leader.
 func (f *farm) leaderOf(nodes []*Node) *Node {
 	f.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)

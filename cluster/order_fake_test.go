@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// fakeExecutor freezes nothing. It notes the times of the calls. A gate is a channel that
-// holds up a step. The step hangs until the channel is closed, or the order has ended.
+// fakeExecutor freezes nothing. It notes the times of the calls. A gate is a channel that blocks a
+// step. The step hangs until the channel is closed, or the order has ended.
 type fakeExecutor struct {
 	name string
 

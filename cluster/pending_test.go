@@ -216,8 +216,8 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 				pt.answer(7, 1, fsm.Result{Code: fsm.Stranger})
 				pt.claim.Cancel()
 			},
-			// The lock may have been granted, and nobody heard of it. Only a request with the
-			// same owner and id can find that out.
+			// The lock may have been granted without the node hearing of it. Only a request with
+			// the same owner and id can find that out.
 			claimState{},
 			[]fsm.Command{amy},
 			resGranted, nil,
@@ -517,7 +517,7 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 	}
 }
 
-// TestFailedBreakIsNotSentLater gives up a Break that the leader does not answer. The next leader
+// TestFailedBreakIsNotSentLater abandons a Break that the leader does not answer. The next leader
 // must not get that Break, because the lock may have another holder by then.
 func TestFailedBreakIsNotSentLater(t *testing.T) {
 	pt := newPendingTest(t)

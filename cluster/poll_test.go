@@ -215,10 +215,10 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 		for i := range 5 {
 			hold(i, far(i))
 		}
-		// The leader must not ask about these processes. The first two run on hosts of
-		// members. The third has the boot id of the leader's own host, and the fourth runs in
-		// a container. The name h250 comes with two boot ids, so it is not certain which host
-		// is meant. The last host has no address.
+		// The leader must not ask about these processes. The first two run on hosts of members. The
+		// third has the boot id of the leader's own host, and the fourth runs in a container. The
+		// host name h250 appears with two boot ids, so it is not certain which host is meant. The
+		// last host has no address.
 		for i, p := range []fsm.Process{
 			{Host: "n2", PID: 9001},
 			{Host: "n3.example", PID: 9002},

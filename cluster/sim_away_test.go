@@ -128,7 +128,7 @@ func simAcquire(ctx context.Context, t *testing.T, n *Node, owner string, want f
 	return w
 }
 
-// table reads the table until the function good accepts it, and returns it.
+// table polls the lock table until good returns true for it, and returns that table.
 func (s *sim) table(ctx context.Context, n *Node, good func(fsm.Table) bool) fsm.Table {
 	s.t.Helper()
 	for {

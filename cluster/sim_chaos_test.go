@@ -51,7 +51,7 @@ type simNode struct {
 type chaos struct {
 	*sim
 	seed            uint64
-	rng, cleanUpRNG *rand.Rand // for the faults, and for cleanUp
+	rng, cleanUpRNG *rand.Rand // rng is for the faults, cleanUpRNG for cleanUp
 	check           *checker
 	over            chan struct{} // closed when clients must start no new requests
 

@@ -163,8 +163,9 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 			}
 		}
 		// The two holds conflict, so the older one must have ended without a release. Only note
-		// that here. Later, c.released reports an error if an exclusive hold was still there,
-		// and c.conclude reports one if only the owner was allowed to end the hold.
+		// that suspicion here. Later, c.released reports an error if an exclusive hold turns out to
+		// be still there. c.conclude reports an error if nothing but its owner's release could have
+		// ended the hold.
 		older, newer := h, g
 		if g.fence < h.fence {
 			older, newer = g, h

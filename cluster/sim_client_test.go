@@ -20,7 +20,7 @@ type simRequest struct {
 	who     string
 	asked   time.Time
 	claim   *Claim
-	changed chan struct{} // holds a token after an event
+	changed chan struct{} // signalled after each event
 
 	mu      sync.Mutex
 	quiet   bool // the client ignores further events

@@ -41,8 +41,8 @@ func (l *stallingLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // TestSimulatedCloseDoesNotHangOnReads closes a leader while readers ask Raft whether it still
-// leads. When Raft shuts down, it leaves such questions unanswered, and it may accept more of
-// them afterwards. Close must not wait for those readers until its timeout.
+// leads. When Raft shuts down, it leaves such questions unanswered, and it may accept more of them
+// afterwards. Those readers must not make Close run into its timeout.
 func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 	const many = 20 // Raft decides at random which questions it accepts
 	tests := []struct {

@@ -281,8 +281,8 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 	})
 }
 
-// TestEventStreamEndsAtASnapshot cuts off a server until it needs a snapshot. With the snapshot,
-// the server skips events. So its event streams must end, and have no gap before their end.
+// TestEventStreamEndsAtASnapshot cuts off a server until it needs a snapshot. Installing the
+// snapshot skips events, so the server must end its event streams rather than leave a gap in them.
 func TestEventStreamEndsAtASnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)

@@ -39,9 +39,9 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 		}},
 	}
 	for _, tt := range tests {
-		// A node sends its incarnation every second, and every second the leader looks for
-		// nodes to give up. The order of these two depends on when the node joined. So let
-		// the node join at several points within a second.
+		// A node sends its incarnation every second, and every second the leader looks for nodes to
+		// give up. Which of the two comes first depends on when the node joined. So let the node
+		// join at several points within a second.
 		for _, phase := range []time.Duration{0, 250, 500, 750} {
 			t.Run(tt.name, func(t *testing.T) {
 				bubble(t, func(t *testing.T) {

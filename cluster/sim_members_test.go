@@ -153,7 +153,7 @@ func (c *chaos) replace(ctx context.Context, round int) {
 	}
 	by := c.pick(c.rng).Node
 	if round == 3 {
-		by = n // ask the server that is removed, which is the leader
+		by = n // send the request to the victim itself, which is the leader
 	}
 	got, err := by.Remove(ctx, victim, false)
 	if err != nil || got.ID != victim {

@@ -21,9 +21,9 @@ func clockError(host string) time.Duration {
 }
 
 // TestSimulatedScheduleRunsOncePerFiring has five hosts with the same crontab, and with clocks up
-// to a second apart. In each firing, all hosts try to start the job, and exactly one must run it.
-// At every tenth firing, the leader is killed. LOCKERD_SIM_FIRINGS=1000 runs that many firings,
-// and makes the idle times of the last case three hours long.
+// to a second apart. Each time the crontab fires, all hosts try to start the job, and exactly one
+// must run it. At every tenth firing, the leader is killed. LOCKERD_SIM_FIRINGS=1000 runs that many
+// firings, and makes the idle times of the last case three hours long.
 func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 	firings, idle := 20, time.Minute
 	if n, err := strconv.Atoi(os.Getenv("LOCKERD_SIM_FIRINGS")); err == nil {

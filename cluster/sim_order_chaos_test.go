@@ -147,7 +147,7 @@ func (c *orderChaos) crash(id string) {
 	}
 }
 
-// die ends all freezes, as the end of the host does.
+// die ends all freezes, as a crash of the host does.
 func (x *fakeExecutor) die() {
 	x.mu.Lock()
 	x.freezeErr, x.prepareErr = errors.New("dead"), errors.New("dead")
@@ -395,8 +395,8 @@ func (c *orderChaos) checkFreeze(node string, f fakeFreeze, prepared map[string]
 
 // TestSimulatedOrderChaos has users give orders while nodes crash, networks split and leaders
 // change. These rules must hold: No node freezes before all are ready. No node stays frozen for
-// longer than the grace after the end of its order. A node thaws before that end only by its
-// own deadline, by its death, or because it is disconnected. Every order is closed in the end.
+// longer than the grace after the end of its order. A node thaws before its order ends only if it
+// reaches its own deadline, dies, or is disconnected. Every order is closed in the end.
 func TestSimulatedOrderChaos(t *testing.T) {
 	for _, seed := range chaosSeeds(t) {
 		bubble(t, func(t *testing.T) {

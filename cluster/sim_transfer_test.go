@@ -51,8 +51,9 @@ func TestSimulatedTransfers(t *testing.T) {
 				moving.Go(func() { c.transfer(c.nodes[p.ID], p.ID) })
 			}
 			moving.Wait()
-			// Let the heartbeats of earlier terms end. If one is refused after its sender leads
-			// again, Raft makes the sender step down (the case verifyCh in Raft.leaderLoop).
+			// Wait until heartbeats of earlier terms are no longer in flight. If such a heartbeat
+			// is refused when its sender leads again, Raft makes the sender step down (the case
+			// verifyCh in Raft.leaderLoop).
 			synctest.Wait()
 			c.leader()
 			// All servers are fine, so this must succeed.

@@ -92,7 +92,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestRestoreTouchesNoDataOfOthers(t *testing.T) {
+func TestRestoreRefusesDirectoriesWithOtherData(t *testing.T) {
 	m, _ := sample(t)
 	restore := func(dir string) error { return Restore(dir, header, m.Snapshot(), time.Minute) }
 	for want, prepare := range map[string]func(dir string) error{

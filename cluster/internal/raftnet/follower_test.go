@@ -104,7 +104,8 @@ func (f follower) appends(req raft.AppendEntriesRequest) bool {
 	return f.leader.AppendEntries("follower", "follower", &req, &resp) == nil && resp.Success
 }
 
-// accepts reports whether the follower accepts its first entries. Without entries, it sends a heartbeat.
+// accepts sends the follower the first entries of a log, and reports whether it accepts them.
+// Without entries, the request is a heartbeat.
 func (f follower) accepts(term uint64, entries ...*raft.Log) bool {
 	return f.appends(raft.AppendEntriesRequest{Term: term, Entries: entries})
 }

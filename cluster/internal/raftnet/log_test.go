@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 )
 
-func TestLinesAboutLostPeersAreLowered(t *testing.T) {
+func TestLinesAboutLostPeersAreLoggedAtDebugLevel(t *testing.T) {
 	for msg, lowered := range map[string]bool{
 		"failed to heartbeat to":                           true,
 		"failed to appendEntries to":                       true,

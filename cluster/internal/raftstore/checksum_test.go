@@ -100,7 +100,7 @@ func sameLog(a, b *raft.Log) bool {
 		bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
 }
 
-func TestEntriesComeBackAsTheyWere(t *testing.T) {
+func TestEntriesRoundTrip(t *testing.T) {
 	s, closeStores, err := openIn(sampleDir(t), true)
 	if err != nil {
 		t.Fatal(err)

@@ -85,7 +85,7 @@ func gappedDir(t *testing.T) string {
 	return dir
 }
 
-func TestALogWithAGapBelowItsSnapshotIsSound(t *testing.T) {
+func TestLogWithAGapBelowItsSnapshotOpens(t *testing.T) {
 	dir := gappedDir(t)
 	_, closeStores, err := openIn(dir, true)
 	if err != nil {

@@ -106,9 +106,9 @@ func TestLogMovesBothWays(t *testing.T) {
 	}
 }
 
-// TestSegmentsAreLikeBolt does to a log what Raft does: it appends, deletes both ends, and
+// TestSegmentsSupportRaftsOperations does to a log what Raft does: it appends, deletes both ends, and
 // begins again after a snapshot. After each step, the log is opened again.
-func TestSegmentsAreLikeBolt(t *testing.T) {
+func TestSegmentsSupportRaftsOperations(t *testing.T) {
 	for _, bolt := range []bool{true, false} {
 		t.Run(fmt.Sprint("bolt=", bolt), func(t *testing.T) {
 			dir := t.TempDir()
@@ -128,7 +128,7 @@ func TestSegmentsAreLikeBolt(t *testing.T) {
 				if err := step.do(s.Log); err != nil {
 					t.Fatalf("step %d: %v", i, err)
 				}
-				if step.first != 1 { // the log may begin later if a snapshot has the entries before
+				if step.first != 1 { // a log may begin after entry 1 only if a snapshot covers the earlier entries
 					sink, err := s.Snapshot.Create(1, max(step.first, 1_000)-1, uint64(i), raft.Configuration{}, 1, nil)
 					must(t, err)
 					must(t, sink.Close())
@@ -169,7 +169,7 @@ func TestFullSegmentIsFollowedByANewOne(t *testing.T) {
 	wantNumbered(t, s.Log, 1, last, size)
 }
 
-// tailOf returns the path of the segment that grows.
+// tailOf returns the path of the last segment.
 func tailOf(t testing.TB, dir string) string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, SegmentDir, "*.wal"))

@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The message about damage tells the operator to give the data up. It must not appear if only the
-// host is in trouble.
-func TestTroubleOfTheHostIsNotCalledDamage(t *testing.T) {
+// The message about damage tells the operator to discard the data. It must not appear for errors of
+// the host, such as a full disk or a wrong owner.
+func TestHostErrorsAreNotReportedAsDamage(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EROFS, syscall.EMFILE, syscall.EACCES} {
 		err := openError(LogFile, &fs.PathError{Op: "open", Path: LogFile, Err: errno})
 		if !errors.Is(err, errno) || strings.Contains(err.Error(), "damaged") {

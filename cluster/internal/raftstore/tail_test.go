@@ -3,7 +3,7 @@ package raftstore
 import "testing"
 
 // If trimZeros dropped too much, the remains of an interrupted append would stay in the segment.
-func TestTrimZerosKeepsEverythingUpToTheLastOtherByte(t *testing.T) {
+func TestTrimZerosDropsOnlyTrailingZeros(t *testing.T) {
 	sizes := []int{0, 1, 4095, 4096, 4097, 3 * 4096}
 	for _, kept := range sizes {
 		for _, zeros := range sizes {
