@@ -30,7 +30,7 @@ type adminReply struct {
 	Refused string `json:"refused,omitempty"` // why the leader refuses the command
 	Failed  string `json:"failed,omitempty"`  // why the command failed; a retry may succeed
 	AskNext string `json:"away,omitempty"`    // why the command must be sent again, to whichever node leads then
-	Begun   bool   `json:"begun,omitempty"`   // with AskNext: this node had begun the command; only older releases read it
+	Begun   bool   `json:"begun,omitempty"`   // with AskNext: the command was begun; only older releases read this
 }
 
 // admin passes an operator's command to the leader, which may be this node, and returns its answer.

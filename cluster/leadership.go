@@ -22,7 +22,7 @@ const (
 	nodeCheckEvery = time.Second
 
 	// emptyGrace caps Config.NodeGrace for a node without waiters. Giving up such a node (see
-	// giveUpNodes) loses nothing, and until then every order with AllNodes is refused.
+	// giveUpNodes) loses nothing. Keeping it would block every order with AllNodes.
 	emptyGrace = 10 * time.Second
 )
 

@@ -39,7 +39,7 @@ type Status struct {
 	Servers []ServerStatus `json:"servers"`
 
 	Format   uint64   `json:"format,omitempty"`   // the format version that the cluster uses for its log and messages; 0 on an agent
-	Outdated []string `json:"outdated,omitempty"` // older or disconnected nodes, which delay the switch to a newer format
+	Outdated []string `json:"outdated,omitempty"` // older or disconnected nodes that delay the switch to a newer format
 
 	Counts *TableCounts `json:"counts"`                 // null on an agent
 	Digest string       `json:"digest,omitempty"`       // digest of the lock table, if the request asked for it
@@ -79,7 +79,7 @@ type TableCounts struct {
 	Nodes  int    `json:"nodes"`           // nodes that are registered in the table
 	Fence  uint64 `json:"fence"`           // the last fence given out
 	Ticket uint64 `json:"ticket"`          // the last ticket given out
-	Floor  uint64 `json:"floor,omitempty"` // the number from which fences and tickets continued after a restore or a recovery
+	Floor  uint64 `json:"floor,omitempty"` // where fences and tickets continued after a restore or a recovery
 
 	Orders      int               `json:"orders"`       // open orders
 	OrdersEnded map[string]uint64 `json:"orders_ended"` // orders ended since the cluster began, by reason
