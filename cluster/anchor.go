@@ -24,10 +24,10 @@ var (
 	errNotWatching = transport.Faultf(transport.WordElsewhere, "this node watches no processes")
 )
 
-// Anchor adds an anchor to the hold with this fence: until lift is called, the hold outlives its
-// process p. When the node learns that the hold has ended, it calls the function over. That call
-// may come from any goroutine, even before Anchor returns. Anchor also accepts a fence that this
-// node's table does not have yet, because the client may hear of its grant first.
+// Anchor adds an anchor to the hold with this fence: until lift() is called, the hold outlives its
+// process p. When the node learns that the hold has ended, it calls over(). That call may come from
+// any goroutine, even before Anchor returns. Anchor also accepts a fence that this node's table
+// does not have yet, because the client may hear of its grant first.
 func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error) {
 	l := n.liveness
 	switch {

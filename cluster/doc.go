@@ -121,8 +121,8 @@
 //     cannot end a later request of the same owner.
 //   - A linearizable read takes an index from the leader. The leader answers only after it has
 //     applied the first entry of its term, and a quorum has confirmed that it still leads. It
-//     returns its commit index. Its applied index would be too low: a follower may have applied
-//     later entries, and may have answered a client from them.
+//     returns the index of the last committed command. Its applied index could be too low: a
+//     follower may have applied later entries, and may have answered a client from them.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
 //     anchor open. The exception is a host without a node: Node.Dead then believes a client's

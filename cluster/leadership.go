@@ -167,9 +167,9 @@ func (n *Node) deadline() (due fsm.Millis, ok bool) {
 }
 
 // giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for
-// emptyGrace if none of their clients waits for a lock. The grace counts from the latest of three
-// times: the node's last contact with this leader, the start of this leader's term, and the moment
-// when this leader first saw the incarnation in the table. The last one matters because a new node
+// emptyGrace if none of their clients waits for a lock. The grace counts from the node's last
+// contact with this leader, or from when this leader first saw the incarnation in the table,
+// whichever is later. The second time matters at the start of a term, and because a new node
 // connects only some time after the table has given out its incarnation.
 func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	since := make(map[fsm.Incarnation]time.Time) // when this leader first saw the incarnation
