@@ -50,7 +50,8 @@ func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operato
 // OnSocket reports whether the caller has connected to a UNIX socket.
 func (c Caller) OnSocket() bool { return c.unix }
 
-// Claiming sets User to the unproved name in a request. A caller with a known user is unchanged.
+// Claiming returns c with User set to the name that a request gives without proof. If c already has
+// a user, Claiming returns c unchanged.
 func (c Caller) Claiming(user string) Caller {
 	if c.User == "" {
 		c.User, c.proof = user, "name not proved"
@@ -78,8 +79,8 @@ func At(addr string) Caller {
 	return c
 }
 
-// CallerOf returns who is at the other end of a connection. Something must have been read from
-// the connection, because the first Read makes the handshake.
+// CallerOf returns who is at the other end of a connection. Call it only after a Read from the
+// connection, because the first Read performs the TLS handshake.
 func CallerOf(conn net.Conn) Caller {
 	if u, ok := transport.Find[*net.UnixConn](conn); ok {
 		return onSocket(u)
@@ -115,8 +116,9 @@ func onSocket(conn *net.UnixConn) Caller {
 	return c
 }
 
-// WithToken returns the caller with the role and the name in its token. An error that is not a
-// [Denied] means that the cluster could not say whether the token is revoked.
+// WithToken checks the token in text, and returns c with the token's role and user name. The
+// parameter "what" names the request in the log. An error that is not a [Denied] means that the
+// cluster could not say whether the token is revoked.
 func (a *Control) WithToken(ctx context.Context, c Caller, text, what string) (Caller, error) {
 	switch {
 	case len(a.Keys()) == 0:

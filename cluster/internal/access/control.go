@@ -22,8 +22,8 @@ type Config struct {
 	// KeyFile has the cluster keys, one on each line.
 	KeyFile string
 
-	// TLSCert, TLSKey and TLSCA are PEM files of a site with its own authority. With them,
-	// KeyFile is only for gossip and tokens.
+	// TLSCert, TLSKey and TLSCA are PEM files, for a site that runs its own certificate authority.
+	// If they are set, KeyFile is used only for gossip and tokens.
 	TLSCert, TLSKey, TLSCA string
 
 	// Insecure makes a node with credentials also work with nodes that have none.
@@ -90,8 +90,8 @@ type configError struct{ error }
 
 func (configError) Is(target error) bool { return target == ErrConfig }
 
-// New reads the files of a node. The identity goes into the certificates that the node issues
-// for itself.
+// New loads the key and certificate files that c names, and sets the lock rules. The identity goes
+// into the certificates that the node issues for itself.
 func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log hclog.Logger) (*Control, error) {
 	a := Open(cluster, log)
 	a.cfg = c
@@ -109,7 +109,8 @@ func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log h
 	return a, nil
 }
 
-// Open returns the Control for the zero Config. Of the cluster, it needs only Submit.
+// Open returns the Control for the zero Config: no credentials and no lock rules. It needs no field
+// of cluster except Submit.
 func Open(cluster Cluster, log hclog.Logger) *Control {
 	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log, lookup: net.DefaultResolver.LookupNetIP}
 	a.rules.Store(&rules{})
@@ -135,8 +136,8 @@ func (a *Control) KeyIDs() (ids []string) {
 // Strict reports whether other nodes must prove their role.
 func (a *Control) Strict() bool { return a.creds != nil && !a.cfg.Insecure }
 
-// Reload reads the keys and certificates again. It closes the connections that were made with a
-// key or an authority that is gone. After an error, everything stays as it was.
+// Reload reads the keys and certificates again. It closes the connections whose key or certificate
+// authority is no longer trusted. After an error, everything stays as it was.
 func (a *Control) Reload() error {
 	if a.creds == nil {
 		return nil

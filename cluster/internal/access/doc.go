@@ -10,8 +10,8 @@
 //
 //   - A node with credentials and without Config.Insecure sends and accepts nothing in
 //     plaintext on its peer port. It never falls back to plaintext.
-//   - Only a server's certificate opens a Raft connection.
-//   - Only an administrator changes the cluster. A caller proves that it is one by its user id
+//   - Only a node with a server's certificate may open a Raft connection.
+//   - Only an administrator changes the cluster. A caller proves this role by its user id
 //     on a UNIX socket, by a server's certificate, or by a token.
 //   - Without lock rules and with the default settings, clients may do all that they could do
 //     with IPC::Locker.

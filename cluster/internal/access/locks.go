@@ -70,10 +70,11 @@ func (a *Control) MayAsk(c Caller, locks []string) error {
 	return a.may(c, list, a.withoutOwn(c, locks))
 }
 
-// MayLearn is MayAsk for locks that the caller has not named. It logs no refusal.
+// MayLearn makes the same check as MayAsk, but logs no refusal. It is for locks that appear in an
+// answer although the caller has not named them, such as the locks of a deadlock cycle.
 func (a *Control) MayLearn(c Caller, locks []string) bool { return a.Sees(c, a.withoutOwn(c, locks)) }
 
-// withoutOwn returns the locks without those that a rule allows the caller to take.
+// withoutOwn removes the locks that a rule explicitly allows the caller to take, and returns the rest.
 func (a *Control) withoutOwn(c Caller, locks []string) []string {
 	r := a.rules.Load()
 	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
@@ -132,7 +133,7 @@ func (a *Control) limitsBreaks(c Caller) bool {
 }
 
 // MayReportDeath returns an error if the caller may not report that a process has ended. The
-// cluster cannot always check such a report, so it is as good as a break of any lock.
+// cluster cannot always check such a report, so a false report could break any lock.
 func (a *Control) MayReportDeath(c Caller) error {
 	if a.limitsBreaks(c) {
 		return a.Refuse(c, Permission, "report the end of a process", "this could free any lock, and --break or a lock rule limits that")
@@ -164,7 +165,7 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 		return fsm.Result{}, err
 	}
 	for _, h := range holds {
-		if err := a.mayBreak(c, transport.ListFromUTF8(h.Locks)); err != nil { // a hold can have further locks
+		if err := a.mayBreak(c, transport.ListFromUTF8(h.Locks)); err != nil { // the hold may cover more than b.Locks
 			return fsm.Result{}, err
 		}
 		if a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(transport.FromUTF8(h.Owner)) != c.User) {
@@ -174,8 +175,8 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 	return a.breakEach(ctx, b, holds)
 }
 
-// mayBreak applies the lock rules to a break. If no rule says who may break a lock, the callers
-// that may take it may break it, and so may operators.
+// mayBreak applies the lock rules to a break. A lock without a rule for Break can be broken by
+// operators, and by the callers that may take it.
 func (a *Control) mayBreak(c Caller, locks []string) error {
 	r := a.rules.Load()
 	if err := a.may(c, breakLock, locks); err != nil || c.isOperator() {

@@ -37,8 +37,9 @@ func (a *Control) Dialer(dial DialFunc) DialFunc {
 	}
 }
 
-// MustBeServer returns an error if a connection to the peer port has proved a role below server.
-// A connection without TLS passes: the port accepts one only if this node trusts all nodes.
+// MustBeServer returns an error if a connection to the peer port uses TLS and its role is not
+// server. A plaintext connection passes, because the port accepts plaintext only if this node does
+// not check other nodes at all (see [Control.Strict]).
 func (a *Control) MustBeServer(conn net.Conn, what string) error {
 	if s := secured(conn); s == nil || s.Peer().Role == keys.Server {
 		return nil
@@ -57,10 +58,10 @@ func (a *Control) OnlyServers(ln net.Listener, what string) net.Listener {
 	}}
 }
 
-// proofTime bounds each side's part in a proof.
+// proofTime is the timeout of [Control.Prove], and of each write in [ServeProofs].
 const proofTime = 2 * time.Second
 
-// proof is what a server says about itself when it is asked.
+// proof returns the line with which a server confirms its id and address.
 func proof(id, addr string) string { return id + " " + addr + "\n" }
 
 // ServeProofs tells each connection the id and the advertised address of this server, until ln
@@ -78,10 +79,12 @@ func ServeProofs(ln net.Listener, id, addr string) {
 	}
 }
 
-// Prove checks a server's id and address, as gossip gives them. All nodes have the gossip key, so
-// an agent could forge them. The function dial must check that a server answers, and must reach
-// its [ServeProofs]. The proof includes the address, because an agent could otherwise announce a
-// relay to the real server, and cut that server off later.
+// Prove verifies the id and the address that gossip has announced for a server. Gossip alone cannot
+// be trusted: agents have the gossip key too, so they could forge an announcement. The function
+// dial must verify that the other end is a server, and must connect to that server's [ServeProofs].
+//
+// The proof includes the address. Otherwise an agent could announce its own address for a server,
+// relay all traffic to the real server, and cut that server off later.
 func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, proofTime)
 	defer cancel()

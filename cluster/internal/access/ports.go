@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// These limits bound the memory that strangers can make a port use.
+// These limits bound the memory that unauthenticated clients can make a port use.
 const (
 	handshakeTime  = 10 * time.Second
 	handshakeBytes = 32 << 10 // enough for a chain of several RSA certificates
@@ -29,27 +29,29 @@ type Port struct {
 	control    *Control
 	name       string
 	least      keys.Role     // the lowest role that a connection with TLS may have
-	onlyTLS    bool          // plaintext ends the connection
-	handshakes chan struct{} // holds a token for each handshake that is under way
+	onlyTLS    bool          // refuse connections without TLS
+	handshakes chan struct{} // semaphore that limits concurrent handshakes
 }
 
 func (a *Control) port(name string, least keys.Role, onlyTLS bool) *Port {
 	return &Port{control: a, name: name, least: least, onlyTLS: onlyTLS, handshakes: make(chan struct{}, maxHandshakes)}
 }
 
-// PeerPort is for other nodes.
+// PeerPort returns the settings of the port that other nodes connect to.
 func (a *Control) PeerPort() *Port { return a.port("peer port", keys.Agent, a.Strict()) }
 
-// ClientPort is for all roles. It lets plaintext pass, so that the session can refuse it in the
-// client's protocol: see [Control.MayConnect].
+// ClientPort returns the settings of the client port, which accepts every role. The port also
+// accepts plaintext, so that the session can send any refusal in the client's own protocol: see
+// [Control.MayConnect].
 func (a *Control) ClientPort() *Port { return a.port("client port", keys.Client, false) }
 
-// HTTPPort is for everybody.
+// HTTPPort returns the settings of the HTTP port, which requires no role.
 func (a *Control) HTTPPort() *Port { return a.port("HTTP port", keys.None, false) }
 
-// Secure returns a connection that speaks TLS if the other side begins with it. It does not
-// block: the first Read makes the handshake. If the node has no credentials, or if the connection
-// is on a UNIX socket, Secure returns the connection unchanged.
+// Secure returns a connection that speaks TLS if the other side starts a TLS handshake, and
+// plaintext otherwise. Secure does not block: the first Read performs the handshake. If the node
+// has no credentials, or if the connection is on a UNIX socket, Secure returns the connection
+// unchanged.
 func (p *Port) Secure(raw net.Conn) net.Conn {
 	if _, local := raw.(*net.UnixConn); local || p.control.creds == nil {
 		return raw
@@ -158,7 +160,8 @@ func hasEnded(err error) bool {
 	return slices.ContainsFunc(ends, func(e error) bool { return errors.Is(err, e) })
 }
 
-// handshake begins TLS. Its argument has the bytes that were already read from the connection.
+// handshake performs the server side of the TLS handshake. The parameter "first" has the bytes that
+// were already read from the connection.
 func (c *eitherConn) handshake(first []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTime)
 	defer cancel()
@@ -173,7 +176,7 @@ func (c *eitherConn) handshake(first []byte) error {
 	if err != nil {
 		return err
 	}
-	// Lift the limit of handshakeBytes. This also drops any bytes of the argument that TLS has
+	// Lift the limit of handshakeBytes. This also drops any bytes of "first" that TLS has
 	// not read. Such bytes exist only if the other side has sent more without waiting for this
 	// side's reply.
 	below.in = c.Conn
@@ -181,7 +184,8 @@ func (c *eitherConn) handshake(first []byte) error {
 	return nil
 }
 
-// replayConn is a connection that reads from another source.
+// replayConn reads from another source than its socket. This lets TLS see the bytes that were read
+// before the handshake began.
 type replayConn struct {
 	net.Conn
 	in io.Reader

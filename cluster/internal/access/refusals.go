@@ -39,7 +39,7 @@ type refusals struct {
 	since  time.Time      // start of the current logPeriod
 }
 
-// note counts a refusal, and returns how many of its kind this logPeriod has had.
+// note counts a refusal, and returns the number of refusals with this reason in the current logPeriod.
 func (r *refusals) note(reason Reason) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

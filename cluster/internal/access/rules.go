@@ -14,14 +14,15 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Rule says who may use the locks whose names begin with Prefix. For each action, the rule with
-// the longest prefix decides, among the rules whose list for this action is not nil. An action
-// without a rule is open to everybody. The exception is Break: without a rule, it follows the rule
-// for Take, unless the caller is an operator. Administrators may do everything.
+// Rule says who may use the locks whose names begin with Prefix. Take, Break and List name the
+// callers that may perform each action; a nil list says nothing about its action. Among the rules
+// that match a lock and have a list for the action, the rule with the longest prefix decides. If
+// there is no such rule, everybody may take or list the lock. A break then follows the rule for
+// Take, except that operators may break the lock anyway. Administrators may do everything.
 //
-// A caller must match one entry of the list. An entry is "*", or conditions with blanks between
-// them that must all hold: "role:NAME", "user:NAME", and "host:ADDRESS", "host:NETWORK/BITS" or
-// "host:NAME".
+// A caller must match one entry of the list. An entry is either "*" or up to three conditions
+// separated by blanks, which must all be true: "role:NAME", "user:NAME" and "host:HOST". HOST is an
+// address, NETWORK/BITS or a host name. For example: "user:ann host:192.0.2.0/24".
 type Rule struct {
 	Prefix            string
 	Take, Break, List []string
@@ -41,6 +42,7 @@ func (a action) String() string { return [...]string{"take", "break", "list"}[a]
 // rules has the rules of each action, the longest prefix first.
 type rules [list + 1][]allowed
 
+// allowed is a compiled rule for one action: who may perform it on the locks with this prefix.
 type allowed struct {
 	prefix string
 	who    []match
@@ -62,17 +64,19 @@ var roles = []string{
 	keys.None.String(), keys.Client.String(), keys.Agent.String(), keys.Server.String(), keys.Reader, keys.Operator, keys.Admin,
 }
 
-// SetRules replaces the lock rules. After an error, the old rules stay. It looks the host names
-// up now. A name without an address matches no caller until [Control.KeepLookingUp] has found one:
-// a name server that is down must not keep a node from starting.
+// SetRules replaces the lock rules. After an error, the old rules stay. SetRules resolves the host
+// names in the rules. A name that does not resolve is no error, because a DNS outage must not keep
+// a node from starting. Such a name matches no caller until [Control.KeepLookingUp] has found its
+// address.
 func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 	a.setting.Lock()
 	defer a.setting.Unlock()
 	return a.setRules(ctx, given, false)
 }
 
-// setRules looks each name up once. If the lookup fails, the name keeps its earlier addresses.
-// With retry, only the names without an address are looked up.
+// setRules compiles and installs the rules. The caller holds a.setting. Each host name is looked up
+// once, and keeps its earlier addresses if the lookup fails. If retry is true, only the names
+// without an address are looked up.
 func (a *Control) setRules(ctx context.Context, given []Rule, retry bool) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
@@ -221,7 +225,7 @@ func (m match) has(c Caller) bool {
 		(m.hosts == nil || slices.ContainsFunc(m.hosts, func(p netip.Prefix) bool { return p.Contains(c.IP) }))
 }
 
-// decides returns the rule for an action on a lock, or nil.
+// decides returns the rule with the longest prefix that applies to an action on a lock, or nil.
 func (r *rules) decides(act action, lock string) *allowed {
 	for i := range r[act] {
 		if strings.HasPrefix(lock, r[act][i].prefix) {

@@ -226,8 +226,8 @@ func readBreak(r *http.Request) (req api.BreakRequest, code int, err error) {
 // readJSON reads a request's body, which must be one JSON value. If it returns an error, code
 // is the HTTP status for it.
 func readJSON(r *http.Request, req any) (code int, err error) {
-	// This check stops requests from foreign web pages: a browser sends this content type across
-	// sites only if the receiver has allowed it.
+	// This check stops requests from foreign web pages: a browser sends this content type to
+	// another site only if that site has allowed it (CORS).
 	if t, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || t != "application/json" {
 		return http.StatusUnsupportedMediaType, errors.New("the request needs the header Content-Type: application/json")
 	}

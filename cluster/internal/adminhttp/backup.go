@@ -39,7 +39,7 @@ func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	err = backup.Write(steadyWriter{w}, h, table) // after an error, the reader finds no checksum
+	err = backup.Write(steadyWriter{w}, h, table) // after an error, the client notices the missing checksum
 	p.log.Info("backup", "stale", stale, "who", who.String(), "from", who.From, "error", err)
 }
 

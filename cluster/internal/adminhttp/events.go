@@ -14,19 +14,19 @@ import (
 
 const (
 	maxWatches = 64   // event streams at a time
-	watchAhead = 4096 // events that may wait for a slow reader
+	watchAhead = 4096 // events that are buffered for a slow client
 
 	// watchPulse is how often a stream carries an empty line, so that either
 	// end can tell an idle stream from a dead connection.
 	watchPulse = 10 * time.Second
 
-	// watchWrite is the longest time that one write to a reader may take.
+	// watchWrite is the longest time that one write to a client may take.
 	watchWrite = 10 * time.Second
 )
 
-// events answers GET /v1/events[?lock=NAME]. It writes one JSON object per line for each event
-// from now on, when this server's replica applies it. Every watchPulse it also writes an empty
-// line. The last line of a stream that the server ends is {"error": ...}.
+// events answers GET /v1/events[?lock=NAME]. It streams all future events as this server's replica
+// applies them, one JSON object per line. Every watchPulse it also writes an empty line. The last
+// line of a stream that the server ends is {"error": ...}.
 func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.reader(w, r)
 	if !ok {
@@ -54,7 +54,7 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := http.NewResponseController(w)
 	enc := json.NewEncoder(w)
-	// Send the headers at once: they tell the reader that it gets every event from here on.
+	// Send the headers at once: they tell the client that it gets every event from here on.
 	if extendDeadline(out) != nil || out.Flush() != nil {
 		return
 	}
@@ -91,8 +91,9 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 			if wanted && enc.Encode(view.Event(e)) != nil {
 				return
 			}
-			// Flush once for all queued events. But a filtered stream flushes each event that
-			// it writes, because a busy cluster may keep the queue filled with unwanted events.
+			// While more events are queued, skip the flush, so that one flush covers them all. But
+			// a filtered stream flushes after each event that it writes. On a busy cluster,
+			// unwanted events could keep the queue from ever becoming empty.
 			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
 				continue
 			}

@@ -13,9 +13,9 @@ import (
 
 // The owner of a web page can make the page's name resolve to this node's address (DNS
 // rebinding). The page's scripts can then send any request and read the response. But the
-// browser puts the page's name into the Host header. So a browser gets lock data only if the
-// Host header holds a name that no outsider can own. Such names are IP addresses, names of
-// this node, and names without a public domain.
+// browser puts the page's name into the Host header. So a browser gets lock data only if the Host
+// header contains a name that no outsider can own. Such names are IP addresses, names of this node,
+// and names without a public domain.
 
 // privateDomains are never registered to anybody: RFC 6761, RFC 6762 with its appendix G,
 // RFC 8375, and .internal by a resolution of ICANN's board.
@@ -35,7 +35,7 @@ func newHostNames(names []string) hostNames {
 	return h
 }
 
-// has reports whether a Host header holds a name that no outsider can own.
+// has reports whether a Host header contains a name that no outsider can own.
 func (h hostNames) has(host string) bool {
 	host = bareHost(host)
 	if _, err := netip.ParseAddr(host); err == nil || h[host] || !strings.Contains(host, ".") {

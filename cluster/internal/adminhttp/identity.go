@@ -18,7 +18,7 @@ import (
 func (p *webPort) noteSocket(ln net.Listener) context.Context {
 	if a, ok := ln.Addr().(*net.UnixAddr); ok {
 		path := a.Name
-		if abs, err := filepath.Abs(path); err == nil && !strings.HasPrefix(path, "@") { // @ means that it has no file
+		if abs, err := filepath.Abs(path); err == nil && !strings.HasPrefix(path, "@") { // @ marks an abstract socket
 			path = abs
 		}
 		p.socket.Store(&path)
@@ -53,7 +53,7 @@ func connected(r *http.Request) access.Caller {
 // describe names a request for the log.
 func describe(r *http.Request) string { return transport.Excerpt(r.Method + " " + r.URL.Path) }
 
-// identify returns who has sent a request. A token in the request counts instead of the
+// identify returns who has sent a request. A token in the request takes precedence over the
 // connection's certificate.
 func (p *webPort) identify(r *http.Request) (access.Caller, error) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")

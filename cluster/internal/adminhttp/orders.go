@@ -37,9 +37,10 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 }
 
 // openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of
-// the order. The stream of an attached order ends when the order is closed. Any other stream
-// ends when the order is frozen or closed. If the connection ends before the stream does, the
-// node ends the order, so that the order cannot be frozen without the requester knowing it.
+// the order. An attached order lasts only while its client is connected, so its stream ends when
+// the order is closed. Any other stream ends when the order is frozen or closed. If the connection
+// is lost before the stream ends, the node ends the order. Otherwise the order could freeze
+// something without the client knowing.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.admin(w, r)
 	if !ok {
@@ -148,9 +149,9 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, api.OrderList{Orders: list})
 }
 
-// logFailure logs a request that the cluster has refused, or that got no answer. Without an
-// answer, the outcome is unknown. A refused order is logged as "order refused". A node that
-// refuses its own part of an order logs the same words.
+// logFailure logs a request that the cluster has refused or has not answered. Without an answer,
+// the outcome is unknown. For a refused order the message is "order refused", the same message that
+// a node logs when it refuses its own part of an order.
 func (p *webPort) logFailure(what string, err error, asked []any) {
 	text := what + ": no answer from the cluster"
 	if no := Refusal(""); errors.As(err, &no) {

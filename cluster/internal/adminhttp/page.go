@@ -6,9 +6,9 @@ import (
 	"net/http"
 )
 
-// attachConsole ties the console's recorder of events to the server: closing the server ends the
-// recorder. The recorder starts only when the server begins to serve its first listener, because
-// the caller of [New] may change the server's fields until then.
+// attachConsole makes the server start and stop the console's recorder, the goroutine that follows
+// the table's events. The recorder starts only when the server begins to serve its first listener,
+// because the caller of [New] may change the server's fields until then.
 func (p *webPort) attachConsole(s *http.Server) *http.Server {
 	base := s.BaseContext
 	s.BaseContext = func(ln net.Listener) context.Context {

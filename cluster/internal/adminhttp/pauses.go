@@ -66,7 +66,8 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, got)
 }
 
-// readPause makes the command for a request. In the scope "host", a node's name means its host.
+// readPause converts a request to a command. In the scope "host", the request may name a node
+// instead of a host; the command then names that node's host.
 func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
 	scope := slices.Index([]string{fsm.ScopePrefix: api.ScopePrefix, fsm.ScopeLock: api.ScopeLock, fsm.ScopeHost: api.ScopeHost}, req.Scope)
 	if scope < 0 {
@@ -83,7 +84,7 @@ func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Paus
 	return c, fsm.Validate(c)
 }
 
-// changePause begins a pause, or ends it, and describes it.
+// changePause begins the pause c, or ends it if end is true. It returns a description of the pause.
 func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.Pause, error) {
 	t, err := p.node.Table(ctx, false)
 	for until := time.Now().Add(formatWait); err == nil && t.Format < fsm.FormatPauses && time.Now().Before(until); {

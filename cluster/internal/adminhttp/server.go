@@ -75,18 +75,18 @@ type webPort struct {
 	hosts   hostNames
 	origin  *http.CrossOriginProtection
 	socket  atomic.Pointer[string] // path of the admin socket; nil without one
-	watches chan struct{}          // holds one token for each open event stream
+	watches chan struct{}          // semaphore that limits open event streams
 
-	orderStreams chan struct{} // holds one token for each request that waits for an order
+	orderStreams chan struct{} // semaphore that limits the requests that wait for an order
 }
 
 // New makes the server of the HTTP port: the console, /healthz, /readyz, /metrics and the
-// JSON API under /v1/. Closing it ends event streams too. The caller must serve the UNIX
-// socket of [Listen] with this server too. There the kernel says which user connects, so
-// administrators need no key. Lock data is served only if the Host header is an IP
-// address, a name without a public domain, this host's name, or one of the names that were
-// passed to New. A program that uses another name must send [transport.ProgramHeader].
-// If control is nil, the node has no keys and no lock rules.
+// JSON API under /v1/. Closing the server also ends its event streams. The caller must serve the
+// UNIX socket of [Listen] with the same server. On that socket the kernel identifies the user, so
+// administrators need no key. Lock data is served only if the Host header is an IP address, a name
+// without a public domain, this host's name, or one of the names that were passed to New. A program
+// that uses another name must send [transport.ProgramHeader]. If control is nil, the node has no
+// keys and no lock rules.
 func New(node Node, control *access.Control, log hclog.Logger, names ...string) *http.Server {
 	if control == nil {
 		control = access.Open(access.Cluster{Submit: node.Submit}, log)

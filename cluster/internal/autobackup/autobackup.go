@@ -1,8 +1,9 @@
 // Package autobackup saves the lock table at regular times, and removes old backups.
 //
-// A file's name has the node's name and the end of the cluster's id. So several nodes can share a
-// directory. And a cluster that starts again without its data, and thus with a new id, never
-// removes the backups that it could be restored from.
+// A file's name contains the node's name and the last characters of the cluster's id, and a node
+// removes only the files that match both. So several nodes can share a directory. The id also
+// protects the backups after a loss of data: the cluster then starts with a new id, and leaves the
+// files of the old cluster alone.
 package autobackup
 
 import (
@@ -81,7 +82,8 @@ func (s *Schedule) Run(ctx context.Context) {
 }
 
 // saveIfDue makes a backup if the newest one is at least Every old, and returns the time of the
-// newest. Without this check, a node that restarts again and again would replace all old backups.
+// newest. Without this check, each start would make a backup, and a node in a restart loop would
+// push out all older ones.
 func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
 	h, table, err := s.Capture(ctx)
 	if err != nil {

@@ -45,7 +45,7 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 }
 
 // checkHold returns an error if the client may not release, renew or anchor the hold that it
-// names. A hold that this connection has got stays usable, even if the rules have changed.
+// names. A hold that this connection already has stays usable, even if the rules have changed.
 func (s *session) checkHold(q transport.Request) error {
 	if s.held[fsm.Fence(q.Fence)] != nil {
 		return nil
@@ -62,8 +62,8 @@ func (s *session) checkHold(q transport.Request) error {
 	}
 	if q.Verb == transport.VerbUnlock {
 		if q.Exit.Known {
-			// The table still wants the exit status of a hold that ended with its process. The
-			// request is safe to submit, because no later hold can get this fence.
+			// If the hold ended with its process, the table still needs the exit status in this
+			// request. The request is safe to submit, because no later hold can get this fence.
 			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
 				return nil
 			}
@@ -79,7 +79,8 @@ func (s *session) visibleTable(q transport.Request) (fsm.Table, error) {
 	return s.cfg.Access.Visible(s.caller(q), t), err
 }
 
-// cycle returns the description of a deadlock, unless it names locks that the client may not see.
+// cycle returns the description of a deadlock. If the deadlock involves locks that the client may
+// not see, cycle returns a text that names no locks.
 func (s *session) cycle(q transport.Request, res fsm.Result) string {
 	if s.cfg.Access.HidesLocks() && !s.cfg.Access.MayLearn(s.caller(q), res.Locks) {
 		return "the request closes a cycle with locks that the lock rules hide"

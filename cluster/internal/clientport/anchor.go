@@ -9,8 +9,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// anchor serves ANCHOR. After the answer, the open connection itself keeps the hold, and
-// carries no more requests. When the anchor ends, the session ends too.
+// anchor serves ANCHOR. After the answer, the connection carries no more requests. As long as it
+// stays open, the hold outlasts its process. When the anchor ends, the session ends too.
 func (s *session) anchor(q transport.Request) bool {
 	if _, carried := s.conn.(*streams.Stream); carried || len(s.held) > 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "ANCHOR needs a connection of its own"))
@@ -30,8 +30,8 @@ func (s *session) anchor(q transport.Request) bool {
 }
 
 // awaitAnchorEnd waits until the client sends something or hangs up, the hold ends, or the
-// server stops. It reports whether the anchor must be lifted. If the server stops, it returns
-// false: the processes continue to run, so their hold must stay.
+// server stops. It reports whether the anchor must be lifted, that is, removed from its hold. If
+// the server stops, it returns false: the processes continue to run, so their hold must stay.
 func (s *session) awaitAnchorEnd() (mustLift bool) {
 	for {
 		if !s.in.Empty() {

@@ -7,13 +7,13 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// If its host's name does not resolve, an IPC::Locker client sends no host name. Its user is
-// then "_PID_NAME" instead of "HOST_PID_NAME".
+// An IPC::Locker client sends no host name if the name of its host does not resolve. The user
+// string in its requests is then "_PID_NAME" instead of "HOST_PID_NAME".
 var userWithoutHost = regexp.MustCompile(`^_[0-9]+_`)
 
 // addHost adds the host to the request of a client that does not know its host's name. Without
-// the host, clients on two hosts could count as one owner, and a process would be looked for
-// on the wrong host.
+// the host, clients on two hosts could count as one owner, and the cluster would look for the
+// client's process on the wrong host.
 func (s *session) addHost(q *transport.Request) {
 	if q.Host == "" && q.Autounlock {
 		q.Host = s.clientHost()

@@ -28,8 +28,8 @@ func Listen(ctx context.Context, network, address string) (net.Listener, error) 
 		}
 		return ln, nil
 	}
-	// If two servers start at once, only one of them may find the old file stale. Otherwise
-	// the second would remove the first one's new socket.
+	// If two servers start at once, both could find the old file stale, and the second would remove
+	// the first one's new socket. The lock on the directory prevents that.
 	unlock, err := lockDir(ctx, filepath.Dir(address))
 	if err != nil {
 		return nil, fmt.Errorf("open the client socket: %w", err)

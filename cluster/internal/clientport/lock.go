@@ -15,15 +15,16 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// slowLock is how long a LOCK may be pending before the session checks that its client is still
-// there. For this check, a client that has closed only its sending side counts as gone, although it
-// still reads. The check would withdraw such a client's request. So slowLock must be longer than a
-// commit takes on a busy disk: then the client gets its answer first.
+// slowLock is how long a LOCK may be pending before the session checks whether its client has hung
+// up. It must be longer than a commit takes on a busy disk. The reason is that some clients close
+// their sending side and then wait for the answer. The check cannot tell that from a hangup, and
+// would withdraw their requests.
 const slowLock = time.Second
 
-// cancelWait is how long the session waits for the cluster to undo a request, before it answers
-// a client that gives up. So the request is normally gone from the table when the client gets
-// the answer. Clients wait one second for the answer, so cancelWait must be shorter.
+// cancelWait is how long the session waits for the cluster to undo a request that the client has
+// given up. The session answers only afterwards, so the request is normally gone from the table
+// when the client gets the answer. Clients wait one second for that answer, so cancelWait must be
+// shorter.
 const cancelWait = 750 * time.Millisecond
 
 // These errors say why a LOCK ends without a grant.
@@ -129,7 +130,7 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		}
 		if !errors.Is(cause, errHungUp) {
 			// Acquire has begun to withdraw the request. Wait until that is done, because the
-			// client relies on the withdrawal as soon as the client has the answer.
+			// answer tells the client that its request is gone.
 			s.withdraw(claim)
 		}
 		return res, cause
@@ -200,7 +201,7 @@ func (s *session) endWatch(over <-chan struct{}) {
 // up, its request is withdrawn. But once a proto 2 client is told that this server stops, its
 // request stays: the client repeats it at another server, and keeps its place in the queue.
 func (s *session) await(h *sessionHold) bool {
-	left := false
+	left := false // the client was told to move to another server
 	for {
 		notices := s.takeNotices()
 		for i, n := range notices {
@@ -249,7 +250,7 @@ func waitTimeout(h *sessionHold) *transport.Fault {
 	return transport.Faultf(transport.WordTimeout, "not granted within %v", h.request.Wait)
 }
 
-// requeue puts back the notices that came after the notice that ended a wait.
+// requeue puts unhandled notices back at the front of s.notices.
 func (s *session) requeue(rest []notice) {
 	if len(rest) == 0 {
 		return
@@ -259,8 +260,8 @@ func (s *session) requeue(rest []notice) {
 	s.notices = append(slices.Clone(rest), s.notices...)
 }
 
-// endedFault looks for the end of a hold that has just been granted. It returns the error for
-// the client if the hold of h has already ended, and nil otherwise.
+// endedFault checks whether the notices show that h, which has just been granted, is already over.
+// If so, it returns the error for the client. Otherwise it returns nil.
 func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 	for _, n := range notices {
 		if n.hold != h {
@@ -278,7 +279,7 @@ func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 	return nil
 }
 
-// answerWait answers a LOCK whose wait has ended with the notice n. The second argument has the
+// answerWait answers a LOCK whose wait has ended with the notice n. The parameter "later" has the
 // notices that came after n.
 func (s *session) answerWait(n notice, later []notice) bool {
 	h := n.hold
@@ -317,9 +318,9 @@ func (s *session) answerWait(n notice, later []notice) bool {
 // stoppedEvery is the time between two checks whether a stopped waiter runs again.
 const stoppedEvery = 100 * time.Millisecond
 
-// waitWhileStopped waits until a stopped process runs again, and then asks for its lock again.
-// A stopped process (for example after Ctrl-Z) cannot use a grant, and would block all other
-// waiters.
+// waitWhileStopped waits until a stopped process runs again, and then repeats the LOCK. The caller
+// has given the grant back, because a stopped process (for example after Ctrl-Z) cannot use it, and
+// would block all other waiters.
 func (s *session) waitWhileStopped(h *sessionHold, p fsm.Process) bool {
 	q, end := h.request, s.waitEnd
 	for s.node.Stopped(p) {

@@ -19,14 +19,14 @@ import (
 
 // Config is what the server of client connections needs to know.
 type Config struct {
-	// MaxClients is the largest number of connections and streams together. Further clients
-	// get an error, and the server closes their connections. The limit on open files may allow
-	// fewer connections. Streams need no file, so only MaxClients limits them.
+	// MaxClients is the largest number of connections and streams together (see package streams).
+	// Further clients get an error, and the server closes their connections. The limit on open
+	// files may allow fewer connections. Streams need no file, so only MaxClients limits them.
 	MaxClients int
 
-	// Idle is how long a connection may go without a complete request before the server ends
-	// it. It does not apply to a client that waits for a lock, wants to know when a hold ends,
-	// or has an anchor.
+	// Idle is how long a connection may go without a complete request before the server ends it. It
+	// does not apply to a client that waits for a lock, has a hold over protocol 2, or has an
+	// anchor.
 	Idle time.Duration
 
 	// WriteTimeout is how long a client may take to accept a reply before the server ends the
@@ -35,10 +35,10 @@ type Config struct {
 
 	// Reachable reports whether this node can answer requests. It returns false once the node
 	// has had no connection to a leader for a while. In that case, the server closes its TCP
-	// and UNIX listeners, so new connections are refused. An IPC::Locker client tries the next
-	// host only if its connect fails. When Reachable returns true again, the listeners open
-	// again at the same addresses. Existing connections stay open. If Reachable is nil, the
-	// listeners always stay open. The function must not block.
+	// and UNIX listeners, so new connections are refused. This is for IPC::Locker clients, which
+	// try the next host only if they cannot connect. When Reachable returns true again, the
+	// listeners open again at the same addresses. Existing connections stay open. If Reachable is
+	// nil, the listeners always stay open. The function must not block.
 	Reachable func() bool
 
 	// HTTP is the address of the node's HTTP port. A client that speaks HTTP to the client
@@ -91,7 +91,7 @@ type Server struct {
 	cancel   context.CancelFunc
 	closing  chan struct{}
 	wg       sync.WaitGroup
-	refusals chan struct{} // one token for each refusal under way
+	refusals chan struct{} // semaphore that limits concurrent refusals
 
 	mu       sync.Mutex
 	ports    []*clientPort
@@ -299,7 +299,7 @@ func (s *Server) openPorts(open bool) {
 	}
 }
 
-// ClosedPort returns the address of a port that is closed until it can be reopened, or nil.
+// ClosedPort returns the address of a port that followLeader has closed and not reopened yet, or nil.
 // Ports that Move has closed do not count.
 func (s *Server) ClosedPort() net.Addr {
 	s.mu.Lock()
@@ -321,9 +321,10 @@ func canReopen(ln net.Listener) bool {
 	return false
 }
 
-// Move stops accepting connections and ends the existing ones. It tells clients which servers
-// to use instead, as host:port, and finishes the requests under way. Move waits for the
-// sessions to end, but at most moveTime, and not longer than ctx. Close ends the rest.
+// Move stops accepting connections, and moves the clients to other servers. Each session finishes
+// its current request, and tells its client that this node stops. Protocol 2 clients also get the
+// addresses of the other servers, as host:port. Move waits for the sessions to end, but at most
+// moveTime, and not longer than ctx. Close ends the rest.
 func (s *Server) Move(ctx context.Context, elsewhere []string) {
 	s.mu.Lock()
 	if !s.stopped {

@@ -236,7 +236,7 @@ func TestHungUp(t *testing.T) {
 }
 
 // TestClientMayActWhileItsLockIsPending sends a LOCK whose answer is delayed. Before the
-// answer, the client hangs up, cancels, reaches its longest wait, or sends more requests.
+// answer, the client hangs up, cancels, reaches its wait limit, or sends more requests.
 func TestClientMayActWhileItsLockIsPending(t *testing.T) {
 	lock := "proto 2\nuser U\nlocks a\nblock 1\nLOCK\n"
 	start := func(t *testing.T, request string, late bool) (*nodetest.Node, *Server, net.Conn) {
@@ -386,7 +386,7 @@ func TestStoppingNodeSendsClientsElsewhere(t *testing.T) {
 		t.Errorf("a new connection: got %v, want %v", err, syscall.ECONNREFUSED)
 	}
 
-	// A client that leaves keeps its place in the queue. A client that does not leave can
+	// A client that disconnects now keeps its place in the queue. A client that stays can
 	// still get its lock from this node.
 	waiting.Close()
 	must(t, waitUntil("the connection ends", func() bool { return s.clients() == 1 }))

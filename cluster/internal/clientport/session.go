@@ -18,10 +18,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Node is the part of a node that a session uses. A method without a comment here is described
-// at the same method of cluster.Node. Each session calls the node from its own goroutine. The
-// node may call notify from any goroutine, but for each claim it makes only one of these calls
-// at a time.
+// Node is the part of a node that a session uses. For the methods without a comment, see
+// cluster.Node. Each session calls the node from its own goroutine. The node may call notify from
+// any goroutine, but for each claim it makes only one of these calls at a time.
 type Node interface {
 	Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (Claim, fsm.Result, error)
 	Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (Claim, fsm.Result, error)
@@ -88,7 +87,7 @@ type session struct {
 // sessionHold is one LOCK or RENEW of a session, and later the hold that this request got.
 type sessionHold struct {
 	request transport.Request
-	arrived time.Time // of a LOCK
+	arrived time.Time // when the LOCK arrived; zero for a RENEW
 	claim   Claim
 	fence   fsm.Fence
 	locks   []string
@@ -103,6 +102,7 @@ const (
 	watchEnding                   // the LOCK is answered, and the watch goroutine must end
 )
 
+// notice is an event that the node has delivered for one of the session's requests or holds.
 type notice struct {
 	hold  *sessionHold
 	event fsm.Event
@@ -187,8 +187,8 @@ func (s *session) end() {
 	}
 }
 
-// handleWake handles the reason why a read has ended early while no LOCK waits: a notice, the
-// server's stop, or the idle timeout. It reports whether the session goes on.
+// handleWake handles an interrupted read while no LOCK waits. The cause is a notice, the server's
+// shutdown, or the idle timeout. It reports whether the session goes on.
 func (s *session) handleWake() bool {
 	for _, n := range s.takeNotices() {
 		s.tellLost(n)
@@ -286,8 +286,7 @@ func (s *session) mustStop() bool {
 }
 
 // readEnd returns the deadline for reads; zero means no deadline. The idle timeout does not
-// apply to a client that waits for a lock, wants to know when a hold ends, or has an anchor
-// here.
+// apply to a client that waits for a lock, has a hold in s.held, or has an anchor here.
 func (s *session) readEnd() time.Time {
 	if s.waiting {
 		return s.waitEnd
@@ -333,7 +332,8 @@ func (i sessionInput) Read(p []byte) (int, error) {
 }
 
 // Sizes of the reply buffer, in bytes. At maxReply, the replies are written even if more
-// requests are waiting. A silent connection keeps a buffer of at most keepReply.
+// requests are waiting. After a write, a buffer larger than keepReply is freed, so that idle
+// connections use little memory.
 const (
 	maxReply  = 8 << 10
 	keepReply = 1 << 10

@@ -73,7 +73,7 @@ func (s *session) why(q transport.Request) bool {
 	return s.flush() == nil
 }
 
-// encode returns an answer as JSON. For these types, this cannot fail.
+// encode returns an answer as JSON. The API types that it gets can always be encoded.
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -85,7 +85,8 @@ func (s *session) flushIfFull() bool {
 	return len(s.out) < maxReply || s.flush() == nil
 }
 
-// answer writes a status block.
+// answer writes a status block: the lines "owner", "locked" and so on that answer most verbs. It
+// reports whether the session goes on.
 func (s *session) answer(b transport.Status) bool {
 	s.out = b.Append(s.out, s.proto)
 	return s.flush() == nil
@@ -193,10 +194,10 @@ func (s *session) breakLock(q transport.Request) bool {
 	return s.answerAfter(q, res)
 }
 
-// answerAfter answers a command that has ended holds. The command's result names the owner of
-// the first lock that is busy now. This can be the client's own user, if the command has
-// granted the lock to another request of that user. If the command names locks, the status
-// block must then say that the user holds the lock.
+// answerAfter answers a command that has ended holds. res.Owner is the owner of the first lock that
+// is still busy. This can be the client's own user, if a freed lock went to another waiter of that
+// user. In that case the answer must say that the user holds the lock, so answerAfter answers like
+// STATUS. STATUS needs lock names, so a command that gives only a fence gets the plain answer.
 func (s *session) answerAfter(q transport.Request, res fsm.Result) bool {
 	if res.Owner == q.User && len(q.Locks) > 0 {
 		return s.status(q)
@@ -271,8 +272,8 @@ func (s *session) renew(q transport.Request) bool {
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence})
 }
 
-// cancelLast releases the hold of the last LOCK, because its grant and the client's CANCEL
-// crossed on the way.
+// cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it before it
+// saw the answer to its last LOCK. If that LOCK was granted, cancelLast releases the hold.
 func (s *session) cancelLast() bool {
 	h := s.last
 	if h == nil {

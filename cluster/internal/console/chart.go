@@ -11,7 +11,7 @@ import (
 
 const (
 	chartMinutes = 60
-	chartHeight  = 100 // in the units of the SVG, in which a minute is 10 wide
+	chartHeight  = 100 // in SVG units; a minute is 10 units wide
 )
 
 // minute has the totals of one minute.
@@ -21,14 +21,14 @@ type minute struct {
 }
 
 // totals has the numbers for the charts. They come from the table's counters and not from
-// events, so they stay right when the recorder misses events.
+// events, so they stay right when the recorder (recorder.go) misses events.
 type totals struct {
 	mu      sync.Mutex
 	minutes [chartMinutes]minute
 	last    *api.TableCounts // nil if the next sample has nothing to compare with
 }
 
-// Sample adds a status to the charts. The recorder calls it every few seconds.
+// Sample adds the counters of a node's status to the charts. The recorder calls it every few seconds.
 func (c *Console) Sample(at time.Time, s api.Status) {
 	t := &c.totals
 	t.mu.Lock()

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// commandWait is short, so that a silent host delays a page only a little.
+	// commandWait is how long a page waits for command lines. It is short, so that an unresponsive
+	// host delays a page only a little.
 	commandWait = 400 * time.Millisecond
 
 	commandsKept = 10 * time.Second
@@ -21,7 +22,7 @@ const (
 )
 
 // commands caches command lines. A page may be fetched several times a second, and each command
-// line is a question to another host.
+// line may cost a request to another node.
 type commands struct {
 	mu    sync.Mutex
 	lines map[fsm.Process]string

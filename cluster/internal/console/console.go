@@ -7,7 +7,7 @@
 // # Invariants
 //
 //   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.
-//   - A page is built only from the holds, waiters, pauses and events that the reader may list.
+//   - A page is built only from the holds, waiters, pauses and events that its viewer may list.
 //     The charts and the stream reveal only totals, which the status shows to everybody.
 //   - Only an administrator sees the arguments of a command.
 //   - Users' text reaches a page only through html/template.
@@ -68,8 +68,8 @@ type Stopper interface {
 	Done() <-chan struct{}
 }
 
-// Identify returns who has sent a request. If it returns an error, it still returns the caller,
-// but without the rights that the token would give.
+// Identify returns who has sent a request. An error means that the request's token was refused or
+// could not be checked. The returned caller is still usable then, but lacks the token's rights.
 type Identify func(*http.Request) (access.Caller, error)
 
 // Console serves the pages of one node. Any goroutine may call its methods.
@@ -122,14 +122,15 @@ type page struct {
 	Notes     []string // what the page lacks, and why
 	HasTable  bool
 	Recording bool
-	Hides     bool // lock rules may hide locks from this reader
+	Hides     bool // lock rules may hide locks from this viewer
 	Body      any
 
 	state *state
 	table fsm.Table // only what Who may list
 }
 
-// serve returns the handler of a page. The parameter param names the page's query parameter.
+// serve returns the handler of a page. kind names its template, and param its query parameter, if
+// it has one.
 func (c *Console) serve(kind, param string, body func(context.Context, *page) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		query, err := readQuery(r.URL.RawQuery, param)
@@ -168,9 +169,9 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 	}
 }
 
-// signIn sets p.Who, and returns the HTTP status. If the token fails, the reader still gets the
-// public page. Checking a token needs a leader, and people need the console most when the cluster
-// has no leader.
+// signIn sets p.Who, and returns the HTTP status. If the token is refused or cannot be checked, the
+// viewer still gets the public page. Checking a token needs a leader, and people need the console
+// most when the cluster has no leader.
 func (c *Console) signIn(r *http.Request, p *page) (code int) {
 	ctx, cancel := context.WithTimeout(r.Context(), clusterWait)
 	defer cancel()

@@ -113,7 +113,9 @@ func connect(from, to *box) {
 	}
 }
 
-// layOut draws trees. The root of a tree is on the left, and waits for nothing or is in a cycle.
+// layOut arranges the boxes as trees, and adds the arrows. The root of each tree is on the left. It
+// is a box without outgoing arrows, or an owner in a cycle. The children of a box are the boxes
+// whose arrows point to it.
 func (g *graph) layOut() {
 	var place func(b *box, x int)
 	place = func(b *box, x int) {

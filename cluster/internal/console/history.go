@@ -56,8 +56,9 @@ func (g *ring) add(r record) {
 }
 
 // history has the latest events of recently used locks. Each lock has its own ring, so a busy
-// lock cannot push out the events of a quiet one. A lock with a new event moves to the young
-// generation. A full young generation becomes the old one, and the former old one is dropped.
+// lock cannot push out the events of a quiet one. To bound the memory, the rings are kept in two
+// generations. A new event moves the ring of its lock to the young generation. When the young
+// generation is full, it replaces the old one, whose rings are dropped.
 type history struct {
 	mu         sync.Mutex
 	young, old map[string]*ring
@@ -66,8 +67,8 @@ type history struct {
 	gap        time.Time  // when events were last missed
 }
 
-// addBatch records an event, and those that are in the channel now. It reports whether one of
-// them changes what a page shows.
+// addBatch records one event, and all events that are already queued in the channel. It reports
+// whether one of them changes what a page shows.
 func (h *history) addBatch(first fsm.Event, more <-chan fsm.Event) (changed bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -94,7 +94,7 @@ func queuesOf(t fsm.Table) (list []*queue) {
 }
 
 // blocked says what keeps a lock from being granted, apart from its holders. It knows only the
-// pauses that the reader may list.
+// pauses that the viewer may list.
 func (p *page) blocked(name string) string {
 	switch {
 	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != fsm.ScopeHost }):
@@ -136,7 +136,7 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	return b
 }
 
-// past returns the events of a lock that the reader may see.
+// past returns the events of a lock that the viewer may see.
 func (c *Console) past(p *page, name string) (list []past, gap time.Time) {
 	records, latest, gap := c.history.of(name)
 	for _, r := range records {
@@ -178,7 +178,8 @@ type searchPage struct {
 	Nodes            some[nodeRow]
 }
 
-// search does not look at commands. Otherwise a reader could guess their arguments.
+// search builds the body of the search page. It does not search command lines, because a viewer
+// could then find out their hidden arguments by trial and error.
 func (c *Console) search(_ context.Context, p *page) any {
 	text := strings.ToLower(p.Query)
 	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number

@@ -156,8 +156,8 @@ type nodeRow struct {
 	Unreachable                     bool
 }
 
-// nodesOf lists the nodes: those with a problem first, then servers, then agents. A dead server
-// is missing from the members, so nodesOf adds the servers of the status.
+// nodesOf lists the nodes: those with a problem first, then servers, then agents. st.members lacks
+// dead servers, so nodesOf merges it with st.status.Servers.
 func nodesOf(st *state) []nodeRow {
 	members := make(map[string]api.Member, len(st.members))
 	for _, m := range st.members {
@@ -181,7 +181,7 @@ func nodesOf(st *state) []nodeRow {
 		delete(members, s.ID)
 		m.ID, m.Name, m.Peer, m.Voter, m.Leader = s.ID, cmp.Or(m.Name, s.Name), s.Addr, s.Voter || m.Voter, s.Leader
 		// An agent need not be connected to every server. So on an agent, a missing connection
-		// counts only if the server is also missing from the members.
+		// makes a server unreachable only if st.members lacks that server too.
 		m.Unreachable = m.Unreachable || !s.Reachable && (!alive || st.status.Role != "agent")
 		add(m)
 	}

@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// After each batch of events, the recorder sleeps for batchRest. A sleeping recorder does
-	// not wait on the channel, so the node only copies an event and wakes no goroutine.
+	// After each batch of events, the recorder sleeps for batchRest. This makes events cheap for
+	// the node: while the recorder is not blocked on the channel, a send only copies the event, and
+	// wakes no goroutine.
 	batchRest = 20 * time.Millisecond
 
-	// eventsAhead is enough for 160 ms at 50,000 events a second.
+	// eventsAhead is the size of the recorder's event buffer. It is enough for 160 ms at 50,000
+	// events a second.
 	eventsAhead = 8192
 
 	resubscribeAfter = 100 * time.Millisecond
@@ -27,9 +29,10 @@ const (
 	streamWrite = 10 * time.Second       // the longest time for one write
 )
 
-// Attach starts the recorder, and makes the server its owner: closing the server ends the
-// recorder, and waits for it. The recorder also ends when the node stops. Call Attach when the
-// server's fields are final, for example in its BaseContext. Further calls do nothing.
+// Attach starts the recorder: the goroutine that follows the table's events, for the history, the
+// charts and live updates. Closing the server s ends the recorder, and waits for it. The recorder
+// also ends when the node stops. Call Attach when the server's fields are final, for example in its
+// BaseContext. Further calls do nothing.
 func (c *Console) Attach(s *http.Server) {
 	node, ok := c.node.(Stopper)
 	if !ok {
@@ -42,8 +45,9 @@ func (c *Console) Attach(s *http.Server) {
 	})
 }
 
-// task is a listener whose Accept runs a function. This lets Server.Close end the function:
-// Close calls no hooks, but it closes its listeners and waits for their Accept to return.
+// task is a listener whose Accept runs a function. It ties a goroutine to the lifetime of an
+// http.Server. Server.Close calls no hooks, but it closes its listeners and waits for their Accept
+// to return.
 type task struct{ run, stop func() }
 
 func (t task) Accept() (net.Conn, error) { t.run(); return nil, http.ErrServerClosed }
@@ -131,7 +135,8 @@ func (c *changes) upcoming() <-chan struct{} {
 
 func (c *changes) running() bool { return c.upcoming() != nil }
 
-// count changes the number of streams, unless that would exceed the limit.
+// count changes the number of streams. If the number would exceed maxStreams, it changes nothing
+// and returns false.
 func (c *changes) count(by int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

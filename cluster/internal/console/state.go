@@ -13,9 +13,9 @@ const (
 	// maxTable is the largest number of holds and waiters for which the console reads the table.
 	maxTable = 100_000
 
-	// The pause after a read of the state is three times as long as the read took, but within
-	// these limits. Without this pause, many open pages could keep the node busy with copies
-	// of the table.
+	// After each read of the node's state, the console rests three times as long as the read took,
+	// but within these limits. Otherwise many open pages could keep the node busy copying the
+	// table.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
 
 	// agentRetry is how long an agent waits before it asks again for a table that was too large
@@ -36,10 +36,10 @@ type state struct {
 // states reads the node's state for all pages, one read at a time.
 type states struct {
 	node Node
-	turn chan struct{} // holds a token during a read; guards the fields below
+	turn chan struct{} // a mutex whose wait can be cancelled; guards the fields below
 
 	last       *state
-	began      time.Time // of the last read
+	began      time.Time // start of the last successful read
 	next       time.Time // the earliest start of the next read
 	agentNote  string    // why an agent has no table
 	agentUntil time.Time

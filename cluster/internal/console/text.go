@@ -58,16 +58,16 @@ func shorten(s string, n int) string {
 	return s[:end] + "…"
 }
 
-// action is a button that sends a request to the HTTP API. The node writes the body, because
-// JavaScript's numbers cannot hold every fence.
+// action is a button that sends a request to the HTTP API. The node encodes the request's body,
+// because a JavaScript number cannot represent every fence exactly.
 type action struct{ Label, Question, Path, Body string }
 
-// action returns nil unless the reader is an administrator.
+// action returns a button for an administrator, and nil for any other viewer.
 func (p *page) action(label, question, path string, request any) *action {
 	if !p.Who.IsAdmin() {
 		return nil
 	}
-	body, _ := json.Marshal(request) // the API's requests have only strings and numbers
+	body, _ := json.Marshal(request) // the API's request types can always be encoded
 	return &action{Label: label, Question: question, Path: path, Body: string(body)}
 }
 

@@ -4,16 +4,17 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// rememberedEnds is the number of ended holds whose cause a server remembers. Even at some
-// thousands of releases a second, a cause is remembered for as long as a client tries to learn
-// what became of its hold. Each cause takes eight bytes.
+// rememberedEnds is the number of ended holds whose cause a server remembers. A client that has
+// lost the answer to a release retries, and needs the cause then. The number is large enough for
+// such retries even at a few thousand releases a second. Each cause takes eight bytes.
 const rememberedEnds = 1 << 17
 
 // Endings tells why the latest holds have ended, as far as this server has seen it. It is not
 // replicated, and empty when the process starts.
 //
-// Fences are given out without gaps, so a fence modulo rememberedEnds is its index.
-type Endings []uint64 // each value is a fence, and its cause in the lowest causeBits bits
+// Endings is a ring. Fences are consecutive, so the index of a hold is its fence modulo
+// rememberedEnds.
+type Endings []uint64 // each value is fence<<causeBits | cause
 
 // causeBits is enough for every fsm.Cause.
 const causeBits = 4

@@ -7,7 +7,7 @@ import (
 )
 
 // TestEndingsAreForgotten records the cause of one ended hold, and then the cause of a later
-// hold that has the same place in the list. A cause must never be reported for another hold.
+// hold that has the same index in the ring. A cause must never be reported for another hold.
 func TestEndingsAreForgotten(t *testing.T) {
 	e := NewEndings()
 	e.Note([]fsm.Event{{Kind: fsm.EventReleased, Fence: 5, Cause: fsm.CauseLimit}, {Kind: fsm.EventGranted, Fence: 6}})

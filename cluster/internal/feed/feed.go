@@ -80,7 +80,7 @@ func (f *Feed) Close() {
 	}
 }
 
-// Watched reports whether anybody subscribes.
+// Watched reports whether the feed has any watchers.
 func (f *Feed) Watched() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

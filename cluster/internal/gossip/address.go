@@ -46,11 +46,11 @@ func newAddressing(ctx context.Context) addressing {
 
 // advertised returns the address that other hosts use for this host, given its name. Debian
 // and others map a host's own name to 127.0.1.1, which other hosts cannot use. In that case,
-// advertised returns this host's address on the route to one of the join addresses. Without such
-// a route, it returns this host's only usable address, or an error.
+// advertised returns this host's address on the route to one of the join addresses. Without such a
+// route, this host must have exactly one usable address, or the result is an error.
 //
 // As an exception, advertised accepts a loopback address if all nodes are on this host. It assumes
-// so if the name is localhost, or if bind is a loopback address. Gossip listens on bind.
+// so if the name is localhost, or if bind, the address that gossip listens on, is a loopback address.
 func (a addressing) advertised(name, bind string, join []string) (net.IP, error) {
 	if ip := net.ParseIP(name); ip != nil {
 		return ip, nil

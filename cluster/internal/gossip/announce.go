@@ -1,11 +1,12 @@
 package gossip
 
-// Announce tells the others that something about this node has changed. It waits for the
-// broadcast. But if another call still waits for its turn, Announce returns at once, because that
-// call will send this change too.
+// Announce tells the other members that this node's [Member] data has changed, and waits for the
+// broadcast. But if another call is already queued, Announce returns at once, because that call
+// will send this change too.
 //
-// Calls must take turns. Memberlist.UpdateNode first reads the node's data and then numbers it,
-// without a lock. So of two calls at once, the one with the older data could get the higher number.
+// The broadcasts must not overlap. Memberlist.UpdateNode reads the node's data and then gives it a
+// version number, with no lock around the two steps. If two calls overlapped, the older data could
+// get the higher number.
 func (g *Gossip) Announce() {
 	if g.announceDue.Swap(true) {
 		return

@@ -27,8 +27,8 @@ func ClientAddr(listen *net.TCPAddr, advertise string) string {
 	return ""
 }
 
-// ClientAddrs returns the addresses at which clients of any host reach these nodes, the servers
-// first.
+// ClientAddrs returns the client ports of these members, those of the servers first. It leaves out
+// the ports that only clients on the member's own host can reach.
 func ClientAddrs(members []Member) []string {
 	var servers, agents []string
 	for _, m := range members {

@@ -47,7 +47,7 @@ type Member struct {
 	Addr    string `json:"p,omitempty"` // address of the peer port; empty on agents
 	Client  string `json:"l,omitempty"` // address of the client port
 	Host    string `json:"h,omitempty"`
-	Expect  int    `json:"e,omitempty"`
+	Expect  int    `json:"e,omitempty"` // a server's --bootstrap-expect
 	Agent   bool   `json:"a,omitempty"`
 	Version string `json:"v,omitempty"`
 
@@ -70,22 +70,22 @@ type Config struct {
 	Bind      string // HOST:PORT, or :PORT
 	Advertise string // HOST, or HOST:PORT, whose PORT is ignored; if empty, the host of Bind
 	Join      []string
-	Names     map[string]string // names of servers by id, as an earlier process saved them
+	Names     map[string]string // names of servers by id, saved before this node restarted
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // whether two clusters descend from the same cluster; if so, it is no error that their nodes meet; may be nil
+	Related   func(a, b string) bool     // true if two clusters have a common ancestor, so their nodes may meet; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
-	Heard     func(gone fsm.ProcessGone) // called when a process has ended; repeated calls do no harm
+	Heard     func(gone fsm.ProcessGone) // called when gossip reports an ended process; must tolerate repeats
 
 	// The following fields are for a node with keys.
 	Keys     func() []Key           // at least one, the preferred one first; nil for a node without keys
-	Insecure bool                   // plaintext is accepted, and is sent while a member has no key
+	Insecure bool                   // accept plaintext, and send plaintext while any member has no key
 	Refused  func(from, why string) // called for each packet and connection that cannot be decrypted
 
-	// Prove returns nil if the server with this id answers at this address of a peer port. If
-	// Prove is nil, gossip about servers is believed.
+	// Prove returns nil if the server with this id answers at the peer address addr. If Prove is
+	// nil, this node trusts what gossip says about servers.
 	Prove func(id, addr string) error
 }
 
@@ -97,10 +97,10 @@ type Gossip struct {
 	conf    *memberlist.Config
 	list    atomic.Pointer[memberlist.Memberlist]
 	deaths  *memberlist.TransmitLimitedQueue
-	changed chan struct{} // gets a token when members come, go or change
-	named   chan struct{} // gets a token when a member has told its name
+	changed chan struct{} // signalled when members come, go or change
+	named   chan struct{} // signalled when lastName may have changed
 
-	// Each of these channels gets a token on its own occasion:
+	// These channels wake the goroutines of Run. They are signalled when:
 	//   - regrouped: a member has come, gone or changed
 	//   - claimed: a server needs a proof
 	//   - rekeyed: Rekey was called
@@ -108,7 +108,7 @@ type Gossip struct {
 	//   - joinNow: JoinNow was called
 	regrouped, claimed, rekeyed, joinFailed, joinNow chan struct{}
 
-	sending string // id of the key that encrypts; only for keepKeyed
+	sending string // id of the key that encrypts; after Open, only keepKeyed's goroutine uses it
 
 	announcing  sync.Mutex  // held while Announce broadcasts
 	announceDue atomic.Bool // a call of Announce waits for its turn
@@ -127,7 +127,7 @@ type Gossip struct {
 
 	lastGossip map[string]string // gossip addresses of servers by id, including lost servers
 	lastAddr   map[string]string // peer addresses of servers by id, including servers that are long gone
-	lastName   map[string]string // names of servers by id, including those that an earlier process saved
+	lastName   map[string]string // names of servers by id, including those from Config.Names
 }
 
 // Open begins to gossip.
@@ -191,7 +191,7 @@ func Open(c Config) (*Gossip, error) {
 	if g.conf = conf; c.Keys != nil {
 		choices := g.choices()
 		if g.sending = choices[0]; c.Insecure {
-			g.sending = plaintext // until it is known that all members have keys
+			g.sending = plaintext // until this node knows that all members have keys
 		}
 		conf.Keyring, conf.GossipVerifyIncoming = &memberlist.Keyring{}, !c.Insecure
 		installKeys(conf.Keyring, c.Keys(), g.sending)
@@ -270,7 +270,7 @@ func (g *Gossip) Foreign() (list []Member) {
 	own := g.Cluster()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for id := range g.lastAddr { // it has only servers
+	for id := range g.lastAddr { // lastAddr lists only servers
 		if m := g.members[id]; own != "" && m.Cluster != "" && m.Cluster != own {
 			list = append(list, m)
 		}
@@ -352,13 +352,13 @@ func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
 const maxBroadcast = 1000
 
 // Spread tells the other members by a broadcast that a process has ended. If its holds and
-// waiters do not fit into one broadcast, Spread leaves some of them out. The broadcast backs up
-// the node's own report to the leader. That report has to wait while an election runs, or while
-// this node cannot connect to the leader.
+// waiters do not fit into one broadcast, Spread leaves some of them out. The broadcast is a
+// fallback for the node's own report to the leader. That report has to wait while an election runs,
+// or while this node cannot connect to the leader.
 func (g *Gossip) Spread(gone fsm.ProcessGone) {
 	b := encoded(gone)
 	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {
-		if n := len(gone.Tickets); n > 0 { // first the waiters, because they block nobody
+		if n := len(gone.Tickets); n > 0 { // drop waiters first, because they block nobody
 			gone.Tickets = gone.Tickets[:n/2]
 		} else {
 			gone.Fences = gone.Fences[:len(gone.Fences)/2]
@@ -412,6 +412,7 @@ func (g *Gossip) NotifyConflict(existing, other *memberlist.Node) {
 		"id", existing.Name, "addr", existing.Address(), "other", other.Address())
 }
 
+// note handles a member that has joined or has changed its data.
 func (g *Gossip) note(node *memberlist.Node) {
 	var m Member
 	if err := json.Unmarshal(node.Meta, &m); err != nil || m.ID != node.Name {
@@ -440,7 +441,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 	signal(g.regrouped)
 }
 
-// admit lists a member. The caller holds g.mu.
+// admit adds a member to g.members, or updates it. The caller holds g.mu.
 func (g *Gossip) admit(m Member) {
 	g.members[m.ID] = m
 	delete(g.unproved, m.ID)
@@ -455,7 +456,7 @@ func (g *Gossip) admit(m Member) {
 	signal(g.named)
 }
 
-// signal puts a token into a channel, unless it has one.
+// signal sends on a channel without blocking. Signals that nobody has received yet merge into one.
 func signal(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -463,10 +464,10 @@ func signal(ch chan<- struct{}) {
 	}
 }
 
-// Changed holds a token after members have come, gone or changed.
+// Changed returns a channel that is signalled when members come, go or change.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Named holds a token after a name was heard.
+// Named returns a channel that is signalled when the result of [Gossip.ServerNames] may have changed.
 func (g *Gossip) Named() <-chan struct{} { return g.named }
 
 // ServerNames returns the names, by id, of all servers that this node has ever heard of.

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// joinEvery is the average first pause between two attempts to find the cluster, or lost
-	// servers of it. Each pause is random, between 0.5 and 1.5 times the average. The average
-	// doubles up to rejoinEvery, because a successful attempt is costly: both nodes exchange all
-	// that they know, which takes 41 ms with 3,000 members.
+	// joinEvery is the initial delay between two attempts to find the cluster or its lost servers.
+	// Each wait is random, between 0.5 and 1.5 times the delay. The delay doubles up to
+	// rejoinEvery, because a successful attempt is costly: both nodes exchange all that they know,
+	// which takes 41 ms with 3,000 members.
 	joinEvery   = 500 * time.Millisecond
 	rejoinEvery = time.Minute
 
-	// aloneEvery is the limit of the average pause for a node that knows no other server, and
+	// aloneEvery is the largest delay for a node that knows no other server, and
 	// for a server that has no cluster yet.
 	aloneEvery = 10 * time.Second
 
@@ -50,7 +50,7 @@ func (g *Gossip) keepJoined() {
 		}
 		var err error
 		for _, i := range rand.Perm(len(to)) {
-			// One node that answers knows the others of its cluster.
+			// One answer is usually enough, because that node knows the rest of its cluster.
 			if _, failed := g.list.Load().Join(to[i : i+1]); failed != nil {
 				err = failed
 			} else if !all {
@@ -118,9 +118,9 @@ func (g *Gossip) alone() bool {
 // other server joins the addresses of the lost servers. An agent does not look for lost
 // servers, because the servers do that.
 //
-// If the second result is true, the caller must go on with the other addresses after one has
-// answered. If the caller stopped at the first answer, new servers might find each other only in
-// pairs, and each pair would wait for the rest.
+// If all is true, the caller must join every address, not only the first that answers. If the
+// caller stopped at the first answer, new servers might find each other only in pairs, and each
+// pair would wait for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {
 		return g.Join, len(g.Join) > 0

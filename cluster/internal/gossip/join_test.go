@@ -85,7 +85,8 @@ func TestUnresolvedJoinNameIsRetriedAndLoggedOnce(t *testing.T) {
 	g, err := Open(c)
 	nodetest.Must(t, err)
 	defer g.Close()
-	// The resolver makes global channels at its first use. They must not belong to the bubble.
+	// The resolver makes global channels at its first use. They must be made outside the synctest
+	// bubble.
 	if _, err := g.list.Load().Join(c.Join); err == nil {
 		t.Fatal("the name resolves")
 	}

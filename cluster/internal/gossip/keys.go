@@ -25,13 +25,15 @@ type Key struct {
 const plaintext = ""
 
 const (
-	// When all members have got keys, a node goes on in plaintext for settleTime, plus a random
-	// time of up to settlePerMember for each member. A node that begins to encrypt exchanges its
-	// whole state with others, so the members of a large cluster must not all begin at once.
+	// When all members have keys but still accept plaintext, a node delays its switch to
+	// encryption. The delay is settleTime, plus a random time of up to settlePerMember for each
+	// member. A node that begins to encrypt exchanges its whole state with others, so the members
+	// of a large cluster must not all begin at once.
 	settleTime      = 2 * time.Second
 	settlePerMember = 100 * time.Millisecond
 
-	// rejoinCount is how many members a node joins after it has replaced its memberlist.
+	// rejoinCount is how many members a node joins after it has replaced its memberlist (see
+	// replaceList).
 	rejoinCount = 5
 
 	// staleAfter is how long a member stays listed if the new memberlist does not report it.
@@ -44,7 +46,7 @@ const (
 // KeyIDs returns the ids of the member's keys.
 func (m Member) KeyIDs() []string { return strings.Fields(m.Keys) }
 
-// choices returns the keys that this node may encrypt with, the best one first.
+// choices returns the ids of the keys that this node may encrypt with, the best one first.
 func (g *Gossip) choices() (ids []string) {
 	for _, k := range g.Keys() {
 		ids = append(ids, k.ID)
@@ -122,6 +124,7 @@ func (g *Gossip) keepKeyed() {
 		case failed, at < 0: // the cluster may use any of the choices, so try each in turn
 			next = choices[(at+1)%len(choices)]
 		}
+		// If all members still accept plaintext, delay the switch to encryption: see settleTime.
 		needless := len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return !m.reads(plaintext) })
 		if g.sending == plaintext && next != plaintext && needless && !waited {
 			if next = plaintext; settled == nil {
@@ -140,9 +143,9 @@ func (g *Gossip) keepKeyed() {
 	}
 }
 
-// send makes this node encrypt with a key from now on. It reports whether it has replaced the
-// memberlist for that: memberlist cannot turn its encryption on or off while it runs
-// (Config.GossipVerifyOutgoing is read without a lock).
+// send makes this node encrypt with a key from now on. A switch from or to plaintext needs a new
+// memberlist, because memberlist reads its Config.GossipVerifyOutgoing without a lock. The result
+// says whether the memberlist was replaced.
 func (g *Gossip) send(id string, members []Member) (replaced bool) {
 	installKeys(g.conf.Keyring, g.Keys(), id)
 	was := g.sending
@@ -170,7 +173,8 @@ func (g *Gossip) send(id string, members []Member) (replaced bool) {
 	return true
 }
 
-// installKeys makes a keyring hold exactly these keys, and encrypt with the one that has the id.
+// installKeys replaces the keys in a keyring. The key with the given id becomes the primary key,
+// which encrypts. If no key has that id, the first key does.
 func installKeys(ring *memberlist.Keyring, keys []Key, id string) {
 	primary := keys[max(slices.IndexFunc(keys, func(k Key) bool { return k.ID == id }), 0)]
 	old := ring.GetKeys()
@@ -221,7 +225,8 @@ func (g *Gossip) replaceList() bool {
 	return false
 }
 
-// dropStale forgets the members that only an earlier memberlist has known.
+// dropStale forgets the members that the current memberlist has not reported since it replaced the
+// previous one.
 func (g *Gossip) dropStale() {
 	g.mu.Lock()
 	stale := func(_ string, m Member) bool { return m.generation != g.generation }

@@ -75,8 +75,8 @@ func await(t *testing.T, what string, check func() error) {
 
 var lastPID atomic.Int32
 
-// awaitTalk waits until all members know each other's keys, and a datagram of each has reached
-// all others.
+// awaitTalk waits until all members know each other's keys, and each member has received a datagram
+// from every other.
 func awaitTalk(t *testing.T, all ...*keyed) {
 	t.Helper()
 	for _, from := range all {

@@ -47,8 +47,8 @@ func (l *memberlistLog) Write(line []byte) (int, error) {
 }
 
 // isRoutine reports whether a line belongs at debug level. The first line about each unresolved
-// name keeps its level, because it may be the only report of that name. This is the case when
-// another join address answers.
+// name keeps its level. If another join address answers, keepJoined logs no warning, so this line
+// is the only report of the name.
 func (l *memberlistLog) isRoutine(line []byte) bool {
 	if m := unresolved.FindSubmatch(line); m != nil {
 		_, reported := l.unresolved.LoadOrStore(string(m[1]), true)

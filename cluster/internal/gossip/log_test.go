@@ -52,7 +52,8 @@ func TestRepeatedMemberlistLinesAreLowered(t *testing.T) {
 	}
 }
 
-// A new version of memberlist may change the words of a line. The filter would then miss it.
+// A new version of memberlist may reword a log line, and memberlistLog would then no longer
+// recognise it.
 func TestMemberlistStillHasTheLoweredLines(t *testing.T) {
 	t.Parallel()
 	source := nodetest.Source(t, "github.com/hashicorp/memberlist")

@@ -8,23 +8,23 @@ import (
 )
 
 const (
-	// proveEvery is the longest pause between two attempts to prove a server. The pause begins
-	// at a tenth of it.
+	// proveEvery is the longest pause between two attempts to prove a server. The first pause is a
+	// tenth as long.
 	proveEvery = time.Second
 
 	// maxProofs is how many servers are asked at the same time.
 	maxProofs = 32
 )
 
-// needsProof reports whether a member says that it is a server at an address that this node has
-// not checked. It also returns true if a known server now gives no address, as an agent does. So
-// gossip alone cannot take a server's address away. The caller holds g.mu.
+// needsProof reports whether a member announces a peer address other than the last one that this
+// node has verified for it. This includes a known server that now announces no address, as agents
+// do. Otherwise forged gossip could erase a server's address. The caller holds g.mu.
 func (g *Gossip) needsProof(m Member) bool {
 	return g.Prove != nil && m.ID != g.ID && m.Addr != g.lastAddr[m.ID]
 }
 
-// keepProving makes a server a member when Config.Prove has confirmed it. Until then, a server
-// that says it has moved keeps its old address.
+// keepProving calls Config.Prove for the servers in g.unproved, and admits each server that passes.
+// A server that announces a new address keeps its old one until it has passed.
 func (g *Gossip) keepProving() {
 	wait := proveEvery / 10
 	for {
@@ -32,7 +32,7 @@ func (g *Gossip) keepProving() {
 		list := slices.Collect(maps.Values(g.unproved))
 		g.mu.Unlock()
 		var asked sync.WaitGroup
-		for _, m := range list[:min(len(list), maxProofs)] { // the order of a map is random
+		for _, m := range list[:min(len(list), maxProofs)] { // map iteration is random, so every server gets its turn
 			asked.Go(func() { g.prove(m) })
 		}
 		asked.Wait()

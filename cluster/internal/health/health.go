@@ -20,9 +20,9 @@ import (
 
 const (
 	slowDisk   = 100 * time.Millisecond // average time of a write to the log
-	clockApart = 2 * time.Second
+	clockApart = 2 * time.Second        // difference between the clocks of two nodes
 	longFreeze = 5 * time.Minute
-	maxListed  = 5 // names in one text
+	maxListed  = 5 // names in one message
 )
 
 // Checks are the names of all checks.
@@ -41,7 +41,7 @@ type Local struct {
 	DiskFree   int64 // bytes
 }
 
-// Facts are all that the checks look at.
+// Facts are the input of all checks.
 type Facts struct {
 	Local
 	Name      string
@@ -50,10 +50,10 @@ type Facts struct {
 	Servers   []api.ServerStatus
 	Reports   map[string]Report // by the id of the server, for this node and for connected servers
 	Members   []api.Member
-	Foreign   []string // names of live servers of other clusters
-	Outdated  []string // nodes that keep the cluster from using the latest format
-	Backup    error    // why the latest automatic backup failed
-	LongWait  time.Duration
+	Foreign   []string      // names of live servers of other clusters
+	Outdated  []string      // nodes that keep the cluster from using the latest format
+	Backup    error         // why the latest automatic backup failed
+	LongWait  time.Duration // a wait of this length is a problem; 0 turns the check off
 	Table     Table
 }
 
@@ -66,7 +66,7 @@ type Table struct {
 	Settled fsm.Millis
 }
 
-// TableOf reads a table. The parameter now is the replicated time.
+// TableOf extracts a Table from the state machine. The parameter now is the replicated time.
 func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 	open, _ := m.Orders()
 	return Table{Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled()}
@@ -231,7 +231,8 @@ func (f *Facts) checkMembers(p *findings) {
 	}
 }
 
-// checkTable names no lock and no owner, because lock rules may hide them from the reader.
+// checkTable checks orders, waiters and pauses. Its messages name no lock and no lock's owner,
+// because everybody sees them, and lock rules may hide those names.
 func (f *Facts) checkTable(p *findings) {
 	t := f.Table
 	for _, o := range t.Orders {

@@ -53,8 +53,9 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }
 
-// Report returns the latest report. A report that was slow to arrive makes the server's clock
-// look behind. So Ahead is the largest of the last samples, and is 0 until there are two.
+// Report returns the latest report. A report that was slow to arrive makes the server's clock look
+// behind. So Ahead is the largest clock difference in the last clockSamples reports. It is 0 until
+// two reports have arrived.
 func (h *Heard) Report() Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -65,16 +66,16 @@ func (h *Heard) Report() Report {
 	return r
 }
 
-// Mean is the average of the durations of the last one to two minutes. The zero value is ready
-// for use.
+// Mean is a moving average of the durations that were added in the last one to two minutes. The
+// zero value is ready for use.
 type Mean struct {
 	mu    sync.Mutex
-	began time.Time // of the present minute
-	sum   [2]time.Duration
+	began time.Time        // start of the present minute
+	sum   [2]time.Duration // index 0 is the present minute, index 1 the minute before
 	count [2]int64
 }
 
-// Since adds the time that has passed since a start.
+// Since adds the duration from start until now to the average.
 func (m *Mean) Since(start time.Time) {
 	now := time.Now()
 	m.mu.Lock()

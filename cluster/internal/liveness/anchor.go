@@ -7,7 +7,7 @@ import "github.com/lockerd/lockerd/fsm"
 // has ended. A release, a break, a limit or a lease still ends the hold, and the anchor with
 // it.
 //
-// Only the node to which the connection leads knows of the anchor. When that lockerd ends, the
+// Only the node that accepted the connection knows of the anchor. When that lockerd ends, the
 // connection ends too. After a restart, the node finds the hold without an anchor, and ends the
 // hold if its process is dead.
 type anchor struct {
@@ -74,7 +74,7 @@ func (l *Watch) unlock() {
 	}
 }
 
-// Anchored picks the fences that have an anchor at this node.
+// Anchored returns those of the fences that have an anchor at this node.
 func (l *Watch) Anchored(fences []fsm.Fence) (list []fsm.Fence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,7 @@ func (p Place) Commands(list []fsm.Process) []string {
 		}
 		b, _ := io.ReadAll(io.LimitReader(f, maxCommand))
 		_ = f.Close()
-		if pidprobe.Check(Probed(q)) != pidprobe.Dead { // otherwise another process may have its pid now
+		if pidprobe.Check(Probed(q)) != pidprobe.Dead { // if q is dead, b may be from a process that reused its pid
 			lines[i] = string(bytes.ToValidUTF8(bytes.ReplaceAll(bytes.TrimRight(b, "\x00"), []byte{0}, []byte(" ")), []byte("?")))
 		}
 	}
@@ -44,7 +44,7 @@ func (p Place) Commands(list []fsm.Process) []string {
 // goroutine, which Read abandons at the limit. There is only one such goroutine at a time.
 type CommandReader struct {
 	once sync.Once
-	busy chan struct{} // holds a token while command lines are read
+	busy chan struct{} // semaphore with one slot, taken while command lines are read
 }
 
 // Read returns the command lines, or empty lines if that takes longer than limit.

@@ -51,15 +51,15 @@ type watchedProcess struct {
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
-	reported  map[fsm.Fence]struct{} // holds in an unanswered report; they have no anchor, so Pending may list them for gossip
+	reported  map[fsm.Fence]struct{} // holds in an unanswered report; Pending omits the others, which may have anchors
 }
 
 // Watch ends locks when their processes end. It learns from the table which processes of this
 // host have holds or waiters with autounlock. When such a process ends, Watch reports that to
 // the leader, and retries until the cluster has answered.
 //
-// A report lists the fences that it ends, so that a late report cannot end a newer hold. A
-// dead process may still be granted a lock, because it was next in a queue. Then Watch reports
+// A report lists the fences that it ends, so that a late report cannot end a newer hold. A process
+// may die while it waits, and be granted the lock before the report arrives. Watch then reports
 // that hold too. While a hold has an anchor, it is not reported.
 //
 // Old clients name a process by its pid alone. The node looks up the start time of the process
@@ -78,7 +78,7 @@ type Watch struct {
 	dead         map[*watchedProcess]struct{}         // all dead processes that still have holds or waiters
 	fences       map[fsm.Fence]*watchedProcess
 	tickets      map[fsm.Ticket]*watchedProcess
-	unsure       int                                // how many processes could not be identified so far
+	unsure       int                                // counts failed identifications, to give each a unique key
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
 }
@@ -86,10 +86,10 @@ type Watch struct {
 // Config is what a Watch needs from its node.
 type Config struct {
 	Log     hclog.Logger
-	Context context.Context // of the reports
+	Context context.Context // reports are retried until it ends
 	Run     func(func())    // starts a goroutine, which ends soon after Context
 
-	// Unanchored leaves out the fences that have an anchor at any node of this host.
+	// Unanchored returns those of the fences that have no anchor at any node of this host.
 	Unanchored func(context.Context, []fsm.Fence) ([]fsm.Fence, error)
 	// Report tells the cluster that a process has ended, and returns when the cluster has
 	// answered.
@@ -109,8 +109,9 @@ func New(c Config, hosts ...string) *Watch {
 	}
 }
 
-// Start begins to watch processes. It calls the function open, and passes it the functions
-// that report deaths and problems. In past, pass the ids of this machine's earlier boots.
+// Start begins to watch processes. It calls open to create the watcher, and passes it one callback
+// for ended processes and one for problems. The parameter "past" has the ids of this machine's
+// earlier boots.
 func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn func(error)) (Processes, error)) error {
 	l.place.Past = past
 	warn := func(err error) { l.Log.Warn("cannot watch all processes: some deaths are noticed late", "error", err) }
@@ -147,7 +148,7 @@ func (l *Watch) Idle() bool {
 	return len(l.watched)+len(l.dead)+len(l.fences)+len(l.tickets)+len(l.anchors) == 0
 }
 
-// Note follows the table's events.
+// Note updates the watched holds and waiters from the table's events.
 func (l *Watch) Note(events []fsm.Event) {
 	if l.procs == nil {
 		return
@@ -163,8 +164,8 @@ func (l *Watch) Note(events []fsm.Event) {
 			}
 		case fsm.EventGranted:
 			if w := l.tickets[e.Ticket]; mine && w != nil && w.matches(e.Process) && l.fences[e.Fence] == nil {
-				// The waiting process has the grant, even if another process has its pid by
-				// now.
+				// The hold belongs to the process that waited. Do not look the pid up again:
+				// another process may have reused it.
 				l.giveFence(w, e.Fence)
 			} else if mine {
 				l.addFence(e.Process, e.Fence)
@@ -221,9 +222,10 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 	return fences, tickets
 }
 
-// Adopt updates the watch from a table. In list, pass the table's holds and waiters. Call Known
-// before reading the table, and pass its results as fences and tickets. Adopt drops each of these
-// fences and tickets that is not in the table.
+// Adopt brings the watch up to date with a copy of the table. list has the holds and waiters of
+// that copy. fences and tickets must come from a call of Known that was made before the copy was
+// taken. Adopt drops each of them that is missing from the copy. Holds and waiters that are newer
+// than the copy are safe, because that call could not return them.
 func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -279,7 +281,8 @@ func (l *Watch) addTicket(p fsm.Process, t fsm.Ticket) {
 	l.report(w)
 }
 
-// matches reports whether p may be the watched process, by the data that both have.
+// matches reports whether p may be the watched process. If p has no start time, any start time
+// matches.
 func (w *watchedProcess) matches(p fsm.Process) bool {
 	if w.inner.PID != 0 {
 		return p == w.inner
@@ -315,7 +318,7 @@ func (l *Watch) find(p fsm.Process) *watchedProcess {
 		}
 	}
 	if w.process.Boot != p.Boot {
-		w.process.Boot = "" // some requests name the pid namespace and some do not, and the report has to match both
+		w.process.Boot = "" // the report must match requests both with and without a pid namespace
 	}
 	return w
 }
@@ -406,8 +409,9 @@ func (l *Watch) report(w *watchedProcess) {
 			var err error
 			gone.Fences, err = l.Unanchored(l.Context, gone.Fences)
 			if err == nil && len(gone.Fences)+len(gone.Tickets) == 0 {
-				// Another node of this host has the anchors, and reports the end later. If
-				// that node dies, this node reports it.
+				// Another node of this host has the anchors, and reports the process when they
+				// close. Keep checking, because this node must report the process if that node
+				// dies.
 				l.pause(anchoredPause)
 				continue
 			}
@@ -468,8 +472,9 @@ func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
 	}
 }
 
-// dropReported drops the holds and waiters of a report that the cluster has answered. It cannot
-// wait for their events: the report causes none for holds and waiters that had already ended.
+// dropReported drops the holds and waiters of a report that the cluster has answered. Waiting for
+// their events would not work: a hold or waiter that had ended before the report gets no further
+// event.
 func (l *Watch) dropReported(gone fsm.ProcessGone) {
 	l.mu.Lock()
 	defer l.unlock()

@@ -35,8 +35,8 @@ func ThisPlace(hosts ...string) Place {
 	return Place{Hosts: hosts, Boot: pidprobe.Here()}
 }
 
-// Has reports whether a process is of this place. If a process names the boot but no pid
-// namespace, it counts as a process of this node's pid namespace.
+// Has reports whether a node at this place watches the process q. If a process names the boot but
+// no pid namespace, it counts as a process of this node's pid namespace.
 func (p Place) Has(q fsm.Process) bool {
 	own, _, _ := strings.Cut(p.Boot, "/")
 	boot, _, _ := strings.Cut(q.Boot, "/")
@@ -59,7 +59,7 @@ func (p Place) Outlived(q fsm.Process) bool {
 	return q.PID > 0 && boot != "" && slices.Contains(p.Past, boot)
 }
 
-// Keys returns every key that a process of this place can have; see KeyOf. A server uses the
+// Keys returns every value that [KeyOf] can return for a process of this place. A server uses the
 // keys to find the nodes that watch a process, for example to send events to these nodes.
 func (p Place) Keys() []string {
 	keys := slices.Clone(p.Hosts)
@@ -83,7 +83,7 @@ func KeyOf(p fsm.Process) string {
 	return "/" + own
 }
 
-// Probed is a process as pidprobe knows it.
+// Probed converts a process to the type of package pidprobe.
 func Probed(p fsm.Process) pidprobe.Process {
 	boot, _, _ := strings.Cut(p.Boot, "/")
 	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: boot}
@@ -106,7 +106,8 @@ type Hold struct {
 	Ticket  fsm.Ticket
 }
 
-// HeldBy lists the holds and waiters that end with a process of a place.
+// HeldBy lists the holds and waiters that have autounlock, and whose process is watched at the
+// place p.
 func HeldBy(p Place, holds []*fsm.Hold, waits []*fsm.Wait) []Hold {
 	var list []Hold
 	for _, h := range holds {

@@ -245,7 +245,7 @@ func (n *Node) HostAt(ip net.IP) string {
 func (n *Node) Version() string    { return "2.0" }
 func (n *Node) Started() time.Time { return time.Unix(1700000000, 0) }
 
-// Failure returns Fail, under the lock.
+// Failure reads Fail while it holds Mu.
 func (n *Node) Failure() error {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()

@@ -59,7 +59,7 @@ func TranscriptNames() (names []string) {
 	return names
 }
 
-// Wire is one way to play transcripts.
+// Wire has the settings for playing transcripts against a server.
 type Wire struct {
 	Bytewise bool // send each byte in a write of its own
 	CRLF     bool // end lines with CR LF

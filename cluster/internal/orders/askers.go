@@ -11,11 +11,10 @@ import (
 // of the order, it notes the time of the last question. Until a node's first question, it uses
 // the time when [Askers.Silent] first saw the order.
 //
-// The network may work in one direction only. A node's messages may reach the leader while the
-// answers are lost, so the node knows no leader. Such a node thaws, but cannot report that. But
-// the node also stops asking, and the leader notices the silence. A node thaws if its last
-// answered question is one Config.Grace old. So a node that has been silent for twice that time
-// has certainly thawed.
+// This covers a network that works in one direction only. A node's messages reach the leader, but
+// the answers are lost. The node then thaws, and cannot report that because it knows no leader. For
+// the same reason it stops asking. A node thaws when its last answered question is one Config.Grace
+// old. So a node that has been silent for twice that time has certainly thawed.
 type Askers struct {
 	mu sync.Mutex
 	at map[asker]time.Time

@@ -55,14 +55,15 @@ func newDuty(s *Duties, o *fsm.Order, inc fsm.Incarnation) *duty {
 	return d
 }
 
-// leasePerGrace is how long a guard waits for a renewal before it thaws, as a multiple of
-// Config.Grace. The node itself thaws after one Grace, so the guard has to thaw only if the
-// node hangs.
+// leasePerGrace is Task.Lease as a multiple of Config.Grace. A task's guard, a separate process,
+// thaws if the node does not renew the lease in time. The node itself thaws after one Grace, so the
+// guard has to thaw only if the node hangs.
 const leasePerGrace = 2
 
-// renew tells the guards that the leader has answered a question from this node. If the node
-// sent that question more than Grace ago, the answer says nothing about the present. This happens
-// when the process was stopped meanwhile.
+// renew extends the lease of each prepared task, because the leader has answered a question. The
+// parameter is the time when this node sent the question. renew ignores the answer if the question is
+// more than Grace old: the node may have lost the leader since. Such a delay happens when lockerd
+// itself was stopped for a while.
 func (s *Duties) renew(sent time.Time) {
 	if time.Since(sent) > s.Grace {
 		return
@@ -95,7 +96,8 @@ func timeoutOf(t fsm.Millis) time.Duration {
 	return time.Duration(min(t, math.MaxInt64/fsm.Millis(time.Millisecond))) * time.Millisecond
 }
 
-// learn takes in the state of the order; o may be nil. orders.mu is held.
+// learn advances the duty to the order's state s. If o is not nil, it supplies the reason why the
+// order has ended. The caller holds orders.mu.
 func (d *duty) learn(s fsm.OrderState, o *fsm.Order) {
 	if s >= fsm.OrderThawing {
 		if o != nil && d.reason == "" {
@@ -113,7 +115,7 @@ func (d *duty) learn(s fsm.OrderState, o *fsm.Order) {
 	}
 }
 
-// end tells run to undo the duty. orders.mu is held.
+// end tells run to undo the duty. The caller holds orders.mu.
 func (d *duty) end(cause fsm.ThawCause) {
 	if d.cause == fsm.ThawNone {
 		d.cause = cause
@@ -163,7 +165,7 @@ func (d *duty) run() {
 		text, err := prepared.Freeze(d.ctx)
 		freezeDone()
 		if err != nil {
-			d.undo(prepared) // the guard has to end, and a part may still be frozen
+			d.undo(prepared) // ends the guard, and thaws anything that Freeze has left frozen
 			if cause, _ := d.ended(); cause != fsm.ThawNone {
 				log.Info("order ended before it was carried out", "cause", cause)
 				d.setReport(fsm.OrderReport{State: fsm.PartThawed, Cause: cause})
@@ -185,14 +187,16 @@ func (d *duty) run() {
 	d.thaw(prepared)
 }
 
-// thaw undoes the duty, or finds out why it is already undone. Then it reports the cause.
+// thaw undoes the task, unless the task has already ended by itself. Then it reports the cause.
 func (d *duty) thaw(prepared Prepared) {
 	own := true // the task has ended by itself, and not because of the thaw
 	select {
 	case <-prepared.Done():
 	default:
-		// Some targets may have thawed before the order ended, and the report has to say so. A
-		// failed thaw counts as early too: the guard may have begun it before this request.
+		// Even though Done is still open, the task may have begun to thaw by itself. The report has
+		// to say so, because some targets then thawed before the order ended. So every cause except
+		// "asked" counts as the task's own. This includes "failed": the guard may have begun that
+		// thaw before this call.
 		d.undo(prepared)
 		cause := prepared.Cause() // empty if this node stops before the thaw is complete
 		own = cause != "" && causeOf(cause) != fsm.ThawAsked
@@ -209,8 +213,8 @@ func (d *duty) thaw(prepared Prepared) {
 	d.setReport(r)
 }
 
-// causeOf translates an executor's cause. A failure counts as a lost guard; its error says
-// more.
+// causeOf translates the result of [Prepared.Cause]. Both "guard" and "failed" become ThawGuard;
+// [Prepared.Err] has the details.
 func causeOf(s string) fsm.ThawCause {
 	switch s {
 	case "deadline":
@@ -248,7 +252,7 @@ func (d *duty) awaitEarlierPrepared() {
 	}
 }
 
-// preparedBefore returns the channel prepareTold of each order before a given one.
+// preparedBefore returns the prepareTold channels of the orders before id.
 func (s *Duties) preparedBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -274,7 +278,7 @@ func (d *duty) awaitEarlierFrozen() {
 	}
 }
 
-// frozenBefore returns the channel freezeDone of each order before a given one. It leaves out
+// frozenBefore returns the freezeDone channels of the orders before id. It leaves out
 // the orders for which some node is not ready yet.
 func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	s.mu.Lock()
@@ -292,9 +296,10 @@ func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	return list
 }
 
-// awaitAllReady waits until all nodes are ready; false means that nothing is to be frozen. The
-// news that all nodes are ready may be old. So awaitAllReady also waits until the leader has
-// answered a question from askLeader: see Duties.answered.
+// awaitAllReady waits until all nodes are ready. It returns false if the duty or its task ends
+// first; the caller must not freeze then. The news that all nodes are ready may be old. So
+// awaitAllReady also waits until the leader has answered a question from askLeader: see
+// Duties.answered.
 func (d *duty) awaitAllReady(prepared Prepared) bool {
 	for _, ch := range [...]<-chan struct{}{d.allReady, d.orders.leaderAnswered()} {
 		select {
@@ -383,7 +388,7 @@ func (d *duty) report() {
 	}
 }
 
-// oneLine makes a text fit for a report and for a line of a terminal.
+// oneLine replaces control characters and invalid UTF-8, and cuts the text to fsm.MaxOrderText bytes.
 func oneLine(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {

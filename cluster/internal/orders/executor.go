@@ -51,7 +51,7 @@ type Prepared interface {
 
 	// Done is closed when the task is over. A freeze is over when Freeze has failed, or when
 	// everything is thawed. It thaws after a call of Thaw, at its deadline, when its lease runs
-	// out, when its guard is lost, or when a user thaws it on this host. A checkpoint or a
+	// out, when its guard process is lost, or when a user thaws it on this host. A checkpoint or a
 	// restart is over only after a call of Thaw, even if Freeze has failed.
 	Done() <-chan struct{}
 

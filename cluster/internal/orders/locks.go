@@ -37,7 +37,7 @@ type TaskHold struct {
 	PID       int
 	Start     uint64 // start time of the process, in clock ticks since boot; 0 if not known
 	Here      bool   // the process is in this node's pid namespace, or from an earlier boot of this host
-	Over      bool   // the process has ended, because it is from an earlier boot of this host
+	Over      bool   // the process is from an earlier boot of this host, and so has ended
 	Suspended bool
 	By        string // the user who suspended it
 	Context   string // if suspended: where its job is stored
@@ -80,7 +80,7 @@ func (l *TaskLocks) Suspend(ctx context.Context, fence uint64, file, id string) 
 }
 
 // Ended tells the table that the job of a suspended hold no longer runs, so that another node
-// may resume the hold. h comes from [TaskLocks.Holds]. For a hold that this task itself has
+// may resume the hold. Pass a hold from [TaskLocks.Holds]. For a hold that this task itself has
 // suspended, Fence, Context and ContextID are enough.
 func (l *TaskLocks) Ended(ctx context.Context, h TaskHold) error {
 	by := l.By

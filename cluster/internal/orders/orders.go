@@ -20,8 +20,8 @@ const maxFinished = 4096
 // askPause is the pause before the node repeats a question that the leader has not answered.
 const askPause = 20 * time.Millisecond
 
-// MaxWords is the largest number of orders that a node may ask about at once. It is larger than the
-// limit on open orders.
+// MaxWords is the largest number of [Word] questions, one for each order, that a node may send at
+// once. It is larger than the limit on open orders.
 const MaxWords = 16 * fsm.MaxOpenOrders
 
 // Config is what Duties need from their node.
@@ -30,7 +30,7 @@ type Config struct {
 	Log      hclog.Logger
 	Context  context.Context // ends when the node stops; all goroutines end with it
 	Run      func(func())    // starts a goroutine, which ends soon after Context
-	Grace    time.Duration   // how long something stays frozen without a leader
+	Grace    time.Duration   // how long the node keeps anything frozen without an answer from the leader
 	Executor Executor        // nil: every order is refused
 	Locks    func(by string) *TaskLocks
 
@@ -83,7 +83,7 @@ func (s *Duties) Note(events []fsm.Event) {
 	}
 }
 
-// None reports whether this node has nothing to do with any order.
+// None reports whether this node has no duties, and has stopped asking the leader about them.
 func (s *Duties) None() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +98,7 @@ func (s *Duties) Tell() {
 	s.heard = make(chan struct{})
 }
 
-// Heard is closed when this node hears of an order.
+// Heard returns a channel that is closed when this node next learns of a change to any order.
 func (s *Duties) Heard() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +154,7 @@ func (s *Duties) done(d *duty) {
 	s.signalIdle()
 }
 
-// signalIdle closes idle if the node is stopping and no duty is left. mu is held.
+// signalIdle closes idle if the node is stopping and no duty is left. The caller holds s.mu.
 func (s *Duties) signalIdle() {
 	if s.stopping && len(s.duties) == 0 {
 		select {
@@ -271,8 +271,8 @@ func (s *Duties) noteAnswer(asked time.Time, list []Word) {
 	}
 }
 
-// thawWithoutLeader thaws everything. Config.Grace starts again for later orders. The node freezes
-// nothing for them until the leader has answered again.
+// thawWithoutLeader thaws everything. Orders that arrive later get a new period of Config.Grace,
+// but the node freezes nothing for them until the leader has answered again.
 func (s *Duties) thawWithoutLeader() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -289,9 +289,9 @@ func (s *Duties) leaderAnswered() <-chan struct{} {
 	return s.answered
 }
 
-// Pending returns the event that brings an open order into state s. The second result is a function
-// that takes the state of a node's part. It reports whether the order, in state s, still waits for
-// that node to do or to report something.
+// Pending tells the leader which nodes to remind of an open order in state s. kind is the event
+// that announces this state. waits takes the state of a node's part, and reports whether the order
+// still waits for that node to act or to report.
 func Pending(s fsm.OrderState) (kind fsm.EventKind, waits func(fsm.PartState) bool) {
 	switch s {
 	case fsm.OrderPreparing:

@@ -50,7 +50,7 @@ func (o *Outbox) Send(kind byte, payload []byte) {
 	}
 	o.mu.Unlock()
 	if over {
-		_ = o.conn.Close() // the reader sees it and cleans up
+		_ = o.conn.Close() // the goroutine that reads conn gets an error, and cleans up
 		return
 	}
 	select {

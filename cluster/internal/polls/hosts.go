@@ -30,14 +30,15 @@ const (
 type remoteHost struct {
 	name         string
 	addrs        []netip.Addr
-	until        time.Time // when to look up again
-	lookupQueued bool      // in Polls.lookupQueue, or being looked up
-	boots        map[string]int
+	until        time.Time      // when to look up again
+	lookupQueued bool           // in Polls.lookupQueue, or being looked up
+	boots        map[string]int // number of processes, by boot id
 	processes    int
 }
 
-// ambiguous reports whether the name stands for two hosts, or for one before and after a
-// reboot. A pidstatd's answer could then be about the wrong host or boot.
+// ambiguous reports whether the processes of this host name have different boot ids. The name then
+// stands for two hosts, or for one host before and after a reboot. A pidstatd's answer could then
+// be about the wrong host or boot.
 func (h *remoteHost) ambiguous() bool { return len(h.boots) > 1 }
 
 // host finds or adds the host of a process, and counts the process there. It returns nil if
@@ -152,15 +153,14 @@ func (p *Polls) lookup(ctx context.Context, h *remoteHost) {
 // nodeHosts knows which hosts have a node of this cluster. It is used by one goroutine.
 type nodeHosts struct {
 	Config
-	full map[string][]string // names by their first labels
+	full map[string][]string // host names, indexed by the part before the first dot
 	at   time.Time
 }
 
 // hasNode reports whether a process is on a host that has a node of this cluster. That node
 // reports when the process ends. It also knows whether an anchor keeps the hold, and a
-// pidstatd does not. So no pidstatd is asked, even while that node is disconnected from this
-// one. Names are compared loosely (see SameHost): if in doubt, it is safer not to ask a
-// pidstatd.
+// pidstatd does not. So the leader asks no pidstatd, even while that node is disconnected. Names
+// are compared loosely (see SameHost): if in doubt, it is safer not to ask a pidstatd.
 func (m *nodeHosts) hasNode(q fsm.Process) bool {
 	if m.Watched(q) {
 		return true

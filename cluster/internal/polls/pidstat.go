@@ -28,7 +28,7 @@ type Remote interface {
 // host, or to no single host.
 var errThisHost = errors.New("the name means this host")
 
-// pidstats is a Remote that speaks the pidstat protocol, by one socket.
+// pidstats is a Remote that speaks the pidstat protocol over one socket.
 type pidstats struct {
 	client  pidprobe.Client
 	stream  *pidprobe.Stream
@@ -101,8 +101,9 @@ func (p *pidstats) Ask(ctx context.Context, at netip.Addr, pid int32) error {
 	if !errors.Is(err, pidprobe.ErrPending) {
 		return err
 	}
-	// pidstatd does not answer for live processes, so unanswered questions collect over
-	// minutes, until the stream has too many. A new stream starts without any.
+	// pidstatd does not answer for live processes, so unanswered questions pile up, and after some
+	// minutes the stream reaches its limit. Replace it with a new stream, which has no pending
+	// questions.
 	s, err := p.client.Stream()
 	if err != nil {
 		return err

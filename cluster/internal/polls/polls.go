@@ -1,4 +1,5 @@
-// Package polls asks the pidstatds of hosts without a node whether processes live.
+// Package polls finds ended processes on hosts that have no node. The leader asks pidstatd, a small
+// daemon on such a host, whether each process still lives.
 package polls
 
 import (
@@ -17,8 +18,8 @@ import (
 
 const (
 	// pollEach is the time between two questions about the same process, if there are few
-	// processes. Gap is the shortest time between any two questions. IPC::Locker has the same
-	// limit as Gap.
+	// processes. Gap is the shortest time between any two questions. IPC::Locker limits its
+	// questions to the same rate.
 	pollEach = time.Second
 	Gap      = 10 * time.Millisecond
 
@@ -29,9 +30,9 @@ const (
 	// exception.
 	pollFresh = 5 * time.Second
 
-	// pollSkip is how many processes [Polls.ask] may look at in one search for a process to ask
-	// about. pollPause is the pause after a search that has looked at all processes and found
-	// none. In most farms each host has a node, so there is nothing to ask.
+	// pollSkip is how many processes one call of [Polls.ask] examines before it gives up. pollPause
+	// is the pause after a call that has examined all processes and found none to ask about. In
+	// most farms each host has a node, so there is nothing to ask.
 	pollSkip  = 1024
 	pollPause = 100 * time.Millisecond
 
@@ -64,10 +65,9 @@ type Config struct {
 // reason Polls never asks about processes in containers: the host's pidstatd sees other pids
 // for them.
 //
-// Polls also skips the processes that were started on this host since its last boot. If a node
-// runs on this host outside any container, that node already watches them. It may miss the
-// processes in containers. Polling would not help there, because a pidstatd cannot be asked
-// about such processes.
+// Polls also skips the processes that have this host's current boot id. A node that runs on this
+// host outside any container already watches them. That node may miss those in containers, but a
+// pidstatd cannot be asked about them anyway.
 type Polls struct {
 	Config
 	nodeHosts *nodeHosts
@@ -75,7 +75,7 @@ type Polls struct {
 	failed    bool   // Open has failed; this is logged only once
 
 	mu          sync.Mutex
-	filled      bool
+	filled      bool        // fill has added the result of the latest scan
 	asked       bool        // a question has been sent
 	backlog     []fsm.Event // events that came before filled was set
 	scanned     time.Time
@@ -96,10 +96,10 @@ type polled struct {
 	process   fsm.Process
 	host      *remoteHost
 	ringIndex int                     // in ring
-	fences    map[fsm.Fence]time.Time // since when they are known
+	fences    map[fsm.Fence]time.Time // when the leader learned of each
 	tickets   map[fsm.Ticket]time.Time
-	asks      int
-	asked     time.Time
+	asks      int                      // number of questions so far; selects the next address to ask
+	asked     time.Time                // time of the latest question
 	dead      map[netip.Addr]time.Time // the addresses that say it is dead, and when each said so last
 }
 
@@ -161,7 +161,7 @@ func (p *Polls) gap() time.Duration {
 	return max(pollEach/time.Duration(max(len(p.ring), 1)), Gap)
 }
 
-// ask sends one question, about the next process that is due and whose address is known. It
+// ask sends one question, about the next process that is due and whose host has a known address. It
 // also starts the lookups that are due. It reports whether another question may be possible
 // now.
 func (p *Polls) ask(ctx context.Context, run func(func())) (more bool) {
@@ -209,8 +209,8 @@ func (p *Polls) listen(ctx, slot context.Context) {
 	for slot.Err() == nil {
 		at, pid, err := p.remote.Receive(slot)
 		if err != nil {
-			// The socket reports that a host has refused a datagram. Other hosts may still
-			// answer.
+			// Either the slot context has ended, or the socket reports that a host has refused a
+			// datagram. Other hosts may still answer.
 			select {
 			case <-time.After(Gap):
 			case <-slot.Done():
@@ -243,8 +243,9 @@ func (p *Polls) answered(at netip.Addr, pid int32) (dead []fsm.Process) {
 	return dead
 }
 
-// knownBefore returns a time. Only the holds and waiters that were known before that time end
-// with the process. The time is zero until all addresses have said that the process is dead.
+// knownBefore returns the cutoff for a report of the process's death: the report ends only the
+// holds and waiters that the leader knew before that time (see pollFresh). The result is zero until
+// all addresses have said that the process is dead.
 func (t *polled) knownBefore() (at time.Time) {
 	for _, a := range t.host.addrs {
 		said, ok := t.dead[a]
@@ -283,7 +284,7 @@ func (p *Polls) report(ctx context.Context, q fsm.Process) {
 	}
 }
 
-// deathOf is the report of a process's death.
+// deathOf returns the next report about a dead process. ok is false if there is nothing to report.
 func (p *Polls) deathOf(q fsm.Process) (gone fsm.ProcessGone, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -308,7 +309,8 @@ func (p *Polls) deathOf(q fsm.Process) (gone fsm.ProcessGone, ok bool) {
 	return gone, len(gone.Fences)+len(gone.Tickets) > 0
 }
 
-// scan reads the whole table when the term begins, and again after nodes have disconnected.
+// scan reads the whole table when the leader's term begins. It does so again after nodes have
+// disconnected, but at most once in ScanEvery.
 func (p *Polls) scan() {
 	lost := p.Lost()
 	p.mu.Lock()
@@ -355,8 +357,8 @@ func (p *Polls) fill(list []liveness.Hold) {
 	}
 	// No question has been sent yet, so no answer can be about an earlier process with the same
 	// pid. An answer may therefore end these holds and waiters at once, without the usual wait
-	// of pollFresh. If the wait applied here, each new leader would begin it again. The holds
-	// and waiters would then never end while leaders change faster than that.
+	// of pollFresh. Otherwise each new leader would restart that wait, and the holds would never
+	// end while the leader changes more often than every pollFresh.
 	for _, t := range p.ring {
 		if t.process.Boot != "" {
 			// A process with a boot id is the exception, and keeps the wait. Its client may
@@ -373,7 +375,7 @@ func (p *Polls) fill(list []liveness.Hold) {
 	}
 }
 
-// Note follows the table's events.
+// Note updates the list of processes from the table's events.
 func (p *Polls) Note(events []fsm.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -54,13 +54,13 @@ func Select(t fsm.Table, lock, prefix string) api.Locks {
 	return l
 }
 
-// HasLock reports whether locks has the lock that a query names. The query has the name as it is,
-// or in the form in which the API shows a name that is not UTF-8.
+// HasLock reports whether locks has the lock that a query names. The query may give the name as raw
+// bytes, or encoded with transport.ToUTF8 as the API shows it.
 func HasLock(locks []string, query string) bool {
 	return slices.Contains(locks, query) || slices.Contains(locks, transport.FromUTF8(query))
 }
 
-// Hold describes the hold i of the table.
+// Hold describes the table's hold at index i.
 func (v *View) Hold(i int) api.Hold {
 	h, now := v.table.Holds[i], v.table.Now
 	d := api.Hold{
@@ -79,7 +79,7 @@ func (v *View) Hold(i int) api.Hold {
 	return d
 }
 
-// Waiter describes the waiter i of the table.
+// Waiter describes the table's waiter at index i.
 func (v *View) Waiter(i int) api.Waiter {
 	w, choice := v.table.Waits[i], "any"
 	if w.Request.Choice == fsm.All {

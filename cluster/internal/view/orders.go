@@ -34,7 +34,7 @@ func Event(e fsm.Event) api.Event {
 	return d
 }
 
-// NodesAway are the nodes of a table that are disconnected.
+// NodesAway returns the set of disconnected nodes.
 func NodesAway(m *fsm.Machine) map[fsm.Incarnation]bool {
 	away := make(map[fsm.Incarnation]bool)
 	for _, node := range m.Nodes() {
@@ -82,7 +82,7 @@ func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.Orde
 	return i
 }
 
-// specOf is an order's specification as JSON. If it is not valid JSON, it becomes a string.
+// specOf returns an order's specification as JSON. If it is not valid JSON, it becomes a string.
 func specOf(o *fsm.Order) json.RawMessage {
 	switch {
 	case len(o.Spec) == 0:

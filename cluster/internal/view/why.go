@@ -15,7 +15,7 @@ import (
 )
 
 // maxListed limits each of three groups in an [api.Why]: the holders, the first waiters in the
-// queue, and the asker's own waiters (see [LockOf]).
+// queue, and the waiters of the user who asks (see [LockOf]).
 const maxListed = 20
 
 // Lock is a copy of the part of the table that explains one lock.
@@ -27,9 +27,10 @@ type Lock struct {
 	runs         []*fsm.Run
 }
 
-// LockOf copies a lock from the table. The parameter now is the table's present time. The copy
-// has the first maxListed waiters. It also has up to maxListed of the asker's own waiters from
-// further back in the queue. These are the waiters whose owner ends with the text in asker.
+// LockOf copies the state of one lock from the table. The parameter now is the table's present
+// time. The copy has the first maxListed waiters. It also has up to maxListed of the asker's own
+// waiters from further back in the queue. These are the waiters whose owner ends with the text in
+// asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
@@ -88,8 +89,8 @@ func describeRun(r *fsm.Run) api.Run {
 	return d
 }
 
-// usual returns the median duration of runs, or nil. A run that fails often ends early, so
-// failed runs count only if there are no others.
+// usual returns the median duration of runs, or nil. Failed runs tend to end early, so
+// they count only if no run has succeeded.
 func usual(runs []*fsm.Run) *int64 {
 	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Exit != fsm.Exited(0) })
 	if len(list) == 0 {
@@ -114,7 +115,7 @@ var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)
 
 // Program returns the name of the program in a command line, without directory and arguments. For
 // /bin/sh -c, which lockersh uses, it returns the first word of the shell's command if that is a
-// plain name. A word such as TOKEN=x could be a secret.
+// plain name. It never returns a word such as TOKEN=x, which could be a secret.
 func Program(line string) string {
 	if m := shellCommand.FindStringSubmatch(line); m != nil {
 		line = m[1]

@@ -199,8 +199,9 @@ func (b *tab) timeGrant(try int) time.Duration {
 	return time.Since(began)
 }
 
-// A page that polls must fail this test. Each try begins right after an update, so slow polling
-// fails every try. Fast polling fails the last check, that an idle page makes no requests.
+// The page must learn of a grant from the stream, not by polling. Each try begins right after an
+// update, so slow polling fails every try. Fast polling fails the last check, that an idle page
+// makes no requests.
 func grantAppearsWithinASecond(b *tab) {
 	b.open("/")
 	b.timeGrant(-2) // the stream's first line may cause this update
@@ -344,7 +345,7 @@ func worksWithoutScript(b *tab) {
 	b.until("the page shows the hold", func() bool {
 		ctx, cancel := context.WithTimeout(b.ctx, patience)
 		defer cancel()
-		// The page reloads itself, and then this call fails.
+		// Ignore the error: the call fails if the page reloads itself at this moment.
 		text, _ := chromedp.Run(ctx, chromedp.Evaluate[string]("document.body.innerText"))
 		return strings.Contains(text, "healthy") && strings.Contains(text, "nightly") && !strings.Contains(text, "Sign in")
 	})

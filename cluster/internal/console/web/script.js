@@ -20,7 +20,8 @@ function setToken(text) {
 	$("session").textContent = text ? "Sign out" : "Sign in";
 }
 
-// morph changes only what differs, so that focus, selection and scrolling stay.
+// morph updates the DOM node old to match fresh. It changes only what differs, so that focus,
+// selection and scrolling stay.
 function morph(old, fresh) {
 	if (old.isEqualNode(fresh)) return;
 	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
@@ -46,7 +47,8 @@ async function load() {
 	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
 }
 
-// One load runs at a time. Health and durations change without events, so a timer loads too.
+// refresh reloads the page's content, one load at a time. A timer also calls it, because health and
+// durations change without events.
 let loading = false, wanted = false, timer;
 function refresh() {
 	wanted = true;
@@ -62,7 +64,8 @@ function refresh() {
 	});
 }
 
-// A hidden tab closes its stream, because a browser opens only six connections to a host.
+// listen calls refresh whenever the node announces a change. A hidden tab closes its stream,
+// because a browser opens only six connections to a host.
 let stream;
 async function listen() {
 	stream?.abort();
