@@ -67,15 +67,17 @@ func (a *Control) MayTake(c Caller, locks []string) error { return a.may(c, take
 // MayAsk returns an error if the caller may not learn who holds one of the locks. If a rule lets
 // the caller take a lock, it may learn the holder too: the answer to its LOCK would name the holder.
 func (a *Control) MayAsk(c Caller, locks []string) error {
-	return a.may(c, list, a.withoutOwn(c, locks))
+	return a.may(c, list, a.withoutTakeable(c, locks))
 }
 
 // MayLearn makes the same check as MayAsk, but logs no refusal. It is for locks that appear in an
 // answer although the caller has not named them, such as the locks of a deadlock cycle.
-func (a *Control) MayLearn(c Caller, locks []string) bool { return a.Sees(c, a.withoutOwn(c, locks)) }
+func (a *Control) MayLearn(c Caller, locks []string) bool {
+	return a.Sees(c, a.withoutTakeable(c, locks))
+}
 
-// withoutOwn removes the locks that a rule explicitly allows the caller to take, and returns the rest.
-func (a *Control) withoutOwn(c Caller, locks []string) []string {
+// withoutTakeable removes the locks that a rule explicitly allows the caller to take, and returns the rest.
+func (a *Control) withoutTakeable(c Caller, locks []string) []string {
 	r := a.rules.Load()
 	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
 }

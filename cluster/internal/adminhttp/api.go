@@ -75,7 +75,7 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 
 // locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1].
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.reader(w, r)
+	who, ok := p.viewer(w, r)
 	if !ok {
 		return
 	}

@@ -28,7 +28,7 @@ const (
 // applies them, one JSON object per line. Every watchPulse it also writes an empty line. The last
 // line of a stream that the server ends is {"error": ...}.
 func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.reader(w, r)
+	who, ok := p.viewer(w, r)
 	if !ok {
 		return
 	}

@@ -74,10 +74,10 @@ func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Calle
 	return c, err == nil
 }
 
-// reader is like [webPort.caller], for a request that lists locks. It ignores the token unless a
+// viewer is like [webPort.caller], for a request that lists locks. It ignores the token unless a
 // lock rule hides locks. The reason is that checking a token needs a leader, and people look at the
 // locks most often when the cluster has no leader.
-func (p *webPort) reader(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
+func (p *webPort) viewer(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
 	if !p.access.HidesLocks() {
 		return connected(r), true
 	}

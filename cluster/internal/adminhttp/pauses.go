@@ -23,7 +23,7 @@ const formatWait = 3 * time.Second
 
 // pauses answers GET /v1/pauses.
 func (p *webPort) pauses(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.reader(w, r)
+	who, ok := p.viewer(w, r)
 	if !ok {
 		return
 	}

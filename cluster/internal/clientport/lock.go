@@ -201,7 +201,7 @@ func (s *session) endWatch(over <-chan struct{}) {
 // up, its request is withdrawn. But once a proto 2 client is told that this server stops, its
 // request stays: the client repeats it at another server, and keeps its place in the queue.
 func (s *session) await(h *sessionHold) bool {
-	left := false // the client was told to move to another server
+	toldToMove := false
 	for {
 		notices := s.takeNotices()
 		for i, n := range notices {
@@ -221,7 +221,7 @@ func (s *session) await(h *sessionHold) bool {
 				return false
 			}
 			s.sendMoved()
-			left = true
+			toldToMove = true
 		}
 		if !s.waitEnd.IsZero() && !time.Now().Before(s.waitEnd) {
 			s.withdraw(h.claim)
@@ -235,7 +235,7 @@ func (s *session) await(h *sessionHold) bool {
 		if err == nil || errors.Is(err, errWoken) {
 			continue
 		}
-		if left {
+		if toldToMove {
 			return false
 		}
 		h.claim.Cancel()

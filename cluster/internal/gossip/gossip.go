@@ -102,11 +102,11 @@ type Gossip struct {
 
 	// These channels wake the goroutines of Run. They are signalled when:
 	//   - regrouped: a member has come, gone or changed
-	//   - claimed: a server needs a proof
+	//   - proofNeeded: a server needs a proof
 	//   - rekeyed: Rekey was called
 	//   - joinFailed: no other server was found at the join addresses
 	//   - joinNow: JoinNow was called
-	regrouped, claimed, rekeyed, joinFailed, joinNow chan struct{}
+	regrouped, proofNeeded, rekeyed, joinFailed, joinNow chan struct{}
 
 	sending string // id of the key that encrypts; after Open, only keepKeyed's goroutine uses it
 
@@ -134,9 +134,14 @@ type Gossip struct {
 func Open(c Config) (*Gossip, error) {
 	g := &Gossip{
 		Config: c, log: c.Log.Named("gossip"),
-		changed:   make(chan struct{}, 1),
-		named:     make(chan struct{}, 1),
-		regrouped: make(chan struct{}, 1), claimed: make(chan struct{}, 1), rekeyed: make(chan struct{}, 1), joinFailed: make(chan struct{}, 1), joinNow: make(chan struct{}, 1),
+		changed:     make(chan struct{}, 1),
+		named:       make(chan struct{}, 1),
+		regrouped:   make(chan struct{}, 1),
+		proofNeeded: make(chan struct{}, 1),
+		rekeyed:     make(chan struct{}, 1),
+		joinFailed:  make(chan struct{}, 1),
+		joinNow:     make(chan struct{}, 1),
+
 		members:  make(map[string]Member),
 		unproved: make(map[string]Member),
 		foreign:  make(map[string]bool),
@@ -425,7 +430,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 	m.generation = g.generation
 	if g.needsProof(m) {
 		g.unproved[m.ID] = m
-		signal(g.claimed)
+		signal(g.proofNeeded)
 	} else {
 		g.admit(m)
 	}

@@ -97,13 +97,13 @@ func (g *Gossip) Rekey() { signal(g.rekeyed) }
 
 // keepKeyed chooses the sending key anew whenever the members or this node's keys change.
 func (g *Gossip) keepKeyed() {
-	var settled, swept <-chan time.Time
+	var settled, dropStaleDue <-chan time.Time
 	for {
 		var rekeyed, failed, waited bool
 		select {
 		case <-g.Context.Done():
 			return
-		case <-swept:
+		case <-dropStaleDue:
 			g.dropStale()
 		case <-g.regrouped:
 		case <-g.rekeyed:
@@ -125,16 +125,16 @@ func (g *Gossip) keepKeyed() {
 			next = choices[(at+1)%len(choices)]
 		}
 		// If all members still accept plaintext, delay the switch to encryption: see settleTime.
-		needless := len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return !m.reads(plaintext) })
-		if g.sending == plaintext && next != plaintext && needless && !waited {
+		allReadPlaintext := len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return !m.reads(plaintext) })
+		if g.sending == plaintext && next != plaintext && allReadPlaintext && !waited {
 			if next = plaintext; settled == nil {
 				settled = time.After(settleTime + rand.N(time.Duration(len(members))*settlePerMember))
 			}
 		} else {
 			settled = nil
 		}
-		if g.send(next, members) {
-			swept = time.After(staleAfter)
+		if g.switchKey(next, members) {
+			dropStaleDue = time.After(staleAfter)
 		}
 		if rekeyed {
 			g.Announce()
@@ -143,10 +143,10 @@ func (g *Gossip) keepKeyed() {
 	}
 }
 
-// send makes this node encrypt with a key from now on. A switch from or to plaintext needs a new
+// switchKey makes this node encrypt with a key from now on. A switch from or to plaintext needs a new
 // memberlist, because memberlist reads its Config.GossipVerifyOutgoing without a lock. The result
 // says whether the memberlist was replaced.
-func (g *Gossip) send(id string, members []Member) (replaced bool) {
+func (g *Gossip) switchKey(id string, members []Member) (replaced bool) {
 	installKeys(g.conf.Keyring, g.Keys(), id)
 	was := g.sending
 	if g.sending = id; was == id {

@@ -44,7 +44,7 @@ func (g *Gossip) keepProving() {
 		case <-g.Context.Done():
 			return
 		case <-again:
-		case <-g.claimed:
+		case <-g.proofNeeded:
 			wait = proveEvery / 10
 		}
 	}

@@ -78,7 +78,7 @@ type Watch struct {
 	dead         map[*watchedProcess]struct{}         // all dead processes that still have holds or waiters
 	fences       map[fsm.Fence]*watchedProcess
 	tickets      map[fsm.Ticket]*watchedProcess
-	unsure       int                                // counts failed identifications, to give each a unique key
+	unidentified int                                // counts failed identifications, to give each a unique key
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
 }
@@ -299,8 +299,8 @@ func (l *Watch) find(p fsm.Process) *watchedProcess {
 	if err != nil && !dead {
 		// Without its start time, the process cannot be distinguished from a later process
 		// with the same pid. So each of its holds and waiters gets a watch of its own.
-		l.unsure++
-		key.Host = fmt.Sprintf("%s (%d)", key.Host, l.unsure)
+		l.unidentified++
+		key.Host = fmt.Sprintf("%s (%d)", key.Host, l.unidentified)
 	}
 	w := l.watched[key]
 	if w == nil {

@@ -153,8 +153,8 @@ func (p *Polls) lookup(ctx context.Context, h *remoteHost) {
 // nodeHosts knows which hosts have a node of this cluster. It is used by one goroutine.
 type nodeHosts struct {
 	Config
-	full map[string][]string // host names, indexed by the part before the first dot
-	at   time.Time
+	byLabel map[string][]string // host names, indexed by the part before the first dot
+	at      time.Time
 }
 
 // hasNode reports whether a process is on a host that has a node of this cluster. That node
@@ -165,11 +165,11 @@ func (m *nodeHosts) hasNode(q fsm.Process) bool {
 	if m.Watched(q) {
 		return true
 	}
-	if now := time.Now(); m.full == nil || now.Sub(m.at) >= nodeHostsKeep {
+	if now := time.Now(); m.byLabel == nil || now.Sub(m.at) >= nodeHostsKeep {
 		m.at = now
 		m.refresh()
 	}
-	for _, name := range m.full[firstLabel(q.Host)] {
+	for _, name := range m.byLabel[firstLabel(q.Host)] {
 		if SameHost(name, q.Host) {
 			return true
 		}
@@ -178,10 +178,10 @@ func (m *nodeHosts) hasNode(q fsm.Process) bool {
 }
 
 func (m *nodeHosts) refresh() {
-	m.full = make(map[string][]string)
+	m.byLabel = make(map[string][]string)
 	for _, name := range m.Hosts() {
 		key := firstLabel(name)
-		m.full[key] = append(m.full[key], name)
+		m.byLabel[key] = append(m.byLabel[key], name)
 	}
 }
 

@@ -30,11 +30,11 @@ const (
 	// exception.
 	pollFresh = 5 * time.Second
 
-	// pollSkip is how many processes one call of [Polls.ask] examines before it gives up. pollPause
+	// maxExamined is how many processes one call of [Polls.ask] examines before it gives up. pollPause
 	// is the pause after a call that has examined all processes and found none to ask about. In
 	// most farms each host has a node, so there is nothing to ask.
-	pollSkip  = 1024
-	pollPause = 100 * time.Millisecond
+	maxExamined = 1024
+	pollPause   = 100 * time.Millisecond
 
 	// ScanEvery is the shortest time between two scans of the whole table.
 	ScanEvery = 30 * time.Second
@@ -169,7 +169,7 @@ func (p *Polls) ask(ctx context.Context, run func(func())) (more bool) {
 	all := len(p.ring)
 	p.mu.Unlock()
 	defer p.startLookups(ctx, run)
-	for range min(all, pollSkip) {
+	for range min(all, maxExamined) {
 		q, ok := p.next()
 		if !ok || p.nodeHosts.hasNode(q) {
 			continue
@@ -183,7 +183,7 @@ func (p *Polls) ask(ctx context.Context, run func(func())) (more bool) {
 		}
 		return true
 	}
-	return all > pollSkip
+	return all > maxExamined
 }
 
 // next returns the process whose turn it is. The result is false if there is no process, or if
