@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -21,15 +22,24 @@ type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
 
+// readAdminRequest checks that an administrator has sent the request, and decodes its body into
+// req. After an error, it answers the request, and ok is false.
+func (p *webPort) readAdminRequest(w http.ResponseWriter, r *http.Request, req any) (who access.Caller, ok bool) {
+	if who, ok = p.admin(w, r); !ok {
+		return who, false
+	}
+	code, err := readJSON(r, req)
+	if err != nil {
+		fail(w, code, err)
+	}
+	return who, err == nil
+}
+
 // transfer answers POST /v1/transfer.
 func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
-	if !ok {
-		return
-	}
 	var req api.TransferRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
 		return
 	}
 	if len(req.To) > maxServerName {
@@ -49,13 +59,9 @@ func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
 
 // remove answers POST /v1/remove.
 func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
-	if !ok {
-		return
-	}
 	var req api.RemoveRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
 		return
 	}
 	switch {
@@ -79,13 +85,9 @@ func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
 
 // revoke answers POST /v1/tokens/revoke.
 func (p *webPort) revoke(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
-	if !ok {
-		return
-	}
 	var req api.RevokeRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
 		return
 	}
 	id, err := keys.ParseTokenID(req.ID)

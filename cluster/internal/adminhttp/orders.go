@@ -42,16 +42,12 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 // is lost before the stream ends, the node ends the order. Otherwise the order could freeze
 // something without the client knowing.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
+	var req api.OrderRequest
+	who, ok := p.readAdminRequest(w, r, &req)
 	if !ok {
 		return
 	}
 	by := orderedBy(who)
-	var req api.OrderRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
-		return
-	}
 	select {
 	case p.orderStreams <- struct{}{}:
 		defer func() { <-p.orderStreams }()
@@ -119,16 +115,12 @@ func (p *webPort) stream(w http.ResponseWriter, r *http.Request, id uint64, atta
 
 // thawOrders answers POST /v1/orders/thaw.
 func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
+	var req api.ThawRequest
+	who, ok := p.readAdminRequest(w, r, &req)
 	if !ok {
 		return
 	}
 	by := orderedBy(who)
-	var req api.ThawRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
-		return
-	}
 	if err := req.Validate(); err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return

@@ -39,13 +39,9 @@ func (p *webPort) pauses(w http.ResponseWriter, r *http.Request) {
 
 // pause answers POST /v1/pause and POST /v1/resume.
 func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.admin(w, r)
-	if !ok {
-		return
-	}
 	var req api.PauseRequest
-	if code, err := readJSON(r, &req); err != nil {
-		fail(w, code, err)
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))

@@ -86,20 +86,18 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 		goesOn := s.await(h)
 		s.waiting = false
 		return goesOn
-	case fsm.Busy:
-		h.claim.Forget()
-		return s.answer(transport.Status{Owner: res.Owner})
-	case fsm.Superseded:
-		h.claim.Forget()
-		return s.refuse(errSuperseded)
-	case fsm.Skipped:
-		h.claim.Forget()
-		return s.refuse(skippedFault(res.Owner))
-	case fsm.Deadlocked:
-		h.claim.Forget()
-		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res))})
 	}
 	h.claim.Forget()
+	switch res.Code {
+	case fsm.Busy:
+		return s.answer(transport.Status{Owner: res.Owner})
+	case fsm.Superseded:
+		return s.refuse(errSuperseded)
+	case fsm.Skipped:
+		return s.refuse(skippedFault(res.Owner))
+	case fsm.Deadlocked:
+		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res))})
+	}
 	return s.answer(transport.Status{Owner: res.Owner, Fault: refusedFault(res)})
 }
 

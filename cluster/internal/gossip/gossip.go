@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log"
 	"maps"
@@ -421,7 +420,7 @@ func (g *Gossip) NotifyConflict(existing, other *memberlist.Node) {
 func (g *Gossip) note(node *memberlist.Node) {
 	var m Member
 	if err := json.Unmarshal(node.Meta, &m); err != nil || m.ID != node.Name {
-		g.log.Warn("another node is ignored, because its description of itself cannot be read", "addr", node.Address(), "error", errors.Join(err))
+		g.log.Warn("another node is ignored, because its description of itself cannot be read", "addr", node.Address(), "error", err)
 		return
 	}
 	m.IP, m.gossipAddr = node.Addr, node.Address()

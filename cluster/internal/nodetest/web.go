@@ -15,14 +15,10 @@ import (
 func Get(t testing.TB, url string) (code int, body string) {
 	t.Helper()
 	r, err := http.Get(url)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	return r.StatusCode, string(b)
 }
 
@@ -33,13 +29,9 @@ func Watch(t testing.TB, url string) (next func() string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	t.Cleanup(cancel)
 	r, err := http.NewRequestWithContext(ctx, "GET", url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	t.Cleanup(func() { resp.Body.Close() })
 	if resp.StatusCode != 200 {
 		b, _ := io.ReadAll(resp.Body)
@@ -59,13 +51,9 @@ func Watch(t testing.TB, url string) (next func() string) {
 func Post(t testing.TB, url, body string) (code int, answer string) {
 	t.Helper()
 	r, err := http.Post(url, "application/json", strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	return r.StatusCode, string(b)
 }

@@ -2,7 +2,6 @@ package orders
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -232,7 +231,7 @@ func causeOf(s string) fsm.ThawCause {
 func (d *duty) prepare() (Prepared, error) {
 	s := d.orders
 	if s.Executor == nil {
-		return nil, fmt.Errorf("%w on %s: start lockerd there with --executors", errExecutorsOff, s.Name)
+		return nil, fmt.Errorf("executors are off on %s: start lockerd there with --executors", s.Name)
 	}
 	return s.Executor.Prepare(d.ctx, d.task)
 }
@@ -243,9 +242,14 @@ func (d *duty) prepare() (Prepared, error) {
 // order only when the table has its reports on all earlier ones. If both orders need the same
 // nodes, all nodes are then ready for the earlier order first.
 func (d *duty) awaitEarlierPrepared() {
-	for _, prepared := range d.orders.preparedBefore(d.order) {
+	d.awaitClosed(d.orders.preparedBefore(d.order))
+}
+
+// awaitClosed waits until all the channels are closed, or the order ends.
+func (d *duty) awaitClosed(list []<-chan struct{}) {
+	for _, ch := range list {
 		select {
-		case <-prepared:
+		case <-ch:
 		case <-d.ctx.Done():
 			return
 		}
@@ -269,13 +273,7 @@ func (s *Duties) preparedBefore(id fsm.OrderID) (list []<-chan struct{}) {
 // one is frozen. Without this wait, one node could begin with the first order and another node
 // with the second, and the two orders could block each other.
 func (d *duty) awaitEarlierFrozen() {
-	for _, frozen := range d.orders.frozenBefore(d.order) {
-		select {
-		case <-frozen:
-		case <-d.ctx.Done():
-			return
-		}
-	}
+	d.awaitClosed(d.orders.frozenBefore(d.order))
 }
 
 // frozenBefore returns the freezeDone channels of the orders before id. It leaves out
@@ -401,8 +399,6 @@ func oneLine(s string) string {
 	}
 	return s
 }
-
-var errExecutorsOff = errors.New("executors are off")
 
 // submitPause is the pause before a command that found no leader is sent again.
 const submitPause = 100 * time.Millisecond

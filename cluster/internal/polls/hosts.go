@@ -196,9 +196,8 @@ func SameHost(own, name string) bool {
 	if own == "" || name == "" {
 		return false
 	}
-	short := func(s string) string { s, _, _ = strings.Cut(s, "."); return s }
 	if strings.Contains(own, ".") && strings.Contains(name, ".") {
 		return own == name
 	}
-	return short(own) == short(name)
+	return firstLabel(own) == firstLabel(name)
 }
