@@ -46,7 +46,14 @@ func Select(t fsm.Table, lock, prefix string) api.Locks {
 	}
 	paused := Pauses(t)
 	paused.Pauses = slices.DeleteFunc(paused.Pauses, func(p api.Pause) bool {
-		return lock != "" && (p.Scope == api.ScopeLock && p.Name != lock || p.Scope == api.ScopePrefix && !strings.HasPrefix(lock, p.Name))
+		name := transport.FromUTF8(p.Name)
+		switch {
+		case lock == "" || p.Scope == api.ScopeHost:
+			return false
+		case p.Scope == api.ScopeLock:
+			return !HasLock([]string{name}, lock)
+		}
+		return !strings.HasPrefix(lock, name) && !strings.HasPrefix(transport.FromUTF8(lock), name)
 	})
 	if len(paused.Pauses) > 0 || paused.SettleMS > 0 {
 		l.Paused = &paused
