@@ -355,8 +355,9 @@ func (g *guard) register() error {
 // thawTries is how often thawing is tried.
 const thawTries = 5
 
-// end thaws everything, and sends the result to the requester. If op is opThawed, the result
-// also goes to all other connections. The journal stays only if the thaw failed.
+// end thaws everything, sends the result to the requester, and returns the guard's exit status.
+// why is the reason for the thaw, or nil if a program has asked for it. If op is opThawed, the
+// result also goes to the adopters. The journal stays only if the thaw failed.
 func (g *guard) end(op string, why error) int {
 	var failed error
 	for try := range thawTries {
@@ -369,12 +370,15 @@ func (g *guard) end(op string, why error) int {
 		_ = os.Remove(g.socketPath())
 		g.journal.remove()
 	}
-	if failed == nil {
+	switch {
+	case failed == nil:
 		if broken := finishAll(g.holdings); why == nil {
 			why = broken
 		}
-	} else {
+	case why == nil || why == ErrThawed: // a plain ErrThawed gives no reason
 		why = fmt.Errorf("%w: %w", ErrNotThawed, failed)
+	default:
+		why = fmt.Errorf("%w: %w; the reason for the thaw was: %w", ErrNotThawed, failed, why)
 	}
 	m := message{Op: op}
 	if why != nil {

@@ -119,3 +119,44 @@ func TestInterruptedFreezeReportsFailedThaw(t *testing.T) {
 		}
 	}
 }
+
+// unthawable is a holding whose thaw always fails with err.
+type unthawable struct {
+	holding
+	err error
+}
+
+func (u unthawable) thaw() error { return u.err }
+
+// If a guard cannot thaw, its last message says why the thaw failed, and also why the freeze had
+// to end. The error must match only ErrNotThawed: ErrDeadline, for example, promises a thaw.
+func TestFailedThawKeepsBothReasons(t *testing.T) {
+	for _, c := range []struct {
+		op   string
+		why  error
+		want string // the end of the message
+	}{
+		{opThawed, ErrDeadline, ErrDeadline.Error()},
+		{opFailed, fmt.Errorf("/data: %w", ErrAlreadyFrozen), "/data: already frozen"},
+		{opThawed, nil, unix.EIO.Error()},
+		{opFailed, ErrThawed, unix.EIO.Error()},
+	} {
+		ours, theirs := newPacketsPair(t)
+		g := &guard{requester: theirs, holdings: []holding{unthawable{err: unix.EIO}}}
+		if code := g.end(c.op, c.why); code != 1 {
+			t.Errorf("%v: got the exit status %d, want 1", c.why, code)
+		}
+		m, _, err := ours.receive()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(m.Error, unix.EIO.Error()) || !strings.HasSuffix(m.Error, c.want) {
+			t.Errorf("%v: got %q, want it to contain %q and to end with %q", c.why, m.Error, unix.EIO, c.want)
+		}
+		if kind := errors.Unwrap(m.failure()); kind != ErrNotThawed {
+			t.Errorf("%v: got an error of the kind %q, want %q", c.why, kind, ErrNotThawed)
+		}
+		ours.close()
+		theirs.close()
+	}
+}
