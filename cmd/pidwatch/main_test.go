@@ -351,6 +351,33 @@ func TestKillerProgramGetsTheSignal(t *testing.T) {
 	}
 }
 
+// The watch ignores SIGHUP and SIGPIPE for itself. The killer must not inherit that.
+func TestKillerProgramIgnoresNoSignals(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\ngrep SigIgn /proc/self/status >" + dir + "/ignored\nkill -TERM $2\n"
+	if err := os.WriteFile(dir+"/killer", []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	p := startSleep(t)
+	cmd := command(t, "--pid", pidOf(p), "--killer", dir+"/killer", "echo up; exec sleep 1000")
+	startAndReadLine(t, cmd)
+	end(p)
+	_ = cmd.Wait()
+	text, err := os.ReadFile(dir + "/ignored")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var ignored uint64 // bit n-1 stands for signal n
+	if _, err := fmt.Sscanf(string(text), "SigIgn: %x", &ignored); err != nil {
+		t.Fatal(err)
+	}
+	for _, sig := range []syscall.Signal{syscall.SIGHUP, syscall.SIGPIPE} {
+		if ignored&(1<<(sig-1)) != 0 {
+			t.Errorf("the killer ignores signal %d (%v)", sig, sig)
+		}
+	}
+}
+
 func TestForegroundProcessGetsTheSignal(t *testing.T) {
 	p, fg := startSleep(t), startSleep(t)
 	cmd := command(t, "--pid", pidOf(p), "--foreground", pidOf(fg), "--signal", "TERM")

@@ -120,7 +120,9 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 		}
 		argv := []string{t.Killer, "-" + t.SignalName, strconv.Itoa(int(fg.PID))}
 		log.Printf("executing %s", strings.Join(argv, " "))
-		signal.Reset()
+		// runStage ignores these signals, and the killer would inherit that. signal.Reset does
+		// not undo signal.Ignore. So catch them: exec gives a caught signal its default action.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 		err := syscall.Exec(t.Killer, argv, os.Environ())
 		log.Printf("cannot execute %s: %v; sending the signal without it", t.Killer, err)
 	}
