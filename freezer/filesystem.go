@@ -132,14 +132,7 @@ func FreezeFS(ctx context.Context, mount string, timeout time.Duration) (State, 
 // had already thawed a file system of the guard's freeze. ThawFS then still thaws the other
 // file systems of that freeze.
 func ThawFS(ctx context.Context, mount string) error {
-	if os.Geteuid() != 0 {
-		return ErrPermission
-	}
-	mounts, err := readMounts()
-	if err != nil {
-		return err
-	}
-	f, err := openFS(mounts, mount)
+	f, err := openAsRoot(mount)
 	if errors.Is(err, ErrNotMounted) {
 		return fmt.Errorf("%w%s", err, unmountedHint(mount))
 	}
@@ -147,20 +140,32 @@ func ThawFS(ctx context.Context, mount string) error {
 		return err
 	}
 	defer f.close()
-	ours, err := f.endGuards(ctx)
-	if err != nil || ours {
+	hadGuard, err := f.endGuards(ctx)
+	if err != nil || hadGuard {
 		// If a guard's freeze was ended, do not send a second FITHAW. A device-mapper snapshot
 		// may have frozen the file system too, and its freeze shares a counter with FIFREEZE
 		// (fs_bdev_freeze in fs/super.c). A second FITHAW could end the snapshot's freeze.
 		return err
 	}
-	err = f.ioctl(fithaw)
-	if errors.Is(err, unix.EINVAL) {
-		if err = nil; !f.frozenByKernel() {
-			err = fmt.Errorf("%s: %w", OneLine(mount), ErrNotFrozen)
-		}
+	if err := f.ioctl(fithaw); !errors.Is(err, unix.EINVAL) {
+		return err
 	}
-	return err
+	if f.frozenByKernel() {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", OneLine(mount), ErrNotFrozen)
+}
+
+// openAsRoot opens the file system at a mount point. It refuses users other than root.
+func openAsRoot(mount string) (*fileSystem, error) {
+	if os.Geteuid() != 0 {
+		return nil, ErrPermission
+	}
+	mounts, err := readMounts()
+	if err != nil {
+		return nil, err
+	}
+	return openFS(mounts, mount)
 }
 
 // endGuards ends all guards that have frozen the file system f. If a guard was killed,
@@ -275,14 +280,7 @@ type FSState struct {
 // guard has frozen the file system. Otherwise the error is [ErrUnknown], or [ErrNotSupported]
 // if the type cannot be frozen.
 func QueryFS(mount string) (FSState, error) {
-	if os.Geteuid() != 0 {
-		return FSState{}, ErrPermission
-	}
-	mounts, err := readMounts()
-	if err != nil {
-		return FSState{}, err
-	}
-	f, err := openFS(mounts, mount)
+	f, err := openAsRoot(mount)
 	if err != nil {
 		return FSState{}, err
 	}

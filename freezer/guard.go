@@ -142,7 +142,7 @@ func (g *guard) listen(p *packets) {
 		if fd >= 0 {
 			_ = unix.Close(fd)
 		}
-		if err != nil && (errors.Is(err, errMessage) || errors.Is(err, ErrOrder)) {
+		if errors.Is(err, errMessage) || errors.Is(err, ErrOrder) {
 			g.events <- event{from: p, msg: fail(opFailed, err)}
 			continue
 		}

@@ -73,6 +73,25 @@ func parseMounts(text []byte) (all []mount, err error) {
 	return all, nil
 }
 
+// unescape decodes octal escapes in a path, such as \040 for a blank.
+func unescape(s string) string {
+	if !strings.Contains(s, `\`) {
+		return s
+	}
+	var b strings.Builder
+	for i := 0; i < len(s); i++ {
+		if s[i] == '\\' && i+3 < len(s) {
+			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
+				b.WriteByte(byte(n))
+				i += 3
+				continue
+			}
+		}
+		b.WriteByte(s[i])
+	}
+	return b.String()
+}
+
 // option reports whether the file system has an option.
 func (m *mount) option(name string) bool {
 	for o := range strings.SplitSeq(m.super, ",") {
@@ -216,10 +235,10 @@ func protectUpper(set map[uint64]string, mounts []mount, m *mount, fd int, why s
 			upper = unescape(u)
 		}
 	}
-	var whole, part unix.Statfs_t
 	if upper == "" {
 		return nil
 	}
+	var whole, part unix.Statfs_t
 	if err := unix.Fstatfs(fd, &whole); err != nil {
 		return fmt.Errorf("find the upper file system of the overlay at %s: %w", OneLine(m.point), err)
 	}

@@ -25,7 +25,7 @@ type Recovered struct {
 	FileSystems int `json:"filesystems,omitempty"`
 }
 
-const nothing = "nothing"
+func (r *Recovered) thawedAnything() bool { return r.Processes+r.Cgroups+r.FileSystems > 0 }
 
 // String briefly describes what was thawed.
 func (r *Recovered) String() string {
@@ -39,7 +39,7 @@ func (r *Recovered) String() string {
 	count(r.Cgroups, "cgroup", "cgroups")
 	count(r.FileSystems, "file system", "file systems")
 	if len(parts) == 0 {
-		return nothing
+		return "nothing"
 	}
 	return strings.Join(parts, ", ")
 }
@@ -124,7 +124,7 @@ func recoverOne(path string) (*Recovered, error) {
 				// targets even if another program has frozen them since.
 				uerr = errors.Join(uerr, rec.shorten(path, left))
 			}
-			if uerr == nil && r.String() == nothing {
+			if uerr == nil && !r.thawedAnything() {
 				return nil, nil
 			}
 			return r, uerr // the journal stays

@@ -58,15 +58,13 @@ func newScope(o *Order, requester int, guards []process) (*scope, error) {
 				}
 			}
 		case KindSession:
-			if !s.sessionExists(t.PIDs[0]) {
+			if !sessionExists(t.PIDs[0]) {
 				return nil, fmt.Errorf("%w: there is no session %d", ErrNoTarget, t.PIDs[0])
 			}
 			s.sessions = append(s.sessions, int32(t.PIDs[0]))
 		}
 	}
-	always := []int{1, os.Getpid(), requester}
-	always = append(always, o.Except...)
-	for _, pid := range always {
+	for _, pid := range append([]int{1, os.Getpid(), requester}, o.Except...) {
 		if st, err := procfs.Read(pid); err == nil {
 			s.excluded[st.PID] = st.Start
 		}
@@ -101,7 +99,7 @@ func (s *scope) allNamedEnded() bool {
 }
 
 // sessionExists reports whether a session has any process.
-func (s *scope) sessionExists(sid int) bool {
+func sessionExists(sid int) bool {
 	pids, err := allProcesses()
 	return err == nil && slices.ContainsFunc(pids, func(pid int32) bool {
 		got, err := unix.Getsid(int(pid))

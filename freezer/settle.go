@@ -14,7 +14,7 @@ const firstPause, longestPause = 50 * time.Microsecond, 2 * time.Millisecond
 func (w *processHolding) awaitStopped(ctx context.Context, members []*member) error {
 	waiting := members
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		if !w.sampleStopped(waiting) && time.Since(waiting[0].signalled) < w.order.patience() {
+		if !sampleStopped(waiting) && time.Since(waiting[0].signalled) < w.order.patience() {
 			// Some still run. Checking all members now would take the processor time that they
 			// need to stop.
 			if ctx.Err() != nil {
@@ -45,7 +45,7 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 		if waiting = left; len(waiting) == 0 {
 			return nil
 		}
-		if err := ctx.Err(); err != nil {
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		time.Sleep(pause)
@@ -54,12 +54,12 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 
 // sampleStopped checks 16 of the waiting processes and reports whether these have stopped. If
 // there are fewer than parallelFrom, it checks none and returns true.
-func (w *processHolding) sampleStopped(waiting []*member) bool {
+func sampleStopped(waiting []*member) bool {
+	if len(waiting) < parallelFrom {
+		return true
+	}
 	const few = 16
 	for i := range few {
-		if len(waiting) < parallelFrom {
-			break
-		}
 		if m := waiting[i*(len(waiting)-1)/(few-1)]; !m.halted && m.stuck == "" {
 			if stopped, _ := m.check(); !stopped {
 				return false

@@ -218,7 +218,7 @@ func (w *watch) retry() {
 func (w *watch) recover() {
 	done, err := Recover(w.dir)
 	for _, r := range done {
-		if r.Processes+r.Cgroups+r.FileSystems > 0 {
+		if r.thawedAnything() {
 			w.log("thawed what a killed guard had left frozen", "id", r.ID, "guard", r.Guard, "thawed", r.String())
 		}
 	}

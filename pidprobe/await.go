@@ -123,14 +123,3 @@ func (i *remoteWatch) close() {
 		i.conn = nil
 	}
 }
-
-// Resolve looks up the addresses of a host and caches them. For half a minute [Client.Exists]
-// and [Client.AwaitDeath] then need no lookup of their own. The error is [ErrNoHost] or the
-// context's.
-func (c *Client) Resolve(ctx context.Context, host string) error {
-	if c.Local(host) {
-		return nil
-	}
-	_, err := c.resolve(ctx, host)
-	return err
-}

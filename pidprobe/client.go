@@ -1,6 +1,7 @@
 package pidprobe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,7 +80,7 @@ func (c *Client) Exists(ctx context.Context, host string, pid int32) (Verdict, e
 	if err != nil {
 		return Unknown, err
 	}
-	reason := error(nil)
+	var reason error
 	for try := 0; try < askTries && len(addrs) > 0; try++ {
 		addr := addrs[try%len(addrs)]
 		v, err := c.ask(ctx, addr, host, pid, AllAnswers)
@@ -102,11 +103,17 @@ func (c *Client) Exists(ctx context.Context, host string, pid int32) (Verdict, e
 	return Unknown, fmt.Errorf("%w on %s, port %d: %w", ErrNoAnswer, host, c.port(), reason)
 }
 
-func (c *Client) port() uint16 {
-	if c.Port == 0 {
-		return DefaultPort
+func (c *Client) port() uint16 { return cmp.Or(c.Port, DefaultPort) }
+
+// Resolve looks up the addresses of a host and caches them. For half a minute [Client.Exists]
+// and [Client.AwaitDeath] then need no lookup of their own. The error is [ErrNoHost] or the
+// context's.
+func (c *Client) Resolve(ctx context.Context, host string) error {
+	if c.Local(host) {
+		return nil
 	}
-	return c.Port
+	_, err := c.resolve(ctx, host)
+	return err
 }
 
 // resolve finds the addresses of a host, IPv4 first: IPC::Locker's pidstatd supports only

@@ -49,7 +49,7 @@ func (v Verdict) String() string {
 // ParsePID reads a pid in decimal. The error is [ErrPID].
 func ParsePID(text string) (int32, error) {
 	n, err := strconv.ParseUint(text, 10, 31)
-	if err != nil || n == 0 || text[0] == '+' {
+	if err != nil || n == 0 {
 		return 0, ErrPID
 	}
 	return int32(n), nil

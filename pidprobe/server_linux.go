@@ -1,6 +1,7 @@
 package pidprobe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,19 +88,11 @@ func NewServer(conn *net.UDPConn, cfg ServerConfig) (*Server, error) {
 		return nil, fmt.Errorf("cannot set up the pidstat socket: %w", err)
 	}
 	_ = conn.SetReadBuffer(receiveBuffer) // the kernel may limit it (net.core.rmem_max)
-	s := &Server{conn: conn, name: []byte(cfg.Name), workers: cfg.Workers}
-	s.workers = max(s.workers, 1)
-	s.limit = newLimiter(orDefault(cfg.Rate, DefaultRate), orDefault(cfg.SourceRate, DefaultSourceRate))
+	s := &Server{conn: conn, name: []byte(cfg.Name), workers: max(cfg.Workers, 1)}
+	s.limit = newLimiter(cmp.Or(cfg.Rate, DefaultRate), cmp.Or(cfg.SourceRate, DefaultSourceRate))
 	s.start = time.Now().Add(-time.Hour)
 	s.subs = newSubscriptions(conn, s.start)
 	return s, nil
-}
-
-func orDefault(n, def int) int {
-	if n == 0 {
-		return def
-	}
-	return max(n, 0)
 }
 
 // Addr returns the address of the server's socket.
