@@ -40,7 +40,7 @@ func BenchmarkFreeze(b *testing.B) {
 	// and would distort the result.
 	asleep := func() {
 		await(b, "5,000 processes to sleep", func() bool {
-			return !slices.ContainsFunc(members(dir), func(pid int32) bool {
+			return !slices.ContainsFunc(cgroupPIDs(dir), func(pid int32) bool {
 				s, err := procfs.Read(int(pid))
 				return err == nil && s.State == 'R'
 			})

@@ -123,7 +123,7 @@ func (c *cgroup) prepare(*host) error { return nil }
 // least a second. At that limit, it reports the processes in uninterruptible sleep, and fails
 // unless the order is partial.
 func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Report) error {
-	running, err := c.shouldRun()
+	running, err := c.isSetToRun()
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Repor
 // returns an error unless the order is partial.
 func (c *cgroup) reportRunning(r *Report) error {
 	found := 0
-	for _, pid := range members(c.path) {
+	for _, pid := range cgroupPIDs(c.path) {
 		if s, err := procfs.Read(int(pid)); err == nil && s.State == 'D' {
 			found++
 			r.addUnstoppable(describe(&s, "is in uninterruptible sleep"))
@@ -184,8 +184,8 @@ func (c *cgroup) reportRunning(r *Report) error {
 	return fmt.Errorf("%w: %d processes of cgroup %s are in uninterruptible sleep", ErrUnstoppable, found, OneLine(c.path))
 }
 
-// members lists the processes of a cgroup and all below it.
-func members(path string) (pids []int32) {
+// cgroupPIDs lists the processes of a cgroup and all below it.
+func cgroupPIDs(path string) (pids []int32) {
 	_ = filepath.WalkDir(path, func(p string, d os.DirEntry, err error) error {
 		if err != nil || d.Name() != "cgroup.procs" {
 			return nil
@@ -205,9 +205,9 @@ func members(path string) (pids []int32) {
 	return pids
 }
 
-// shouldRun reports whether cgroup.freeze is 0: the kernel was not told to freeze the cgroup,
+// isSetToRun reports whether cgroup.freeze is 0: the kernel was not told to freeze the cgroup,
 // or was told to thaw it.
-func (c *cgroup) shouldRun() (bool, error) {
+func (c *cgroup) isSetToRun() (bool, error) {
 	var text [8]byte
 	n, err := unix.Pread(c.control, text[:], 0)
 	if err != nil {
@@ -227,7 +227,7 @@ func (c *cgroup) detectThaw() string {
 	if _, err := isFrozen(c.event); err != nil {
 		return "" // the cgroup was removed, so it had no processes
 	}
-	if running, err := c.shouldRun(); err != nil || !running {
+	if running, err := c.isSetToRun(); err != nil || !running {
 		return ""
 	}
 	return "cgroup " + OneLine(c.path)

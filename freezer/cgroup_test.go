@@ -131,10 +131,10 @@ func TestForksInACgroupAreFrozenToo(t *testing.T) {
 	const lastSteps = time.Millisecond
 	for range 5 {
 		g, _ := mustFreeze(t, Order{Targets: []Target{Cgroup(dir)}, Timeout: time.Minute})
-		there, used := members(dir), usage()
+		there, used := cgroupPIDs(dir), usage()
 		time.Sleep(20 * time.Millisecond) // a process that still runs would use processor time
-		if now := usage(); !cgroupFrozen(t, dir) || now-used > lastSteps || !slices.Equal(members(dir), there) {
-			t.Errorf("the cgroup is not frozen, or has changed: from %s to %s, and from %d processes to %d", used, now, len(there), len(members(dir)))
+		if now := usage(); !cgroupFrozen(t, dir) || now-used > lastSteps || !slices.Equal(cgroupPIDs(dir), there) {
+			t.Errorf("the cgroup is not frozen, or has changed: from %s to %s, and from %d processes to %d", used, now, len(there), len(cgroupPIDs(dir)))
 		}
 		mustThaw(t, g)
 		fmt.Fprintln(h.stdin)

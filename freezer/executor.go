@@ -123,7 +123,7 @@ func NewExecutor(c ExecutorConfig) (*Executor, error) {
 		}
 		x.config.Protect = append(x.config.Protect, dir)
 	}
-	dir, err := openDir(c.Dir)
+	dir, err := ensureDir(c.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (x *Executor) Close() error {
 	if x.hooks != nil {
 		patience += x.hooks.thawLimit()
 	}
-	within(patience, x.work.Wait)
+	returnsWithin(patience, x.work.Wait)
 	var errs []error
 	x.mu.Lock()
 	for _, p := range all {
@@ -186,7 +186,7 @@ func (x *Executor) Close() error {
 		}
 	}
 	x.mu.Unlock()
-	if x.watch != nil && !within(closePatience, x.watch.close) {
+	if x.watch != nil && !returnsWithin(closePatience, x.watch.close) {
 		errs = append(errs, fmt.Errorf("%w yet: a killed guard has left something frozen", ErrNotThawed))
 	}
 	return errors.Join(errs...)
@@ -197,9 +197,9 @@ func (x *Executor) openOrders() []*Prepared {
 	return slices.SortedFunc(maps.Keys(x.orders), func(a, b *Prepared) int { return cmp.Compare(a.number, b.number) })
 }
 
-// within runs f and reports whether it returned within d. If not, f continues in its own
+// returnsWithin runs f and reports whether it returned within d. If not, f continues in its own
 // goroutine.
-func within(d time.Duration, f func()) bool {
+func returnsWithin(d time.Duration, f func()) bool {
 	done := make(chan struct{})
 	go func() {
 		f()
@@ -236,7 +236,7 @@ var errExecutorClosed = errors.New("the executor is shutting down")
 // DefaultTimeout. lease is how long the freeze lasts without a [Prepared.Renew]; 0 means no
 // limit.
 func (x *Executor) Prepare(ctx context.Context, order uint64, action string, spec []byte, timeout, lease time.Duration) (*Prepared, error) {
-	o, err := x.read(action, spec)
+	o, err := x.parseOrder(action, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -288,8 +288,8 @@ func (x *Executor) admit(p *Prepared) bool {
 	return true
 }
 
-// read converts an action and its spec to an order.
-func (x *Executor) read(action string, spec []byte) (o Order, err error) {
+// parseOrder converts an action and its spec to an order.
+func (x *Executor) parseOrder(action string, spec []byte) (o Order, err error) {
 	switch {
 	case action == ActionFreeze && !x.config.Procs:
 		return o, fmt.Errorf("freezing processes is %w: to allow it, start lockerd with --executors procs", ErrOff)

@@ -172,7 +172,7 @@ func openAsRoot(mount string) (*fileSystem, error) {
 // endGuards thaws in its place. found is false if there was no guard, or if each guard has
 // ended by itself meanwhile.
 func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
-	for until := time.Now().Add(guardPatience); ; time.Sleep(lockPause) {
+	for until := time.Now().Add(guardPatience); ; time.Sleep(retryPause) {
 		ours, err := journalsOf(Dir(), f)
 		if err != nil || len(ours) == 0 {
 			return found, err
@@ -224,7 +224,7 @@ func (g *Guard) thawAdopted(ctx context.Context) error {
 // unmountedHint returns a hint for an error message if a guard has frozen a file system that
 // used to be mounted at path. Otherwise it returns "".
 func unmountedHint(path string) string {
-	found, err := records(Dir())
+	found, err := liveRecords(Dir())
 	if err != nil {
 		return ""
 	}

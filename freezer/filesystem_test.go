@@ -531,7 +531,7 @@ func (k *fsKiller) anyFrozen() bool {
 // journaled returns how many file systems are in the journals: these are frozen, or about to
 // be. It does not ask the kernel, because that question blocks while a freeze is in progress.
 func (k *fsKiller) journaled() (n int) {
-	for _, r := range must(records("/run/freezer")) {
+	for _, r := range must(liveRecords("/run/freezer")) {
 		n += len(r.entries)
 	}
 	return n
@@ -691,7 +691,7 @@ func TestParseMounts(t *testing.T) {
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}
-	if !got[0].option("rw") || got[0].option("errors") {
+	if !got[0].hasOption("rw") || got[0].hasOption("errors") {
 		t.Error("want the option rw to be found, and errors not to be found because it has a value")
 	}
 	for _, bad := range []string{"x\n", "36 35 98:1 /mnt1 /mnt2 rw ext3 /dev/root rw\n", "36 35 98 / / rw - a b c\n", "x 35 9:8 / / rw - a b c\n"} {

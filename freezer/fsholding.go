@@ -26,7 +26,7 @@ const (
 type fileSystem struct {
 	*mount
 	path           string      // as the order names it
-	age            int         // position of its first mount among all mounts, oldest first: larger means younger
+	mountOrder     int         // position of its first mount among all mounts, oldest first: larger means younger
 	fd             int         // of the mount point; while it is open, the file system cannot be unmounted
 	frozen         atomic.Bool // we have frozen it, and have to thaw it
 	thawedByOthers atomic.Bool // another program has thawed it
@@ -44,7 +44,7 @@ func openFS(mounts []mount, path string) (*fileSystem, error) {
 	}
 	f := &fileSystem{path: path, fd: fd}
 	root := false
-	f.mount, f.age, root, err = findMount(mounts, fd)
+	f.mount, f.mountOrder, root, err = findMount(mounts, fd)
 	if err == nil && !root {
 		err = ErrNotMounted
 	}
@@ -154,7 +154,7 @@ func (h *fsHolding) open(at *host) error {
 	// Freeze the youngest mount first. A file system may be in an image file on another file
 	// system, and its freeze writes to that image. So the inner file system, which was
 	// mounted later, must be frozen before the outer one.
-	slices.SortStableFunc(h.systems, func(a, b *fileSystem) int { return cmp.Compare(b.age, a.age) })
+	slices.SortStableFunc(h.systems, func(a, b *fileSystem) int { return cmp.Compare(b.mountOrder, a.mountOrder) })
 	return nil
 }
 

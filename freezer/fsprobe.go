@@ -24,7 +24,7 @@ var (
 // fsconfig(2)).
 func (f *fileSystem) probe() (bool, error) {
 	if !f.canProbe() {
-		if !onDevice(f.fstype) {
+		if !needsDevice(f.fstype) {
 			return false, fmt.Errorf("%w: %s", ErrNotSupported, f.fstype)
 		}
 		return false, fmt.Errorf("%w: the kernel does not report this for %s", ErrUnknown, f.fstype)
@@ -40,7 +40,7 @@ func (f *fileSystem) probe() (bool, error) {
 		// then changes nothing. But a read-only file system accepts the option and applies the
 		// change. So if inode32 is set, probe asks for inode32 too.
 		err := setFlag(int(pick), norecovery)
-		if err == nil && f.option("inode32") {
+		if err == nil && f.hasOption("inode32") {
 			err = setFlag(int(pick), inode32)
 		}
 		if err != nil {
@@ -75,9 +75,9 @@ func setFlag(fd int, name []byte) error {
 	return nil
 }
 
-// onDevice reports whether file systems of a type are on devices (proc_filesystems(5)). Others
+// needsDevice reports whether file systems of a type are on devices (proc_filesystems(5)). Others
 // count as file systems that cannot be frozen. It returns true if it cannot tell.
-func onDevice(fstype string) bool {
+func needsDevice(fstype string) bool {
 	text, err := os.ReadFile("/proc/filesystems")
 	if err != nil {
 		return true

@@ -51,7 +51,7 @@ func undoFS(e *entry) (bool, error) {
 // mounts the file system for a moment, without a mount point (fsmount(2)).
 func thawUnmounted(e *entry) (bool, error) {
 	fstype, source, _ := strings.Cut(e.source, " ")
-	used, err := inUse(source, e.inode)
+	used, err := deviceInUse(source, e.inode)
 	if err != nil {
 		return false, fmt.Errorf("cannot thaw the %s file system of %s, because it is not mounted here: mount it, or try again where it is mounted: %w", fstype, OneLine(source), err)
 	}
@@ -76,10 +76,10 @@ func thawUnmounted(e *entry) (bool, error) {
 	return false, fmt.Errorf("cannot thaw the %s file system of %s, because it is not mounted here: mount it, and try again: %w", fstype, OneLine(source), failed)
 }
 
-// inUse reports whether a device is in use, for example mounted. An unused device has no frozen
-// file system. inUse returns an error if it cannot tell, for example in a container with its
+// deviceInUse reports whether a device is in use, for example mounted. An unused device has no frozen
+// file system. deviceInUse returns an error if it cannot tell, for example in a container with its
 // own /dev.
-func inUse(source string, dev uint64) (bool, error) {
+func deviceInUse(source string, dev uint64) (bool, error) {
 	var st unix.Stat_t
 	err := unix.Stat(source, &st)
 	onDevice := unix.Major(dev) != 0 // a btrfs has major number 0, not its device's number
@@ -89,7 +89,7 @@ func inUse(source string, dev uint64) (bool, error) {
 	case err == nil && onDevice && st.Rdev != dev:
 		return false, fmt.Errorf("on this host the path names device %d:%d, but the frozen file system is on device %d:%d",
 			unix.Major(st.Rdev), unix.Minor(st.Rdev), unix.Major(dev), unix.Minor(dev))
-	case err == unix.ENOENT && onDevice && removed(dev):
+	case err == unix.ENOENT && onDevice && deviceRemoved(dev):
 		return false, nil
 	case err != nil:
 		return false, err
@@ -106,8 +106,8 @@ func inUse(source string, dev uint64) (bool, error) {
 	return false, err
 }
 
-// removed reports whether the kernel certainly has no such device any more.
-func removed(dev uint64) bool {
+// deviceRemoved reports whether the kernel certainly has no such device any more.
+func deviceRemoved(dev uint64) bool {
 	const all = "/sys/dev/block"
 	var st unix.Stat_t
 	return unix.Stat(all, &st) == nil &&

@@ -122,7 +122,7 @@ func TestFSKernelErrors(t *testing.T) {
 		}
 		// The guard sends the error to the requester in a message. errors.Is must still match
 		// an error of this package afterwards. A plain errno arrives only as text.
-		m := fail(opFailed, f.convertError(errno))
+		m := errorMessage(opFailed, f.convertError(errno))
 		if _, number := want.(unix.Errno); !number && !errors.Is(m.failure(), want) {
 			t.Errorf("%v: the requester gets %v, want %v", errno, m.failure(), want)
 		}

@@ -50,9 +50,9 @@ const (
 	opThawedByOthers = "thawed by others" // another program has thawed something: msg.Error names it
 )
 
-// lockPause is the pause between two tries to lock the directory of the journals. Other short
+// retryPause is the pause between two tries to lock the directory of the journals. Other short
 // waits use it too.
-const lockPause = 5 * time.Millisecond
+const retryPause = 5 * time.Millisecond
 
 // guardMain is the main function of a guard process.
 func guardMain() int {
@@ -69,7 +69,7 @@ func guardMain() int {
 	g := &guard{dir: os.Getenv(dirVariable), requester: sock, adopters: map[*packets]bool{}, events: make(chan event)}
 	err = g.setUp()
 	if err != nil {
-		_ = sock.send(fail(opFailed, err), -1)
+		_ = sock.send(errorMessage(opFailed, err), -1)
 		return 1
 	}
 	for e := range g.events {
@@ -87,7 +87,7 @@ func guardMain() int {
 			return g.end(opThawed, nil)
 		case e.msg.Op == opRenew: // nothing is frozen yet, so there is no lease to renew
 		default:
-			g.answer(e.from, fail(opFailed, fmt.Errorf("%w: %.20q came before the freeze", errMessage, e.msg.Op)))
+			g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: %.20q came before the freeze", errMessage, e.msg.Op)))
 		}
 	}
 	return 0
@@ -143,7 +143,7 @@ func (g *guard) listen(p *packets) {
 			_ = unix.Close(fd)
 		}
 		if errors.Is(err, errMessage) || errors.Is(err, ErrOrder) {
-			g.events <- event{from: p, msg: fail(opFailed, err)}
+			g.events <- event{from: p, msg: errorMessage(opFailed, err)}
 			continue
 		}
 		g.events <- event{from: p, msg: m, err: err}
@@ -209,7 +209,7 @@ func (g *guard) carryOut(o *Order) int {
 			}
 			g.frozen = true
 			g.journal.rec.Since = time.Now()
-			g.title()
+			g.updateTitle()
 			g.tell(message{Op: opFrozen, Report: &g.report})
 			watchForThaws(g.holdings, func(what string) {
 				g.events <- event{msg: message{Op: opThawedByOthers, Error: what}}
@@ -259,19 +259,19 @@ func (g *guard) handle(e *event) (over bool, why error) {
 		return true, nil
 	case e.msg.Op == opRenew:
 	case !g.frozen:
-		g.answer(e.from, fail(opFailed, fmt.Errorf("%w: nothing is frozen yet", ErrOrder)))
+		g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: nothing is frozen yet", ErrOrder)))
 	case e.msg.Op == opState:
 		g.answer(e.from, message{Op: opState, State: g.state()})
 	case e.msg.Op == opExtend:
 		if err := g.extend(e.msg.Timeout); err != nil {
-			g.answer(e.from, fail(opFailed, err))
+			g.answer(e.from, errorMessage(opFailed, err))
 			break
 		}
 		g.answer(e.from, message{Op: opState, State: g.state()})
 	case e.msg.Op == opFailed:
 		g.answer(e.from, e.msg)
 	default:
-		g.answer(e.from, fail(opFailed, fmt.Errorf("%w: %.20q", errMessage, e.msg.Op)))
+		g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: %.20q", errMessage, e.msg.Op)))
 	}
 	return false, nil
 }
@@ -292,7 +292,7 @@ func (g *guard) freeze(ctx context.Context, since time.Time, until time.Duration
 		return err
 	}
 	g.journal.rec.Since, g.journal.rec.Until = since, until
-	if err := g.serve(); err != nil {
+	if err := g.listenForAdopters(); err != nil {
 		return err
 	}
 	for _, one := range g.holdings {
@@ -306,11 +306,11 @@ func (g *guard) freeze(ctx context.Context, since time.Time, until time.Duration
 // open opens all targets of the order. If an earlier call has already opened them, open opens
 // them again, because another guard may have frozen some of them since.
 func (g *guard) open() (*host, error) {
-	others, err := records(g.dir)
+	others, err := liveRecords(g.dir)
 	if err != nil {
 		return nil, err
 	}
-	if err := g.register(); err != nil {
+	if err := g.startJournal(); err != nil {
 		return nil, err
 	}
 	h := &host{dir: g.dir, order: g.order, requester: int(g.peer.pid), others: others, named: g.named}
@@ -328,8 +328,8 @@ func (g *guard) open() (*host, error) {
 	return h, nil
 }
 
-// register starts the journal. Other guards recognize us by it and do not freeze us.
-func (g *guard) register() error {
+// startJournal starts the journal. Other guards recognize us by it and do not freeze us.
+func (g *guard) startJournal() error {
 	if g.journal != nil {
 		return nil
 	}
@@ -382,7 +382,7 @@ func (g *guard) end(op string, why error) int {
 	}
 	m := message{Op: op}
 	if why != nil {
-		m = fail(op, why)
+		m = errorMessage(op, why)
 	}
 	m.Report = &g.report
 	g.tell(m)
@@ -431,12 +431,12 @@ func (g *guard) extend(timeout time.Duration) error {
 		return err
 	}
 	g.until, g.journal.rec.Until = until, until
-	g.title()
+	g.updateTitle()
 	return g.setTimer()
 }
 
-// title shows in ps what is frozen, and until when.
-func (g *guard) title() {
+// updateTitle shows in ps what is frozen, and until when.
+func (g *guard) updateTitle() {
 	text := guardName + ": " + g.report.String()
 	if g.until > 0 {
 		text += " until " + timeOfDay(g.until).Format(time.TimeOnly)
@@ -469,7 +469,7 @@ func (g *guard) tell(m message) {
 // closed connection as a separate event.
 func (g *guard) answer(p *packets, m message) {
 	if err := p.send(m, -1); errors.Is(err, ErrOrder) || errors.Is(err, unix.EMSGSIZE) {
-		_ = p.send(fail(opFailed, fmt.Errorf("the answer is too large, use fewer targets: %w", err)), -1)
+		_ = p.send(errorMessage(opFailed, fmt.Errorf("the answer is too large, use fewer targets: %w", err)), -1)
 	}
 }
 
@@ -480,7 +480,7 @@ func lockDir(ctx context.Context, dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	for until := time.Now().Add(DefaultWithin); ; time.Sleep(lockPause) {
+	for until := time.Now().Add(DefaultWithin); ; time.Sleep(retryPause) {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
 		case err == nil:
@@ -504,9 +504,9 @@ func (g *guard) socketPath() string { return filepath.Join(g.dir, g.journal.rec.
 // maxAdopters is the largest number of connections besides the requester's.
 const maxAdopters = 16
 
-// serve opens a socket in the directory. Processes that may use the directory can connect to
+// listenForAdopters opens a socket in the directory. Processes that may use the directory can connect to
 // it.
-func (g *guard) serve() error {
+func (g *guard) listenForAdopters() error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return fmt.Errorf("create a socket: %w", err)
@@ -534,7 +534,7 @@ func (g *guard) serve() error {
 			if peer >= 0 {
 				g.events <- event{msg: message{Op: opConnect}, fd: peer}
 			} else {
-				time.Sleep(lockPause) // there are too many open files
+				time.Sleep(retryPause) // there are too many open files
 			}
 		}
 	}()

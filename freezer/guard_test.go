@@ -202,7 +202,7 @@ func TestRecoverSparesReusedPIDs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := openDir(Dir())
+	dir, err := ensureDir(Dir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -374,7 +374,7 @@ func TestAdoptedFreezeThatStaysFrozenIsAnError(t *testing.T) {
 func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
-	sock, err := startGuard(must(openDir(Dir())))
+	sock, err := startGuard(must(ensureDir(Dir())))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,12 +30,12 @@ var ErrHook = errors.New("hook")
 // hooks are the programs in a directory that prepare applications for a freeze, and let them
 // continue after the thaw.
 type hooks struct {
-	dir     string
-	state   string // the directory for journals; a file there lists the hooks that have begun
-	limit   time.Duration
-	log     func(string, ...any)
-	turn    chan struct{} // has room for one token, so that only one goroutine runs hooks at a time
-	pending atomic.Int32  // how many hooks have been run with "freeze", and not yet with "thaw"
+	dir        string
+	journalDir string // the directory for journals; a file there lists the hooks that have begun
+	timeout    time.Duration
+	log        func(string, ...any)
+	turn       chan struct{} // has room for one token, so that only one goroutine runs hooks at a time
+	pending    atomic.Int32  // how many hooks have been run with "freeze", and not yet with "thaw"
 }
 
 const (
@@ -43,21 +43,21 @@ const (
 	maxHooks    = 100 // the largest number of hooks in the directory
 	// maxHookOutput is how many bytes of a hook's output are kept.
 	maxHookOutput = 4 << 10
-	// hookDelay is how long we wait for more output after a hook has ended.
-	hookDelay = time.Second
+	// hookOutputWait is how long we wait for more output after a hook has ended.
+	hookOutputWait = time.Second
 	// hookPause is how long killRunningHook waits before it checks again whether the processes
 	// of the hook have ended.
 	hookPause = 10 * time.Millisecond
 )
 
-func newHooks(c ExecutorConfig, state string) (*hooks, error) {
+func newHooks(c ExecutorConfig, journalDir string) (*hooks, error) {
 	dir, err := filepath.Abs(c.HooksDir)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHook, err)
 	}
-	h := &hooks{dir: dir, state: state, limit: cmp.Or(c.HookTimeout, DefaultHookTimeout), log: c.Log, turn: make(chan struct{}, 1)}
-	if h.limit < 0 {
-		return nil, fmt.Errorf("%w: the timeout %v is negative", ErrHook, h.limit)
+	h := &hooks{dir: dir, journalDir: journalDir, timeout: cmp.Or(c.HookTimeout, DefaultHookTimeout), log: c.Log, turn: make(chan struct{}, 1)}
+	if h.timeout < 0 {
+		return nil, fmt.Errorf("%w: the timeout %v is negative", ErrHook, h.timeout)
 	}
 	if signal.Ignored(syscall.SIGPIPE) {
 		// If we kept ignoring SIGPIPE, hooks would ignore it too. A hook that writes to a closed
@@ -185,7 +185,7 @@ func (h *hooks) freeze(ctx context.Context, id string, order uint64, action stri
 		return nil, err
 	}
 	// The file name must be unique, because it also marks the processes of this run: see mark.
-	r.path = filepath.Join(h.state, fmt.Sprintf("%d-%d%s", order, time.Now().UnixNano(), hooksSuffix))
+	r.path = filepath.Join(h.journalDir, fmt.Sprintf("%d-%d%s", order, time.Now().UnixNano(), hooksSuffix))
 	if r.file, err = createLocked(r.path, append(first, '\n')); err != nil {
 		return nil, fmt.Errorf("record which hooks have begun: %w", err)
 	}
@@ -229,7 +229,7 @@ func (r *hookRun) thaw() {
 func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	// This cause tells the hook's own timeout from a deadline of the caller.
 	tooLong := errors.New("the hook's own timeout")
-	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.limit, tooLong)
+	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.timeout, tooLong)
 	defer cancel()
 	var out tail
 	cmd := exec.CommandContext(ctx, path, argument)
@@ -249,7 +249,7 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	runtime.LockOSThread() // Pdeathsig acts when this thread ends, not when the process does
 	defer runtime.UnlockOSThread()
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = hookDelay
+	cmd.WaitDelay = hookOutputWait
 	err := cmd.Start()
 	if err == nil {
 		r.noteGroup(cmd.Process.Pid)
@@ -260,7 +260,7 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: a process that the hook has started still runs
 		return nil
 	case context.Cause(ctx) == tooLong:
-		return fmt.Errorf("%w %s %s did not end within %v", ErrHook, name, argument, r.hooks.limit)
+		return fmt.Errorf("%w %s %s did not end within %v", ErrHook, name, argument, r.hooks.timeout)
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w %s %s: %w", ErrHook, name, argument, context.Cause(ctx))
 	default:
@@ -286,7 +286,7 @@ func (r *hookRun) killRunningHook() {
 	if r.group == 0 {
 		return
 	}
-	for until := time.Now().Add(r.hooks.limit); ; time.Sleep(hookPause) {
+	for until := time.Now().Add(r.hooks.timeout); ; time.Sleep(hookPause) {
 		left, err := r.members()
 		if err == nil && len(left) == 0 {
 			return
@@ -335,7 +335,7 @@ func (h *hooks) recover(closing context.Context) {
 // if a freeze of an ended executor is not thawed yet, if the directory cannot be read, or if this
 // process has no free descriptor.
 func (h *hooks) recoverThawed() (all bool) {
-	paths, err := listFiles(h.state, hooksSuffix)
+	paths, err := listFiles(h.journalDir, hooksSuffix)
 	all = err == nil
 	for _, path := range paths {
 		f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
@@ -350,7 +350,7 @@ func (h *hooks) recoverThawed() (all bool) {
 			continue
 		}
 		r, err := readHookRun(f)
-		if err == nil && r.rec.Boot == bootID() && hasJournal(h.state, r.rec.Freeze) {
+		if err == nil && r.rec.Boot == bootID() && hasJournal(h.journalDir, r.rec.Freeze) {
 			_ = f.Close()
 			all = false
 			continue
@@ -374,7 +374,7 @@ func (h *hooks) recoverThawed() (all bool) {
 
 // thawLimit is how long it may take to run all pending hooks with "thaw", one after another.
 func (h *hooks) thawLimit() time.Duration {
-	return time.Duration(h.pending.Load()) * (h.limit + hookDelay)
+	return time.Duration(h.pending.Load()) * (h.timeout + hookOutputWait)
 }
 
 // readHookRun reads the file that freeze has written. An incomplete last line is ignored: its

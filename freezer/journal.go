@@ -273,10 +273,10 @@ func hasJournal(dir, id string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// openDir makes sure that the directory for journals exists, is ours alone, and is in memory.
+// ensureDir makes sure that the directory for journals exists, is ours alone, and is in memory.
 // If the directory were on a disk, the guard could freeze that file system and then block on a
 // write to its own journal. Nothing would ever be thawed.
-func openDir(dir string) (_ string, err error) {
+func ensureDir(dir string) (_ string, err error) {
 	if !filepath.IsAbs(dir) {
 		return "", fmt.Errorf("%w: the directory for journals must be an absolute path, and is %q", ErrOrder, dir)
 	}
@@ -323,10 +323,10 @@ func Dir() string {
 	return filepath.Join(places[0], "freezer")
 }
 
-// records reads the journals in a directory, and leaves out damaged ones and those of dead
+// liveRecords reads the journals in a directory, and leaves out damaged ones and those of dead
 // guards. It includes guards in other pid namespaces, because all namespaces share cgroups and
 // file systems.
-func records(dir string) ([]record, error) {
+func liveRecords(dir string) ([]record, error) {
 	all, err := journals(dir)
 	return slices.DeleteFunc(all, func(r record) bool { return r.lost || r.damaged }), err
 }

@@ -92,8 +92,8 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// option reports whether the file system has an option.
-func (m *mount) option(name string) bool {
+// hasOption reports whether the file system has an option.
+func (m *mount) hasOption(name string) bool {
 	for o := range strings.SplitSeq(m.super, ",") {
 		if o == name {
 			return true
@@ -248,7 +248,7 @@ func protectUpper(set map[uint64]string, mounts []mount, m *mount, fd int, why s
 	}
 	for i := range mounts {
 		on := &mounts[i]
-		if _, known := set[on.dev]; known || strings.HasPrefix(on.fstype, "fuse") || !onDevice(on.fstype) {
+		if _, known := set[on.dev]; known || strings.HasPrefix(on.fstype, "fuse") || !needsDevice(on.fstype) {
 			continue
 		}
 		if unix.Statfs(on.point, &part) == nil && same() {

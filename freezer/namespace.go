@@ -34,7 +34,7 @@ func (r *record) locate(journal *os.File) {
 	if unix.Fstat(int(journal.Fd()), &st) != nil {
 		return
 	}
-	for _, l := range locks() {
+	for _, l := range exclusiveFlocks() {
 		if l.dev != st.Dev || l.inode != st.Ino {
 			continue
 		}
@@ -51,9 +51,9 @@ type fileLock struct {
 	dev, inode uint64
 }
 
-// locks lists the exclusive flock(2) locks of processes in our pid namespace and in the
+// exclusiveFlocks lists the exclusive flock(2) locks of processes in our pid namespace and in the
 // namespaces below it.
-func locks() (all []fileLock) {
+func exclusiveFlocks() (all []fileLock) {
 	if checkProc() != nil {
 		return nil
 	}
@@ -100,9 +100,9 @@ func isGuard(s *procfs.Stat) bool {
 	return err == nil && bytes.Contains(text, []byte("\nUid:\t0\t"))
 }
 
-// holdingGuards lists the guards that have a journal, in our pid namespace and in those below.
-func holdingGuards() (all []process) {
-	for _, l := range locks() {
+// guardsWithJournals lists the guards that have a journal, in our pid namespace and in those below.
+func guardsWithJournals() (all []process) {
+	for _, l := range exclusiveFlocks() {
 		if s, err := procfs.Read(int(l.pid)); err == nil && isGuard(&s) {
 			all = append(all, process{s.PID, s.Start})
 		}

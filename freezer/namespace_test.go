@@ -123,7 +123,7 @@ func TestContainerGuardIsRespected(t *testing.T) {
 func TestListCountsProcessesOfAContainer(t *testing.T) {
 	needIsolation(t)
 	self := process{int32(os.Getpid()), 1}
-	j := must(createJournal(must(openDir(Dir())), record{
+	j := must(createJournal(must(ensureDir(Dir())), record{
 		Boot: bootID(), PIDNS: pidNamespace() + 1, Guard: self, Requester: self, Targets: []Target{Machine()},
 	}))
 	defer j.remove()
@@ -193,7 +193,7 @@ func TestRecoverLeavesOtherPIDNamespaces(t *testing.T) {
 	_ = syscall.Kill(victim.pid(), syscall.SIGSTOP)
 	await(t, "a stopped process", func() bool { return stateOf(victim.pid()) == "T" })
 	s := must(procfs.Read(victim.pid()))
-	dir := must(openDir(Dir()))
+	dir := must(ensureDir(Dir()))
 	j := must(createJournal(dir, record{Boot: bootID(), PIDNS: 1, Guard: process{1, 1}, Requester: process{1, 1}}))
 	if err := j.note(entry{kind: entryPID, pid: s.PID, start: s.Start}, f.entry()); err != nil {
 		t.Fatal(err)

@@ -123,15 +123,15 @@ func allProcesses() (all []int32, err error) {
 // tracerOf returns the pid of the process that traces the process pid. It returns 0 if the
 // process has no tracer in our pid namespace.
 func tracerOf(pid int32) int32 {
-	thread := status(pid, "TracerPid")
+	thread := statusField(pid, "TracerPid")
 	if thread == 0 {
 		return 0
 	}
-	return cmp.Or(status(thread, "Tgid"), thread)
+	return cmp.Or(statusField(thread, "Tgid"), thread)
 }
 
-// status reads a number from proc_pid_status(5); 0 if it is not there.
-func status(pid int32, field string) int32 {
+// statusField reads a number from proc_pid_status(5); 0 if it is not there.
+func statusField(pid int32, field string) int32 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	_, rest, _ := bytes.Cut(text, []byte("\n"+field+":\t"))
 	n, _ := procfs.Number(rest, 31)

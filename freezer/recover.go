@@ -65,7 +65,7 @@ func Recover(dir string) (done []Recovered, err error) {
 	if _, serr := os.Stat(dir); errors.Is(serr, os.ErrNotExist) {
 		return nil, nil
 	}
-	if dir, err = openDir(dir); err != nil {
+	if dir, err = ensureDir(dir); err != nil {
 		return nil, err
 	}
 	paths, err := listFiles(dir, journalSuffix)
@@ -105,7 +105,7 @@ func recoverOne(path string) (*Recovered, error) {
 			return nil, fmt.Errorf("another process is thawing what %s lists, and has not finished within %v: try again later", path, DefaultWithin)
 		}
 		// Another process is recovering this journal. Wait until it has finished.
-		time.Sleep(lockPause)
+		time.Sleep(retryPause)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil || st.Nlink == 0 {

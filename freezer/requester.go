@@ -89,7 +89,7 @@ func Start(ctx context.Context, dir string) (*Guard, error) {
 	if dir == "" {
 		dir = Dir()
 	}
-	dir, err := openDir(dir)
+	dir, err := ensureDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func Adopt(dir, id string) (*Guard, error) {
 	if dir == "" {
 		dir = Dir()
 	}
-	found, err := records(dir)
+	found, err := liveRecords(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func List(dir string) ([]State, error) {
 	if dir == "" {
 		dir = Dir()
 	}
-	found, err := records(dir)
+	found, err := liveRecords(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -334,7 +334,7 @@ func (g *Guard) thawForDeadGuard(refusal error) error {
 // thawForUnseenGuard is thawForDeadGuard for a guard that has no pid in our namespace. Only its
 // journal shows that it has ended.
 func (g *Guard) thawForUnseenGuard() error {
-	for until := time.Now().Add(guardPatience); ; time.Sleep(lockPause) {
+	for until := time.Now().Add(guardPatience); ; time.Sleep(retryPause) {
 		_, err := Recover(g.dir)
 		if !hasJournal(g.dir, g.id) {
 			return ErrGuardLost

@@ -37,7 +37,7 @@ func newScope(o *Order, requester int, guards []process) (*scope, error) {
 		case KindTree, KindProcesses:
 			for _, pid := range t.PIDs {
 				st, err := procfs.Read(pid)
-				process := status(int32(pid), "Tgid")
+				process := statusField(int32(pid), "Tgid")
 				switch {
 				case err != nil || st.Ended():
 					return nil, fmt.Errorf("%w: there is no process %d", ErrNoTarget, pid)
@@ -69,7 +69,7 @@ func newScope(o *Order, requester int, guards []process) (*scope, error) {
 			s.excluded[st.PID] = st.Start
 		}
 	}
-	for _, g := range append(guards, holdingGuards()...) {
+	for _, g := range append(guards, guardsWithJournals()...) {
 		s.excluded[g.pid] = g.start
 	}
 	for pid := requester; pid > 1 && !o.Ancestors; {

@@ -17,7 +17,7 @@ func Survey(o Order) ([]Process, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	others, err := records(Dir())
+	others, err := liveRecords(Dir())
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func Survey(o Order) ([]Process, error) {
 			return nil, err
 		}
 		c.release()
-		for _, pid := range members(t.Path) {
+		for _, pid := range cgroupPIDs(t.Path) {
 			inside[pid] = true
 			pids = append(pids, pid)
 		}
@@ -94,7 +94,7 @@ func (x *Executor) Survey(ctx context.Context, action string, spec []byte) (stri
 }
 
 func (x *Executor) survey(action string, spec []byte) (text string, err error) {
-	o, err := x.read(action, spec)
+	o, err := x.parseOrder(action, spec)
 	if err != nil {
 		return "", err
 	}

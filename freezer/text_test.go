@@ -123,7 +123,7 @@ func FuzzExecutor(f *testing.F) {
 	x := &Executor{config: ExecutorConfig{Procs: true, FS: true}}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		for _, action := range []string{ActionFreeze, ActionFSFreeze} {
-			o, err := x.read(action, text)
+			o, err := x.parseOrder(action, text)
 			if err == nil && o.Validate() != nil || err != nil && !errors.Is(err, ErrOrder) {
 				t.Errorf("%s: an invalid order is accepted, or the error is not %v: %+v, %v", action, ErrOrder, o, err)
 			}

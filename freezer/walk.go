@@ -36,7 +36,7 @@ type processHolding struct {
 	traced          []int32          // held by a tracer in the last pass
 	stoppedByOthers []procfs.Stat    // stopped by other programs, or held by a tracer, in the last pass
 	partlyStopped   []procfs.Stat    // those of stoppedByOthers that still have running threads
-	unsettled       string           // why the last pass may have missed processes
+	whyIncomplete   string           // why the last pass may have missed processes
 	rounds          int
 	report          *Report
 
@@ -77,11 +77,11 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 	w.note, w.report = note, r
 	err := w.stopAll(ctx)
 	r.Rounds = w.rounds
-	r.Processes += w.countHeld()
+	r.Processes += w.countStopped()
 	if err != nil {
 		return err
 	}
-	return w.checkHeld()
+	return w.checkOtherGuards()
 }
 
 // stopAll stops all processes of the scope. It makes passes over the process table, and succeeds
@@ -98,13 +98,13 @@ func (w *processHolding) stopAll(ctx context.Context) error {
 	w.alive = map[int32]*member{}
 	for pause := firstPause; ; {
 		w.rounds++
-		fresh, settled, err := w.pass()
+		fresh, complete, err := w.pass()
 		if err != nil {
 			return err
 		}
 		late := time.Now().After(w.until)
 		if ctx.Err() != nil || late && len(fresh) > 0 {
-			closeNew([][]*member{fresh})
+			closeUnsignalled([][]*member{fresh})
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -117,7 +117,7 @@ func (w *processHolding) stopAll(ctx context.Context) error {
 			pause = firstPause
 			continue
 		}
-		if settled && (late || len(w.partlyStopped) == 0) {
+		if complete && (late || len(w.partlyStopped) == 0) {
 			again := w.runningAgain()
 			if len(again) == 0 {
 				return w.completeFreeze()
@@ -126,7 +126,7 @@ func (w *processHolding) stopAll(ctx context.Context) error {
 				return err
 			}
 		} else if late {
-			return fmt.Errorf("%w: in pass %d over the process table, %s", ErrRestless, w.rounds, w.unsettled)
+			return fmt.Errorf("%w: in pass %d over the process table, %s", ErrRestless, w.rounds, w.whyIncomplete)
 		}
 		// The other processes need processor time to stop, and our threads have priority over
 		// them. So sleep.
@@ -182,8 +182,8 @@ func (w *processHolding) reportUnstoppable(s *procfs.Stat, pid int32, why string
 }
 
 // pass looks at all processes except those that we have stopped, and returns those that must
-// be stopped. settled is true if the pass cannot have missed any.
-func (w *processHolding) pass() (fresh []*member, settled bool, err error) {
+// be stopped. complete is true if the pass cannot have missed any.
+func (w *processHolding) pass() (fresh []*member, complete bool, err error) {
 	before, err := lastPID()
 	if err != nil {
 		return nil, false, err
@@ -194,7 +194,7 @@ func (w *processHolding) pass() (fresh []*member, settled bool, err error) {
 		pids = slices.DeleteFunc(pids, func(pid int32) bool { return w.alive[pid] != nil })
 		part := make([]tableEntry, len(pids))
 		skip := make([]bool, len(pids))
-		errs := make([]error, parts(len(pids)))
+		errs := make([]error, workerCount(len(pids)))
 		inParallel(len(pids), func(worker, i int) {
 			var err error
 			if part[i], skip[i], err = w.readProcess(pids[i]); err != nil {
@@ -224,27 +224,27 @@ func (w *processHolding) pass() (fresh []*member, settled bool, err error) {
 	// The pass has skipped the pids of members. If a member has ended, a new process may have
 	// its pid, and the pass has skipped that process too.
 	dead, wrapped := w.dropKilled(), w.keepsOrphans() && after < before
-	fresh, settled, err = w.selectNew(table)
+	fresh, complete, err = w.selectNew(table)
 	switch {
 	case dead > 0:
-		w.unsettled = fmt.Sprintf("%s had ended after SIGSTOP", plural(dead, "process", "processes"))
+		w.whyIncomplete = fmt.Sprintf("%s had ended after SIGSTOP", plural(dead, "process", "processes"))
 	case wrapped:
-		w.unsettled = "the pids started again from the lowest one"
+		w.whyIncomplete = "the pids started again from the lowest one"
 	}
-	return fresh, settled && dead == 0 && !wrapped, err
+	return fresh, complete && dead == 0 && !wrapped, err
 }
 
 // selectNew returns the processes of a table that have to be stopped.
-func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, settled bool, err error) {
-	settled = true
+func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, complete bool, err error) {
+	complete = true
 	parents := make(map[int32]int32, len(w.alive))
 	for pid, m := range w.alive {
 		parents[pid] = m.parent
 	}
 	zombies := map[int32]uint64{}
 	w.traced, w.stoppedByOthers, w.partlyStopped = nil, nil, nil
-	unsettle := func(pid int32, what string) { // the pass may have missed children of this process
-		settled, w.unsettled = false, fmt.Sprintf("process %d %s", pid, what)
+	markIncomplete := func(pid int32, what string) { // the pass may have missed children of this process
+		complete, w.whyIncomplete = false, fmt.Sprintf("process %d %s", pid, what)
 	}
 	marks := w.markTarget(table, parents)
 	for i := range table {
@@ -252,7 +252,7 @@ func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, settled
 		switch {
 		case p.gone:
 			if w.keepsOrphans() {
-				unsettle(p.PID, "ended")
+				markIncomplete(p.PID, "ended")
 			}
 			continue
 		case !marks[i] || w.excludes(&p.Stat):
@@ -260,7 +260,7 @@ func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, settled
 			continue
 		case p.Ended():
 			if zombies[p.PID] = p.Start; w.zombies[p.PID] != p.Start && w.keepsOrphans() {
-				unsettle(p.PID, "had ended")
+				markIncomplete(p.PID, "had ended")
 			}
 			p.fds.close()
 			continue
@@ -283,7 +283,7 @@ func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, settled
 			}
 			if err != nil || now.Start != p.Start {
 				fds.close()
-				unsettle(p.PID, "ended before it could be opened")
+				markIncomplete(p.PID, "ended before it could be opened")
 				continue
 			}
 			p.fds = fds
@@ -291,7 +291,7 @@ func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, settled
 		fresh = append(fresh, &member{fds: p.fds, pid: p.PID, parent: p.Parent, start: p.Start})
 	}
 	w.zombies = zombies
-	return fresh, settled, nil
+	return fresh, complete, nil
 }
 
 // dropKilled finds the members that have been killed, removes them from the map alive, and
@@ -324,21 +324,21 @@ func (w *processHolding) stop(ctx context.Context, fresh []*member) error {
 	for i, level := range levels {
 		if i > 0 {
 			if err := w.awaitStopped(ctx, parentsOf(level, w.alive)); err != nil {
-				closeNew(levels[i:])
+				closeUnsignalled(levels[i:])
 				return err
 			}
 		}
 		if err := w.signal(level); err != nil {
-			closeNew(levels[i+1:])
+			closeUnsignalled(levels[i+1:])
 			return err
 		}
 	}
 	return w.awaitStopped(ctx, fresh)
 }
 
-// closeNew closes the descriptors of the members that were never signalled. Signalled members
+// closeUnsignalled closes the descriptors of the members that were never signalled. Signalled members
 // keep their descriptors, because the thaw needs them.
-func closeNew(levels [][]*member) {
+func closeUnsignalled(levels [][]*member) {
 	for _, level := range levels {
 		for _, m := range level {
 			if m.signalled.IsZero() {
@@ -417,7 +417,7 @@ func (w *processHolding) signal(level []*member) error {
 		}
 	}
 	now := time.Now()
-	errs := make([]error, parts(len(level)))
+	errs := make([]error, workerCount(len(level)))
 	inParallel(len(level), func(worker, i int) {
 		m := level[i]
 		m.signalled, m.halted = now, false
@@ -463,9 +463,9 @@ func (w *processHolding) checkTraced() error {
 	return nil
 }
 
-// checkHeld refuses processes that another guard has stopped: that guard would continue them
+// checkOtherGuards refuses processes that another guard has stopped: that guard would continue them
 // when its own freeze ends.
-func (w *processHolding) checkHeld() error {
+func (w *processHolding) checkOtherGuards() error {
 	if len(w.stoppedByOthers) == 0 {
 		return nil
 	}
@@ -488,8 +488,8 @@ func (w *processHolding) checkHeld() error {
 	return nil
 }
 
-// countHeld counts the members that have stopped.
-func (w *processHolding) countHeld() (n int) {
+// countStopped counts the members that have stopped.
+func (w *processHolding) countStopped() (n int) {
 	for _, m := range w.alive {
 		if m.stuck == "" {
 			n++
@@ -547,7 +547,7 @@ func (w *processHolding) thaw() error {
 	}
 	var failed error
 	for _, level := range slices.Backward(generations(slices.Concat(w.batches...))) {
-		errs := make([]error, parts(len(level)))
+		errs := make([]error, workerCount(len(level)))
 		inParallel(len(level), func(worker, i int) {
 			m := level[i]
 			if err := unix.PidfdSendSignal(m.fds.pidfd, unix.SIGCONT, nil, 0); err != nil && err != unix.ESRCH {
@@ -568,18 +568,18 @@ func (w *processHolding) release() {
 // parallelFrom is the smallest number of system calls that is worth using several threads.
 const parallelFrom = 64
 
-// parts returns how many goroutines inParallel uses for n calls.
-func parts(n int) int {
+// workerCount returns how many goroutines inParallel uses for n calls.
+func workerCount(n int) int {
 	if n < parallelFrom {
 		return 1
 	}
 	return runtime.GOMAXPROCS(0)
 }
 
-// inParallel calls f for 0 to n-1 on all processors. worker is a number below parts(n). Calls
+// inParallel calls f for 0 to n-1 on all processors. worker is a number below workerCount(n). Calls
 // with the same worker never run at the same time.
 func inParallel(n int, f func(worker, i int)) {
-	workers := parts(n)
+	workers := workerCount(n)
 	if workers == 1 {
 		for i := range n {
 			f(0, i)

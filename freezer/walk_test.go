@@ -444,7 +444,7 @@ func TestCancelledSecondStopIsThawed(t *testing.T) {
 	var again []*member
 	await(t, "both processes to be continued", func() bool {
 		again = slices.DeleteFunc(slices.Collect(maps.Values(w.alive)), func(m *member) bool {
-			stopped, _ := m.check()
+			stopped, _ := m.hasStopped()
 			return stopped
 		})
 		return len(again) == 2

@@ -73,7 +73,7 @@ func (w *watch) wake() {
 		if none {
 			continue
 		}
-		found, err := records(w.dir)
+		found, err := liveRecords(w.dir)
 		if err != nil {
 			continue // listen logs it
 		}
@@ -95,7 +95,7 @@ func (w *watch) wake() {
 // watchDir watches the directory with inotify, and then scans it for guards that were there
 // before.
 func (w *watch) watchDir() error {
-	dir, err := openDir(w.dir)
+	dir, err := ensureDir(w.dir)
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (w *watch) scan() error {
 // watchGuards opens a pidfd for each new living guard, and starts a goroutine that waits for
 // the guard's end.
 func (w *watch) watchGuards() error {
-	found, err := records(w.dir)
+	found, err := liveRecords(w.dir)
 	if err != nil {
 		return err
 	}

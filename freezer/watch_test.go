@@ -78,7 +78,7 @@ func writeStuckJournal(t *testing.T) (dir, device string) {
 		Guard: process{1 << 30, 1}, Requester: process{1 << 30, 1},
 	})
 	text = entry{kind: entryFS, inode: unix.Mkdev(4000, 1), source: "ext4 " + device, path: "/gone"}.append(text)
-	dir = must(openDir(Dir()))
+	dir = must(ensureDir(Dir()))
 	whole := filepath.Join(dir, "lost.new") // a running executor must not see a part of the journal
 	if err := errors.Join(err, os.WriteFile(device, nil, 0o600), os.WriteFile(whole, text, 0o600), os.Rename(whole, filepath.Join(dir, "lost"+journalSuffix))); err != nil {
 		t.Fatal(err)

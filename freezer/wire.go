@@ -94,8 +94,8 @@ func parseMessage(packet []byte) (m message, err error) {
 	return m, nil
 }
 
-// fail makes a message from an error.
-func fail(op string, err error) message {
+// errorMessage makes a message from an error.
+func errorMessage(op string, err error) message {
 	m := message{Op: op, Error: err.Error()}
 	for code, known := range codes {
 		// If the thaw failed, use the code of ErrNotThawed, even if the cause of the failure

@@ -107,9 +107,9 @@ func TestInterruptedFreezeReportsFailedThaw(t *testing.T) {
 			switch c.last {
 			case nil:
 			case ErrThawed:
-				_ = theirs.send(fail(opThawed, c.last), -1)
+				_ = theirs.send(errorMessage(opThawed, c.last), -1)
 			default:
-				_ = theirs.send(fail(opFailed, c.last), -1)
+				_ = theirs.send(errorMessage(opFailed, c.last), -1)
 			}
 			theirs.close()
 		}()

@@ -31,11 +31,11 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 	if err != nil {
 		return err
 	}
-	i := remoteWatch{host: host, pid: pid}
-	defer i.close()
+	w := remoteWatch{host: host, pid: pid}
+	defer w.close()
 	for try := 0; ; {
 		next := time.Now().Add(askWait)
-		v, again := i.ask(ctx, addrs[try%len(addrs)], next)
+		v, again := w.ask(ctx, addrs[try%len(addrs)], next)
 		switch {
 		case v == Dead:
 			return nil
@@ -46,7 +46,7 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 			// stays silent because the process is alive (the question has IfDead). The next
 			// question uses a new socket, which gets a new route. Closing the old socket loses
 			// its subscription, if it had one.
-			i.close()
+			w.close()
 			try++
 		}
 		select {
@@ -69,23 +69,23 @@ type remoteWatch struct {
 // process is dead, or if a notice has come. [Alive] means that the server will send a notice
 // when the process ends. If the second result is true, this notice has come, and the caller
 // must repeat the question at once.
-func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.Time) (v Verdict, again bool) {
-	if i.conn == nil {
+func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.Time) (v Verdict, again bool) {
+	if w.conn == nil {
 		// On a connected socket, the kernel drops datagrams from other addresses.
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, "udp", addr.String())
 		if err != nil {
 			return Unknown, false
 		}
-		i.conn = conn
+		w.conn = conn
 	}
-	conn := i.conn
+	conn := w.conn
 	if conn.SetReadDeadline(until) != nil {
 		return Unknown, false
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err := conn.Write(appendQuestion(nil, i.pid, i.host, IfDead|wantNotice, i.birth)); err != nil {
+	if _, err := conn.Write(appendQuestion(nil, w.pid, w.host, IfDead|wantNotice, w.birth)); err != nil {
 		return Unknown, false
 	}
 	// A server that will send a notice puts the process's birth into its answer. If the process
@@ -101,14 +101,14 @@ func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 		}
 		a, ok := parseAnswer(buf[:n])
 		switch {
-		case !ok || a.pid != i.pid || string(a.host) != i.host:
+		case !ok || a.pid != w.pid || string(a.host) != w.host:
 			continue
 		case a.verdict == Dead:
 			return Dead, false
 		case a.verdict == Unknown:
 			noticed = true
 		case len(a.birth) > 0:
-			i.birth = append(i.birth[:0], a.birth...)
+			w.birth = append(w.birth[:0], a.birth...)
 			v = Alive
 		}
 		if noticed && v == Alive {
@@ -117,9 +117,9 @@ func (i *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	}
 }
 
-func (i *remoteWatch) close() {
-	if i.conn != nil {
-		i.conn.Close()
-		i.conn = nil
+func (w *remoteWatch) close() {
+	if w.conn != nil {
+		w.conn.Close()
+		w.conn = nil
 	}
 }

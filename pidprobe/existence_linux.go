@@ -11,10 +11,10 @@ type pidChecker struct {
 	slots [1024]struct{ pid, fd int32 } // a pid has the slot pid % 1024; unused slots have pid 0
 }
 
-func newPidChecker() *pidChecker { return &pidChecker{maxFD: budget()} }
+func newPidChecker() *pidChecker { return &pidChecker{maxFD: fdBudget()} }
 
-func (l *pidChecker) check(pid int32) Verdict {
-	s := &l.slots[int(pid)%len(l.slots)]
+func (c *pidChecker) check(pid int32) Verdict {
+	s := &c.slots[int(pid)%len(c.slots)]
 	if s.pid == pid && !ended(int(s.fd)) {
 		return Alive
 	}
@@ -27,11 +27,11 @@ func (l *pidChecker) check(pid int32) Verdict {
 	case err == unix.ESRCH:
 		return Dead
 	case err != nil:
-		return checkWithout(Process{PID: pid})
+		return checkWithoutPidfd(Process{PID: pid})
 	case ended(fd):
 		unix.Close(fd)
 		return Dead
-	case fd >= l.maxFD: // too many are in use: the kernel always gives the lowest free number
+	case fd >= c.maxFD: // too many are in use: the kernel always gives the lowest free number
 		unix.Close(fd)
 	default:
 		s.pid, s.fd = pid, int32(fd)
@@ -39,11 +39,11 @@ func (l *pidChecker) check(pid int32) Verdict {
 	return Alive
 }
 
-func (l *pidChecker) close() {
-	for i, s := range l.slots {
+func (c *pidChecker) close() {
+	for i, s := range c.slots {
 		if s.pid != 0 {
 			unix.Close(int(s.fd))
-			l.slots[i].pid = 0
+			c.slots[i].pid = 0
 		}
 	}
 }

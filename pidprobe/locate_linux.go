@@ -47,7 +47,7 @@ func Locate(p Process, namespace string) (Process, error) {
 			continue
 		}
 		status, err := os.ReadFile("/proc/" + name + "/status")
-		if err != nil || innermost(status) != inner {
+		if err != nil || innermostPID(status) != inner {
 			continue
 		}
 		found := Process{Host: p.Host, PID: pid, Boot: p.Boot}
@@ -57,7 +57,7 @@ func Locate(p Process, namespace string) (Process, error) {
 		// If /proc did not tell the start time, the process may still be the right one.
 		reused := p.Start != 0 && found.Start != 0 && found.Start != p.Start
 		switch {
-		case statErr == nil && reused && inOurTime(name):
+		case statErr == nil && reused && inOurTimeNamespace(name):
 			return p, ErrDead
 		case statErr == nil:
 			return found, nil
@@ -78,9 +78,9 @@ func Locate(p Process, namespace string) (Process, error) {
 	return p, ErrDead
 }
 
-// inOurTime reports whether a process is in our time namespace (time_namespaces(7)). Start
+// inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)). Start
 // times that were read in different time namespaces cannot be compared.
-func inOurTime(pid string) bool {
+func inOurTimeNamespace(pid string) bool {
 	var ours, its unix.Stat_t
 	if err := unix.Stat("/proc/self/ns/time", &ours); err != nil {
 		return err == unix.ENOENT // Linux before 5.6 has no time namespaces
@@ -88,9 +88,9 @@ func inOurTime(pid string) bool {
 	return unix.Stat("/proc/"+pid+"/ns/time", &its) == nil && its.Ino == ours.Ino
 }
 
-// innermost returns the pid of a process in its own pid namespace: the last number of NSpid
+// innermostPID returns the pid of a process in its own pid namespace: the last number of NSpid
 // (proc_pid_status(5)). It is "" if the process is in our namespace.
-func innermost(status []byte) string {
+func innermostPID(status []byte) string {
 	for line := range bytes.Lines(status) {
 		if numbers, ok := bytes.CutPrefix(line, []byte("NSpid:")); ok {
 			if f := bytes.Fields(numbers); len(f) > 1 {

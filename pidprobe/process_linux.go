@@ -30,11 +30,11 @@ func Check(p Process) Verdict {
 		return Dead
 	}
 	// The kernel is older than 5.3, descriptors have run out, or the number is a thread's.
-	return checkWithout(p)
+	return checkWithoutPidfd(p)
 }
 
-// checkWithout is Check without a pidfd: it uses only kill(2) and /proc.
-func checkWithout(p Process) Verdict {
+// checkWithoutPidfd is Check without a pidfd: it uses only kill(2) and /proc.
+func checkWithoutPidfd(p Process) Verdict {
 	err := unix.Kill(int(p.PID), 0)
 	if err == unix.ESRCH {
 		return Dead

@@ -170,7 +170,7 @@ func TestCheck(t *testing.T) {
 		if got := Check(p); got != want {
 			t.Errorf("%s: got %v, want %v", when, got, want)
 		}
-		if got := checkWithout(p); got != want && !p.ofAnotherBoot() { // only Check compares boot ids, checkWithout does not
+		if got := checkWithoutPidfd(p); got != want && !p.ofAnotherBoot() { // only Check compares boot ids, checkWithoutPidfd does not
 			t.Errorf("%s, without a pidfd: got %v, want %v", when, got, want)
 		}
 	}
@@ -235,11 +235,11 @@ func TestProcessWithoutFirstThreadLives(t *testing.T) {
 	if v := Check(p); v != Alive {
 		t.Errorf("with a pidfd: got %v, want alive", v)
 	}
-	if v := checkWithout(p); v != Alive {
+	if v := checkWithoutPidfd(p); v != Alive {
 		t.Errorf("without a pidfd: got %v, want alive", v)
 	}
 	c.becomeZombie()
-	if v, w := Check(p), checkWithout(p); v != Dead || w != Dead {
+	if v, w := Check(p), checkWithoutPidfd(p); v != Dead || w != Dead {
 		t.Errorf("after its end: got %v, and %v without a pidfd; want dead", v, w)
 	}
 }

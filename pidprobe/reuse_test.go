@@ -60,7 +60,7 @@ func playReuse() error {
 	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
 		return err
 	}
-	foreign := checkWithout(Process{PID: 1, Start: 1})
+	foreign := checkWithoutPidfd(Process{PID: 1, Start: 1})
 	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func newSubscriptions(conn *net.UDPConn, start time.Time) *subscriptions {
 	return &subscriptions{
 		conn:      conn,
 		start:     start,
-		max:       budget() / 4,
+		max:       fdBudget() / 4,
 		byAsker:   make(map[asker]*subscription),
 		byProcess: make(map[Process]map[*subscription]struct{}),
 		bySource:  make(map[sourceKey]int),
@@ -112,7 +112,7 @@ func (s *subscriptions) ask(now time.Duration, q *question, host []byte, from ne
 		s.drop(sub)
 	}
 	source := sourceOf(from.Addr())
-	if !s.room(source, p) {
+	if !s.hasRoom(source, p) {
 		return Alive, ""
 	}
 	s.add(&subscription{
@@ -127,9 +127,9 @@ func (s *subscriptions) ask(now time.Duration, q *question, host []byte, from ne
 	return Alive, birth
 }
 
-// room reports whether the limits allow another subscription. For the first one it starts the
+// hasRoom reports whether the limits allow another subscription. For the first one it starts the
 // watcher.
-func (s *subscriptions) room(from sourceKey, p Process) bool {
+func (s *subscriptions) hasRoom(from sourceKey, p Process) bool {
 	if len(s.byAsker) >= maxSubscriptions || s.bySource[from] >= maxSourceSubscriptions {
 		return false
 	}

@@ -81,7 +81,7 @@ func NewWatcher(dead func(Process), warn func(error)) (*Watcher, error) {
 		watches: make(map[Process]*watch),
 		byFD:    make(map[int32]*watch),
 		polled:  make(map[*watch]struct{}),
-		budget:  budget(),
+		budget:  fdBudget(),
 	}
 	conn, err := w.set.SyscallConn()
 	if err == nil {
@@ -322,8 +322,8 @@ func epollNow(fd int, events []unix.EpollEvent) int {
 
 var errBudget = errors.New("too many processes for the limit of open files; raise it with ulimit -n, or LimitNOFILE= in systemd")
 
-// budget is the number of descriptors that this package may use: three quarters of the limit.
-func budget() int {
+// fdBudget is the number of descriptors that this package may use: three quarters of the limit.
+func fdBudget() int {
 	var lim unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &lim); err != nil {
 		return 768

@@ -80,7 +80,7 @@ func parseQuestion(b []byte) (q question, ok bool) {
 	q.number, rest = cutWord(rest)
 	host, rest = cutWord(rest)
 	flags, rest = cutWord(rest)
-	q.pid, ok = number(q.number)
+	q.pid, ok = parsePIDWord(q.number)
 	if !ok || len(host) > maxHost {
 		return question{}, false
 	}
@@ -111,8 +111,8 @@ func parseFlags(b []byte) Flags {
 	return Flags(f) & (AllAnswers | wantNotice)
 }
 
-// number reads a pid of at most ten digits.
-func number(b []byte) (int32, bool) {
+// parsePIDWord reads a pid of at most ten digits.
+func parsePIDWord(b []byte) (int32, bool) {
 	if len(b) == 0 || len(b) > 10 {
 		return 0, false
 	}
@@ -190,7 +190,7 @@ func parseAnswer(b []byte) (a answer, ok bool) {
 	num, rest := cutWord(rest)
 	word, rest := cutWord(rest)
 	a.host, rest = cutWord(rest)
-	a.pid, ok = number(num)
+	a.pid, ok = parsePIDWord(num)
 	if !ok || len(a.host) == 0 {
 		return answer{}, false
 	}

@@ -108,8 +108,8 @@ func freeze(ctx context.Context, o *options) int {
 // undo thaws everything, because the user could not be told about the freeze. err says why, and
 // is nil if a signal was the cause.
 func undo(guard *freezer.Guard, err error) int {
-	if late := guard.Thaw(); late != nil {
-		return program.Complain(late)
+	if thawErr := guard.Thaw(); thawErr != nil {
+		return program.Complain(thawErr)
 	}
 	if err == nil {
 		return interrupted()

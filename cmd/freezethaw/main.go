@@ -41,7 +41,7 @@ func run(args []string) int {
 	case o.list:
 		return list(o.json)
 	case o.recover:
-		return recovered(o.json)
+		return recoverFreezes(o.json)
 	case o.dryRun:
 		return survey(o)
 	}

@@ -79,8 +79,8 @@ func list(asJSON bool) int {
 	return program.Print(text.String())
 }
 
-// recovered thaws what killed guards have left frozen, and prints it.
-func recovered(asJSON bool) int {
+// recoverFreezes thaws what killed guards have left frozen, and prints it.
+func recoverFreezes(asJSON bool) int {
 	if os.Geteuid() != 0 {
 		return program.Complain(freezing.ErrMayNotThaw)
 	}

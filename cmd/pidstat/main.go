@@ -22,13 +22,13 @@ import (
 
 // Exit codes besides getopt.ExitUsage. They are IPC::Locker's.
 const (
-	exitUp   = 0
-	exitDown = 1
-	exitNone = 2 // for at least one process, it is unknown whether it exists
+	exitUp      = 0
+	exitDown    = 1
+	exitUnknown = 2 // for at least one process, it is unknown whether it exists
 )
 
-// atOnce is how many questions may wait for an answer at the same time.
-const atOnce = 64
+// maxParallel is how many questions may wait for an answer at the same time.
+const maxParallel = 64
 
 type options struct {
 	help, version, silent, debug bool
@@ -153,14 +153,14 @@ type outcome struct {
 	took    time.Duration
 }
 
-// exists asks about up to atOnce processes at the same time, and prints the answers in the
+// exists asks about up to maxParallel processes at the same time, and prints the answers in the
 // order of the command line.
 func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process, stdout, stderr io.Writer) int {
 	outcomes := make([]chan outcome, len(all))
 	for i := range outcomes {
 		outcomes[i] = make(chan outcome, 1)
 	}
-	slots := make(chan struct{}, atOnce)
+	slots := make(chan struct{}, maxParallel)
 	go func() {
 		for i, p := range all {
 			slots <- struct{}{}
@@ -183,7 +183,7 @@ func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process,
 			word = "down"
 			code = max(code, exitDown)
 		default:
-			code = exitNone
+			code = exitUnknown
 		}
 		if o.debug {
 			fmt.Fprintf(stderr, "pidstat: %v is %v after %v, error: %v\n", p, x.verdict, x.took, x.err)

@@ -124,8 +124,8 @@ func TestSilentHostsAreAskedInParallel(t *testing.T) {
 	}
 	var out bytes.Buffer
 	began := time.Now()
-	if code := run(args, &out, io.Discard); code != exitNone {
-		t.Errorf("exit %d, want %d", code, exitNone)
+	if code := run(args, &out, io.Discard); code != exitUnknown {
+		t.Errorf("exit %d, want %d", code, exitUnknown)
 	}
 	if took := time.Since(began); took < 4*time.Second || took > time.Minute {
 		t.Errorf("40 questions without an answer took %v, want 5 s, as for one question", took)

@@ -23,12 +23,12 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Exit codes besides those of package getopt. exitServe is from sysexits(3), and exitInUse is
+// Exit codes besides those of package getopt. exitCannotServe is from sysexits(3), and exitInUse is
 // the errno.
 const (
-	exitOK    = 0
-	exitServe = 69
-	exitInUse = int(syscall.EADDRINUSE)
+	exitOK          = 0
+	exitCannotServe = 69
+	exitInUse       = int(syscall.EADDRINUSE)
 )
 
 type options struct {
@@ -194,5 +194,5 @@ func complain(w io.Writer, err error) int {
 		return exitInUse
 	}
 	fmt.Fprintf(w, "pidstatd: %s\n", line)
-	return exitServe
+	return exitCannotServe
 }

@@ -266,7 +266,7 @@ func TestCommandLine(t *testing.T) {
 		{[]string{"--port=0"}, getopt.ExitUsage, "", "%Error: --port: port 0: numbers go from 1 to 65535"},
 		{[]string{"--port", "no-such-service"}, getopt.ExitUsage, "", "%Error: --port: "},
 		{[]string{"--rate", "x"}, getopt.ExitUsage, "", "%Error: option --rate: \"x\": wants a whole number"},
-		{[]string{"--host", "192.0.2.1", "--port", "7777"}, exitServe, "", "pidstatd: cannot open the pidstat port: "},
+		{[]string{"--host", "192.0.2.1", "--port", "7777"}, exitCannotServe, "", "pidstatd: cannot open the pidstat port: "},
 	} {
 		var out, errs bytes.Buffer
 		code := run(c.args, &out, &errs)

@@ -30,11 +30,11 @@ const (
 	startedFD = 4
 )
 
-// The watch reports to startWatch through a pipe. It writes either the constant isReady or the
-// text of an error. If the error is a pidprobe.ErrNoHost, the text has the prefix noHost.
+// The watch reports to startWatch through a pipe. It writes either the constant readyText or the
+// text of an error. If the error is a pidprobe.ErrNoHost, the text has the prefix noHostPrefix.
 const (
-	isReady = "ready"
-	noHost  = "nohost "
+	readyText    = "ready"
+	noHostPrefix = "nohost "
 )
 
 // startWatch starts the background process that watches, and returns when that process is
@@ -57,12 +57,12 @@ func startWatch(t task, started *os.File) error {
 		return err
 	}
 	switch text := string(said); {
-	case text == isReady:
+	case text == readyText:
 		return nil
 	case text == "" && failed != nil:
 		return failed
-	case strings.HasPrefix(text, noHost):
-		return noHostError(strings.TrimPrefix(text, noHost))
+	case strings.HasPrefix(text, noHostPrefix):
+		return noHostError(strings.TrimPrefix(text, noHostPrefix))
 	case text == "":
 		return errors.New("the background process has ended without an error message")
 	default:

@@ -24,8 +24,8 @@ import (
 // Exit codes for when the command does not run, besides those of package getopt. 68 is from
 // sysexits(3); 126 is what shells use for a command that cannot be executed.
 const (
-	exitNoHost = 68
-	exitCannot = 126
+	exitNoHost        = 68
+	exitCannotExecute = 126
 )
 
 type options struct {
@@ -93,10 +93,10 @@ Examples:
   pidwatch --pid 4711 --signal TERM --foreground 4712   end 4712 after 4711
 `
 
-// usage is the error for an invalid command line.
-type usage struct{ error }
+// usageError is the error for an invalid command line.
+type usageError struct{ error }
 
-func misuse(format string, args ...any) error { return usage{fmt.Errorf(format, args...)} }
+func misuse(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 func main() {
 	if stage := os.Getenv(stageEnv); stage != "" {
@@ -148,7 +148,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	}
 	err = job.Replace(job.Shell(o.words), nil, nil)
 	fmt.Fprintf(stderr, "pidwatch: %v\n", err)
-	return exitCannot
+	return exitCannotExecute
 }
 
 // task checks the options, and makes the task of the background process.
@@ -218,7 +218,7 @@ func changeDir(dir string, stderr io.Writer) {
 // complain prints why the command cannot run, in one line, and returns the exit status.
 func complain(w io.Writer, err error) int {
 	line := strings.ReplaceAll(err.Error(), "\n", "; ")
-	var u usage
+	var u usageError
 	switch {
 	case errors.As(err, &u):
 		fmt.Fprintf(w, "%%Error: %s\n", line)

@@ -52,14 +52,14 @@ type deathSource interface {
 	AwaitDeath(ctx context.Context, host string, pid int32) error
 }
 
-// watch is the main function of the background process. It writes isReady or an error to the
+// watch is the main function of the background process. It writes readyText or an error to the
 // pipe "ready". It then waits for the end of file on the pipe "started", which means that the
 // command runs. Only then does it begin to watch.
 func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser, started io.Reader, log *log.Logger) int {
 	fail := func(err error) int {
 		// The prefix tells the process that started us which error this is.
 		if errors.Is(err, pidprobe.ErrNoHost) {
-			fmt.Fprint(ready, noHost)
+			fmt.Fprint(ready, noHostPrefix)
 		}
 		fmt.Fprint(ready, err)
 		ready.Close()
@@ -74,7 +74,7 @@ func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser
 	case err != nil:
 		return fail(err)
 	}
-	fmt.Fprint(ready, isReady)
+	fmt.Fprint(ready, readyText)
 	ready.Close()
 	if err != nil {
 		log.Print(err)

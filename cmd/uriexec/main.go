@@ -17,10 +17,10 @@ import (
 // Exit codes of uriexec itself. The first two are from sysexits(3). Shells use the others for a
 // command that cannot be executed or found.
 const (
-	exitUsage    = 64
-	exitNoDir    = 66
-	exitCannot   = 126
-	exitNotFound = 127
+	exitUsage         = 64
+	exitNoDir         = 66
+	exitCannotExecute = 126
+	exitNotFound      = 127
 )
 
 const help = `uriexec - decode a URI-encoded command and execute it
@@ -118,7 +118,7 @@ func (o *options) exec(command string, stderr io.Writer) int {
 		}
 		err = syscall.Exec(path, argv, os.Environ())
 	}
-	code := exitCannot
+	code := exitCannotExecute
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
 		code = exitNotFound
 	}

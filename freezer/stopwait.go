@@ -27,7 +27,7 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 		inParallel(len(waiting), func(_, i int) {
 			m := waiting[i]
 			if !m.halted && m.stuck == "" {
-				m.halted, states[i] = m.check()
+				m.halted, states[i] = m.hasStopped()
 			}
 		})
 		var left []*member
@@ -61,7 +61,7 @@ func sampleStopped(waiting []*member) bool {
 	const few = 16
 	for i := range few {
 		if m := waiting[i*(len(waiting)-1)/(few-1)]; !m.halted && m.stuck == "" {
-			if stopped, _ := m.check(); !stopped {
+			if stopped, _ := m.hasStopped(); !stopped {
 				return false
 			}
 		}
@@ -69,8 +69,8 @@ func sampleStopped(waiting []*member) bool {
 	return true
 }
 
-// check reports whether a process that was signalled has stopped or ended.
-func (m *member) check() (stopped bool, s procfs.Stat) {
+// hasStopped reports whether a process that was signalled has stopped or ended.
+func (m *member) hasStopped() (stopped bool, s procfs.Stat) {
 	s, err := procfs.ReadFrom(m.fds.stat)
 	if err != nil || s.Ended() {
 		return true, s
@@ -106,7 +106,7 @@ func (w *processHolding) runningAgain() (running []*member) {
 	}
 	states := make([]procfs.Stat, len(members))
 	stopped := make([]bool, len(members))
-	inParallel(len(members), func(_, i int) { stopped[i], states[i] = members[i].check() })
+	inParallel(len(members), func(_, i int) { stopped[i], states[i] = members[i].hasStopped() })
 	for i, m := range members {
 		switch {
 		case !stopped[i] && (states[i].State == 'R' || !inFrozenCgroup(m.pid)):
