@@ -202,7 +202,7 @@ func (r *record) heldError() error {
 	if r.Until > 0 {
 		text = "until " + timeOfDay(r.Until).Format(time.TimeOnly)
 	}
-	return fmt.Errorf("%w: process %d, %s", ErrHeld, r.Guard.pid, text)
+	return fmt.Errorf("%w (pid %d), %s", ErrHeld, r.Guard.pid, text)
 }
 
 // createJournal starts the journal of a guard.
