@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkFreeze freezes and thaws 5,000 sleeping processes in three ways, in turns: by
+// BenchmarkFreeze freezes and thaws 5,000 sleeping processes in three ways, alternately: by
 // signals, by their cgroup, and in the way of the Perl module Sys::FreezeThaw, called the
 // original here. It reports medians in milliseconds. Metrics whose names end in "part" are
 // fractions of the original's time in the same run. The guard starts before the freeze, and

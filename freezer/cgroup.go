@@ -127,7 +127,7 @@ func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Repor
 	if err != nil {
 		return err
 	}
-	if running { // otherwise it was frozen before, and we must not thaw it
+	if running { // a cgroup that was frozen before must stay frozen after our thaw
 		if err := note(entry{kind: entryCgroup, inode: c.inode, path: c.path}); err != nil {
 			return err
 		}
@@ -262,8 +262,8 @@ func (c *cgroup) await() string {
 		if _, err := unix.Poll(polls, -1); err != nil && err != unix.EINTR {
 			return "" // thaw calls detectThaw again
 		}
-		// After the cgroup is removed, each new poll returns at once. So end the loop then.
-		// Otherwise it would keep a processor busy until the thaw.
+		// Stop if the cgroup was removed. Each poll would return at once, and this loop would
+		// spin until the thaw.
 		if _, err := isFrozen(c.event); err != nil {
 			return ""
 		}
@@ -287,7 +287,7 @@ func (c *cgroup) release() {
 	}
 }
 
-// isFrozen reads a cgroup.events.
+// isFrozen reports whether the open file cgroup.events says that all processes are frozen.
 func isFrozen(event int) (bool, error) {
 	var buf [256]byte
 	n, err := unix.Pread(event, buf[:], 0)

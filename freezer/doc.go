@@ -1,12 +1,12 @@
-// Package freezer freezes processes and file systems of this host for a while, and
-// thaws them again whatever happens.
+// Package freezer freezes processes and file systems of this host for a while. It thaws them
+// again even if the program that asked for the freeze is killed.
 //
 //	err := freezer.FreezeThaw(ctx, freezer.Order{Targets: []freezer.Target{freezer.Machine()}},
 //		func() error { return os.Rename("library.new", "library") })
 //
-// [AtGuard] must be the first call in the program's main function. Freezing requires root. The
-// program that gives the order is the requester. A separate process, the guard, freezes and
-// thaws for it.
+// [AtGuard] must be the first call in the program's main function. Freezing requires root. An
+// [Order] says what to freeze, and for how long. The program that gives the order is the
+// requester. A separate process, the guard, freezes and thaws for it.
 //
 // # Processes
 //
@@ -15,8 +15,8 @@
 // freeze and SIGCONT at the thaw. Parents are stopped before their children and continued after
 // them, so that a frozen parent does not see a child stop (waitpid(2) with WUNTRACED). A parent
 // that is not frozen sees its child stop. A process that waits with WCONTINUED, or catches
-// SIGCONT, notices the thaw. The guard reads the process table again and again, until a pass
-// finds no target process that runs.
+// SIGCONT, notices the thaw. Processes may fork during the freeze, so the guard scans /proc
+// repeatedly, until a whole pass finds no running process of the targets.
 //
 // Some processes are never stopped: init, kernel threads, guards and the requester. The
 // requester's ancestors are stopped only if the order sets Ancestors. A process that was
@@ -34,9 +34,10 @@
 // All mounts of a file system are frozen together, including bind mounts and btrfs subvolumes.
 // If an order names several file systems, they are frozen one after the other, the youngest
 // mount first. If one cannot be frozen, none stays frozen. A file system cannot be unmounted
-// while a guard holds it. The guard refuses to freeze a file system that the operating system
-// needs, or that the program responsible for the thaw needs ([ErrProtected]). It recognises
-// these file systems by their device number, so another mount point makes no difference.
+// while a guard keeps it frozen. The guard refuses to freeze a file system that the operating
+// system needs, or that the program responsible for the thaw needs ([ErrProtected]). It
+// recognises these file systems by their device number, so another mount point makes no
+// difference.
 //
 // [FreezeFS], [ThawFS] and [QueryFS] are for freezes that outlive the requester. The kernel
 // does not report which file systems are frozen. So QueryFS reads the journals of the guards,
@@ -58,18 +59,19 @@
 // requester has not called [Guard.Renew] for that long. A detached freeze outlives the
 // requester, up to its deadline; [List] finds it, and [Adopt] connects to it.
 //
-// A guard keeps a journal in memory (tmpfs). It writes each line before it takes the step that
-// the line describes. If the guard is killed, the requester thaws everything in the journal.
-// If both are killed, the next program that starts a guard or calls [Recover] does it.
+// A guard lists what it freezes in a journal, a write-ahead log in a directory on tmpfs. If the
+// guard is killed, the requester thaws everything in the journal. If both are killed, the next
+// program that calls [Start] or [Recover] does it.
 //
 // [Guard.Prepare] lets the guard check an order, and refuse it, before anything is frozen. So
 // a caller can prepare several hosts first, and freeze them at the same time if none refuses.
 //
 // # The executor
 //
-// A daemon that freezes for others has an [Executor]. It reads their orders, runs the host's
-// hooks, and starts a separate guard for each order. If any guard of the host is killed, the
-// Executor thaws at once what that guard had frozen.
+// A daemon that freezes on behalf of other programs, such as lockerd, uses an [Executor]. The
+// Executor starts a separate guard for each order, and runs the host's hooks: programs that
+// prepare applications for the freeze. If any guard of the host is killed, the Executor thaws
+// at once what that guard had frozen.
 //
 // # Invariants
 //
@@ -92,10 +94,10 @@
 //
 // Pids are those of our pid namespace, and /proc must show the same namespace. Guards in other
 // pid namespaces, such as containers, may use the same journal directory. The locks on their
-// journals show that they are alive. A file system or cgroup that such a guard has frozen is
-// treated like any other: a second freeze of it is refused, and it can be thawed and
-// recovered. Processes that such a guard has stopped are different: only programs in the
-// guard's own namespace recognise and continue them. When a pid namespace ends, its guards end
-// too. Then an [Executor] that watches the directory thaws what they had frozen. Without an
-// executor, the next program that starts a guard with the same journal directory does it.
+// journals show that they are alive. For file systems and cgroups, the guard's namespace does
+// not matter: a second freeze is refused, and a program in any namespace can thaw and recover
+// them. But only programs in the guard's own namespace recognise and continue the processes
+// that it has stopped. When a pid namespace ends, its guards end too. Then an [Executor] that
+// watches the directory thaws what they had frozen. Without an executor, the next program that
+// starts a guard with the same journal directory does it.
 package freezer

@@ -42,8 +42,8 @@ type ExecutorConfig struct {
 	// thaw: see [Executor]. "" runs none.
 	HooksDir string
 	// HookTimeout is how long one hook may take. If it is too short, a hook cannot finish its
-	// work, and the freeze fails. If it is too long, one hook that hangs delays all other
-	// nodes of the order. 0 is DefaultHookTimeout.
+	// work, and the freeze fails. If it is too long, one hook that hangs delays the other hosts
+	// that are to freeze together with this one. 0 means DefaultHookTimeout.
 	HookTimeout time.Duration
 	// Dir is the directory for journals: see [Start].
 	Dir string
@@ -54,8 +54,8 @@ type ExecutorConfig struct {
 	// stopped either. Except may be nil. The executor's own process is never stopped. An order
 	// for the whole machine also spares the processes that read the executor's output.
 	Except func() []int
-	// Log gets events that no caller waits for: a running freeze was found, something was
-	// thawed from a journal, or something has failed. args are alternating names and values.
+	// Log receives background events: a detached freeze was found, something was thawed from a
+	// journal, or something has failed. args are alternating names and values, as in log/slog.
 	// If Log is nil, nothing is logged.
 	Log func(text string, args ...any)
 }
@@ -70,13 +70,15 @@ const DefaultHookTimeout = 30 * time.Second
 // Executor, only the guard's requester would notice, and the requester may have ended.
 //
 // When an order is prepared, the executables in the hooks directory are run with the argument
-// "freeze", in the order of their names. When everything is thawed, they are run with the
-// argument "thaw", in reverse order. LOCKERD_ORDER has the order's number, LOCKERD_ACTION the
-// action, and LOCKERD_TARGETS the targets, one per line. If a hook fails or takes too long,
-// nothing is frozen. All hooks that were started, including that one, are then run with "thaw".
+// "freeze", sorted by name. When everything is thawed, they are run with the argument "thaw",
+// the last one first. In their environment, LOCKERD_ORDER has the order's number,
+// LOCKERD_ACTION the action, and LOCKERD_TARGETS the targets, one per line. If a hook fails or
+// takes too long, nothing is frozen. All hooks that were started, including the failed one, are
+// then run with "thaw".
+//
 // This process may be killed, or the Executor closed, before everything is thawed. Then the
-// next Executor waits for the thaw, and runs the hooks with "thaw". If an earlier hook is still
-// running, that Executor first kills the hook and its process group.
+// next Executor waits for the thaw, and runs the hooks with "thaw". If a hook of the old
+// Executor is still running, the new one first kills that hook and its process group.
 type Executor struct {
 	config ExecutorConfig
 	hooks  *hooks // nil for none
@@ -92,8 +94,8 @@ type Executor struct {
 	work    sync.WaitGroup
 }
 
-// closePatience is how long Close waits for the guards to thaw, and then for each remaining
-// step.
+// closePatience limits each of the three waits in Close: for the guards to thaw, for the orders
+// to end (plus the time for their hooks), and for the watch to stop.
 const closePatience = 3 * time.Second
 
 // NewExecutor thaws what killed guards have left frozen, and starts to watch all guards. If
@@ -158,8 +160,8 @@ func (x *Executor) Detached() ([]State, error) {
 // hooks. It leaves detached freezes to their guards. It waits a few seconds for a guard that
 // cannot thaw, for example because of a slow disk. It waits for each hook up to the hook
 // timeout. After these limits the error is [ErrNotThawed], and says what may still be frozen.
-// The guards of those orders thaw as soon as they can. If a guard was killed, the next guard
-// that starts on this host thaws in its place.
+// The guards of those orders thaw as soon as they can. If a guard was killed, the next call of
+// [Start] or [Recover] on this host thaws in its place.
 func (x *Executor) Close() error {
 	x.mu.Lock()
 	x.close(errExecutorClosed)
@@ -344,7 +346,7 @@ func readSpec(spec []byte, into any) error {
 	return nil
 }
 
-// addExceptions tells an order what it must not freeze. It adds the file systems that this
+// addExceptions fills in the order's Protect and Except. It adds the file systems that this
 // process writes to, and the processes of ExecutorConfig.Except with their ancestors. If the
 // target is the whole machine, it also adds the readers of our output. It need not add this
 // process, its ancestors and other guards, because a guard never stops these.

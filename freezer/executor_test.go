@@ -169,7 +169,7 @@ func TestExecutorIsOffByDefault(t *testing.T) {
 	}
 }
 
-// However a freeze ends, Cause and Err give the reason.
+// Cause and Err give the reason for each way in which a freeze can end.
 func TestExecutorReportsTheCauseOfAThaw(t *testing.T) {
 	needIsolation(t)
 	point := newFS(t, "ext4")
@@ -376,7 +376,7 @@ func TestExecutorWarnsOnce(t *testing.T) {
 	}
 }
 
-// A prepared order has frozen nothing, and can be given up.
+// A prepared order has frozen nothing, and can be cancelled.
 func TestPreparedOrderIsNotFrozenYet(t *testing.T) {
 	needIsolation(t)
 	point := newFS(t, "xfs")

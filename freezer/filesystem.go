@@ -39,7 +39,7 @@ var (
 	ErrUnknown = errors.New("cannot find out whether it is frozen")
 )
 
-// FSFlags say what [FS] does: exactly one of FSQuery, FSFreeze and FSThaw.
+// FSFlags select the operation of [FS]: exactly one of FSQuery, FSFreeze and FSThaw.
 type FSFlags uint
 
 // The values of [FSFlags].
@@ -128,9 +128,11 @@ func FreezeFS(ctx context.Context, mount string, timeout time.Duration) (State, 
 // ThawFS thaws the file system that is mounted at a directory. If a guard has frozen it, the
 // guard thaws everything in that freeze and ends. If that guard was killed, ThawFS thaws as
 // [Recover] does. ThawFS also thaws a file system that another program has frozen, such as
-// fsfreeze(8). The error is [ErrNotFrozen] if nothing was frozen, and also if another program
-// had already thawed a file system of the guard's freeze. ThawFS then still thaws the other
-// file systems of that freeze.
+// fsfreeze(8).
+//
+// The error is [ErrNotFrozen] if nothing was frozen. It is also ErrNotFrozen if another program
+// had already thawed one file system of the guard's freeze. In that case ThawFS still thaws the
+// other file systems.
 func ThawFS(ctx context.Context, mount string) error {
 	f, err := openAsRoot(mount)
 	if errors.Is(err, ErrNotMounted) {
@@ -142,7 +144,7 @@ func ThawFS(ctx context.Context, mount string) error {
 	defer f.close()
 	hadGuard, err := f.endGuards(ctx)
 	if err != nil || hadGuard {
-		// If a guard's freeze was ended, do not send a second FITHAW. A device-mapper snapshot
+		// The guard has sent FITHAW, so do not send a second one. A device-mapper snapshot
 		// may have frozen the file system too, and its freeze shares a counter with FIFREEZE
 		// (fs_bdev_freeze in fs/super.c). A second FITHAW could end the snapshot's freeze.
 		return err
@@ -207,8 +209,8 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 // in its place.
 func (g *Guard) thawAdopted(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, g.Close)
-	// The guard may have just ended, and closed the connection. Thaw would then return
-	// ErrNotThawed. Here the journal decides instead, so call thaw.
+	// Call g.thaw, not g.Thaw. If the guard has just ended and closed the connection, Thaw
+	// returns ErrNotThawed. We check the journal instead: if it is gone, everything is thawed.
 	err := g.thaw(thawPatience)
 	switch {
 	case !stop():
@@ -288,6 +290,7 @@ func QueryFS(mount string) (FSState, error) {
 	return f.query(Dir())
 }
 
+// query is QueryFS for an open file system. dir is the directory of the journals.
 func (f *fileSystem) query(dir string) (FSState, error) {
 	s := FSState{Mount: f.path, Type: f.fstype, Source: f.source}
 	ours, err := journalsOf(dir, f)
@@ -344,7 +347,9 @@ func (f *fileSystem) checkNotFrozen(dir string) (FSState, error) {
 	return s, nil
 }
 
-// guardIsFreezing reports whether a guard may still be busy with its freeze.
+// guardIsFreezing reports whether a guard may still be in the middle of freezing. A guard
+// refuses to tell its state until everything is frozen. So any error counts as yes, unless it
+// shows that the freeze has ended.
 func guardIsFreezing(dir, id string) bool {
 	g, err := Adopt(dir, id)
 	if err == nil {

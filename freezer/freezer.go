@@ -22,8 +22,8 @@ var (
 	// ErrUnstoppable is returned when a process did not stop, and the order does not allow a
 	// partial freeze. The Report lists the processes that did not stop.
 	ErrUnstoppable = errors.New("cannot stop all processes")
-	// ErrRestless is returned when new processes kept appearing, or processes kept ending,
-	// until the time for the freeze was over.
+	// ErrRestless is returned when processes kept starting or ending until the order's time
+	// limit, Within, had passed.
 	ErrRestless = errors.New("cannot stop all processes in time, because processes keep starting or ending")
 	// ErrHeld is returned when another guard has already frozen a process or a cgroup of the
 	// order, or has kept the directory for journals locked for too long.
@@ -43,8 +43,8 @@ var (
 	// ErrBroken is returned when everything is thawed, but another program had thawed a part
 	// earlier. So not everything was frozen during the whole time.
 	ErrBroken = errors.New("thawed too early by another program")
-	// ErrNotThawed is returned when something could not be thawed. The journal stays, and the
-	// next guard tries again.
+	// ErrNotThawed is returned when something may still be frozen. If the thaw has failed, the
+	// journal stays, and the next call of [Start] or [Recover] tries again.
 	ErrNotThawed = errors.New("cannot thaw everything")
 )
 
@@ -73,13 +73,13 @@ var codes = map[string]error{
 const (
 	// DefaultTimeout is the time from an order to the thaw if the order has no timeout.
 	DefaultTimeout = time.Minute
-	// DefaultPatience is how long a process may be in uninterruptible sleep after it was told
-	// to stop. A process that waits for a disk is normally ready sooner.
+	// DefaultPatience is how long a process may stay in uninterruptible sleep after SIGSTOP.
+	// A wait for a disk normally ends sooner.
 	DefaultPatience = 500 * time.Millisecond
 
-	// DefaultWithin limits how long it may take to stop all processes. A machine with all
-	// processors busy needs some time. But a machine that is only half frozen is useless, so
-	// the time is limited.
+	// DefaultWithin limits how long it may take to stop all processes. It is long enough for a
+	// machine whose processors are all busy. It is not longer, because a half-frozen machine
+	// is unusable.
 	DefaultWithin = 10 * time.Second
 
 	// maxWithin is the largest Patience and Within of an order.
@@ -94,10 +94,10 @@ const (
 
 // Order says what a guard is to freeze, and for how long.
 type Order struct {
-	// Targets are frozen in the sequence of this list, and thawed in reverse. There are two
-	// exceptions. All process targets (the machine, trees, sessions, single processes) are
-	// frozen together, when the first of them has its turn. File systems are always frozen
-	// last, the youngest mount first.
+	// Targets are frozen from first to last, and thawed in reverse. There are two exceptions.
+	// All process targets (the machine, trees, sessions, single processes) are frozen together,
+	// at the position of the first of them. File systems are always frozen last, the youngest
+	// mount first.
 	Targets []Target `json:"targets"`
 	// Except lists processes that must not be stopped, besides those that a guard never stops.
 	Except []int `json:"except,omitempty"`
@@ -116,10 +116,10 @@ type Order struct {
 	// from the order and again from each [Guard.Renew]. 0 means that the requester need not
 	// send messages, as long as it exists.
 	Lease time.Duration `json:"lease,omitempty"`
-	// Patience is how long a process that was told to stop may stay in uninterruptible sleep
-	// before it counts as unstoppable. For processes in other states, the time limit is the
-	// field Within. The time limit to freeze a whole cgroup is Patience or one second,
-	// whichever is longer. 0 means DefaultPatience.
+	// Patience is how long a process may stay in uninterruptible sleep after SIGSTOP before it
+	// counts as unstoppable. For processes in other states, the time limit is the field Within.
+	// The time limit to freeze a whole cgroup is Patience or one second, whichever is longer.
+	// 0 means DefaultPatience.
 	Patience time.Duration `json:"patience,omitempty"`
 	// Within limits the time to stop processes by signals. Cgroups are limited by Patience, and
 	// file systems take as long as the disk needs. 0 means DefaultWithin.
@@ -302,8 +302,8 @@ func (r *Report) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// If some processes did not stop, the texts of [Report.StillRunning] and [Prepared.Freeze]
-// contain PartialText.
+// PartialText is part of the texts of [Report.StillRunning] and [Prepared.Freeze] if some
+// processes did not stop. Callers that have only the text recognise a partial freeze by it.
 const PartialText = " that did not stop"
 
 // StillRunning counts and names the processes that a partial freeze did not stop, and says

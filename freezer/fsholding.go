@@ -26,7 +26,7 @@ const (
 type fileSystem struct {
 	*mount
 	path           string      // as the order names it
-	mountOrder     int         // position of its first mount among all mounts, oldest first: larger means younger
+	mountOrder     int         // index of its first mount in the list of mounts: larger means younger
 	fd             int         // of the mount point; while it is open, the file system cannot be unmounted
 	frozen         atomic.Bool // we have frozen it, and have to thaw it
 	thawedByOthers atomic.Bool // another program has thawed it
@@ -105,10 +105,10 @@ func (f *fileSystem) entry() entry {
 	return entry{kind: entryFS, inode: f.dev, path: f.path, source: f.describe()}
 }
 
-// fsHolding holds all targets of an order that are file systems.
+// fsHolding is the [holding] for all file systems of an order.
 type fsHolding struct {
 	targets []Target
-	systems []*fileSystem // in the order in which they are frozen
+	systems []*fileSystem // in the sequence in which they are frozen
 	thawing atomic.Bool   // thaw has begun
 }
 
@@ -212,7 +212,7 @@ func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Re
 			return err
 		}
 		// A freeze that has begun cannot be cancelled, and the kernel refuses FITHAW until the
-		// freeze is complete. So a deadline that passes meanwhile takes effect only then.
+		// freeze is complete. So a deadline that passes during FIFREEZE takes effect late.
 		// This delay does no extra harm: processes that write to the file system would have to
 		// wait for the same disk anyway.
 		if err := f.ioctl(fifreeze); err != nil {
@@ -227,7 +227,8 @@ func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Re
 	return nil
 }
 
-// thaw does not wait for a running probe: the kernel may block the probe until the thaw.
+// thaw does not take fdMu. The goroutine of await may hold it during a probe, and the kernel may
+// block that probe until the thaw.
 //
 // A guard must not be killed while it thaws a btrfs. At the thaw, btrfs reads its super block
 // again, and a pending SIGKILL makes that fail. btrfs takes this for damage: the file system is
@@ -258,11 +259,11 @@ func (h *fsHolding) thaw() error {
 	return failed
 }
 
-// frozenByKernel is called after a thaw was answered with EINVAL. It reports whether the file
-// system is still frozen. If so, the kernel itself has frozen it too, for example for a
-// device-mapper snapshot. In this case our thaw has worked, but some kernels still answer with
-// EINVAL (thaw_super_locked in fs/super.c). These are the versions from Linux 6.8 until the
-// middle of 2026. The kernel ends its own freeze later.
+// frozenByKernel reports whether the file system is still frozen after FITHAW has failed with
+// EINVAL. Normally EINVAL means that it was not frozen. But the kernel itself may have frozen it
+// too, for example for a device-mapper snapshot. Kernels from Linux 6.8 until the middle of 2026
+// then return EINVAL although our thaw has worked (thaw_super_locked in fs/super.c). The kernel
+// ends its own freeze later.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
 	return err == nil && frozen

@@ -42,8 +42,8 @@ func withNestedThaw(t *testing.T, f func()) {
 	}
 }
 
-// After EINVAL, a file system that is still frozen means that the thaw has worked. A file system
-// that is not frozen means that another program has thawed it.
+// If FITHAW fails with EINVAL and the file system is still frozen, our thaw has worked: only the
+// kernel's own freeze remains. If it is not frozen, another program has thawed it.
 func TestFSNestedThawCountsAsAThaw(t *testing.T) {
 	needIsolation(t)
 	point := newFS(t, "ext4")

@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Strings for the kernel. They are made only once, because a guard probes again and again.
+// C strings for system calls. They are allocated only once, because a guard probes every second
+// and rarely collects garbage.
 var (
 	emptyPath  = []byte("\x00")
 	norecovery = []byte("norecovery\x00")
@@ -60,8 +61,8 @@ func (f *fileSystem) probe() (bool, error) {
 	}
 }
 
-// canProbe reports whether probe works for this type: the kernel reveals a freeze, and the
-// question changes nothing.
+// canProbe reports whether probe gives the right answer for this type of file system, without
+// side effects.
 func (f *fileSystem) canProbe() bool {
 	return slices.Contains([]string{"ext2", "ext3", "ext4", "xfs", "btrfs"}, f.fstype)
 }
@@ -75,8 +76,9 @@ func setFlag(fd int, name []byte) error {
 	return nil
 }
 
-// needsDevice reports whether file systems of a type are on devices (proc_filesystems(5)). Others
-// count as file systems that cannot be frozen. It returns true if it cannot tell.
+// needsDevice reports whether file systems of a type are on block devices (proc_filesystems(5)).
+// It returns true if it cannot tell. We assume that the other types, such as tmpfs, cannot be
+// frozen.
 func needsDevice(fstype string) bool {
 	text, err := os.ReadFile("/proc/filesystems")
 	if err != nil {

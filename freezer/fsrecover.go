@@ -59,7 +59,8 @@ func thawUnmounted(e *entry) (bool, error) {
 		return false, nil
 	}
 	var failed error
-	// The new mount must have the same mode as the earlier one. Try read-write, then read-only.
+	// The new mount must be read-only if and only if the frozen file system is. We do not know
+	// which it is, so try both.
 	for _, flag := range []string{"", "ro"} {
 		fd, err := mountDetached(fstype, source, flag)
 		if err != nil {
@@ -76,9 +77,9 @@ func thawUnmounted(e *entry) (bool, error) {
 	return false, fmt.Errorf("cannot thaw the %s file system of %s, because it is not mounted here: mount it, and try again: %w", fstype, OneLine(source), failed)
 }
 
-// deviceInUse reports whether a device is in use, for example mounted. An unused device has no frozen
-// file system. deviceInUse returns an error if it cannot tell, for example in a container with its
-// own /dev.
+// deviceInUse reports whether a device is in use, for example mounted. An unused device has no
+// frozen file system. deviceInUse returns an error if it cannot tell, for example in a container
+// with its own /dev.
 func deviceInUse(source string, dev uint64) (bool, error) {
 	var st unix.Stat_t
 	err := unix.Stat(source, &st)
@@ -100,7 +101,7 @@ func deviceInUse(source string, dev uint64) (bool, error) {
 		return false, unix.Close(fd)
 	case unix.EBUSY:
 		return true, nil
-	case unix.ENXIO, unix.ENODEV, unix.ENOMEDIUM: // it has gone
+	case unix.ENXIO, unix.ENODEV, unix.ENOMEDIUM: // the device no longer exists
 		return false, nil
 	}
 	return false, err

@@ -97,7 +97,7 @@ func TestFSThawByOthersEndsADetachedFreeze(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := g.State(); err != nil { // after this answer, the guard knows of us
+	if _, err := g.State(); err != nil { // the answer proves that the guard has accepted our connection
 		t.Fatal(err)
 	}
 	mustRun(t, "fsfreeze", "-u", point)

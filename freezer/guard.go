@@ -15,14 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is the process that freezes and thaws.
+// guard is the state of a guard process, which freezes and thaws for a requester. [Guard] is the
+// requester's end of the connection.
 type guard struct {
-	dir           string
+	dir           string // of the journals
 	requester     *packets
-	requesterGone bool    // the requester has ended or closed the connection
-	peer          process // the process of the requester
-	adopters      map[*packets]bool
-	timer         int // timerfd
+	requesterGone bool              // the requester has ended or closed the connection
+	peer          process           // the process of the requester
+	adopters      map[*packets]bool // connections of other programs: see Adopt
+	timer         int               // timerfd
 	order         *Order
 	named         map[int32]uint64 // processes that the order names: pid to start time
 	holdings      []holding
@@ -50,8 +51,7 @@ const (
 	opThawedByOthers = "thawed by others" // another program has thawed something: msg.Error names it
 )
 
-// retryPause is the pause between two tries to lock the directory of the journals. Other short
-// waits use it too.
+// retryPause is the pause in loops that poll for a short time, for example for a file lock.
 const retryPause = 5 * time.Millisecond
 
 // guardMain is the main function of a guard process.
@@ -93,7 +93,7 @@ func guardMain() int {
 	return 0
 }
 
-// setUp protects the guard process, starts to listen for events, and greets the requester.
+// setUp protects the guard process, starts the goroutines that send events, and sends opHello.
 func (g *guard) setUp() error {
 	var err error
 	if g.report.Warnings, err = protectGuard(); err != nil {
@@ -135,7 +135,8 @@ func (g *guard) setUp() error {
 	return g.requester.send(message{Op: opHello}, self)
 }
 
-// listen passes on the messages from a socket until the connection ends.
+// listen turns the messages from a socket into events, until the connection ends. An invalid
+// message becomes an opFailed event, which handle sends back as the answer.
 func (g *guard) listen(p *packets) {
 	for {
 		m, fd, err := p.receive()
@@ -232,8 +233,8 @@ func (g *guard) carryOut(o *Order) int {
 	}
 }
 
-// handle reacts to an event. The result over is true if the freeze has to end. The result why
-// is the reason, or nil if a program has asked for the thaw.
+// handle reacts to an event. If over is true, the freeze has to end, and why is the reason. why
+// is nil if a program has asked for the thaw.
 func (g *guard) handle(e *event) (over bool, why error) {
 	if e.from != nil && e.from == g.requester {
 		g.heard = boottime()
@@ -278,8 +279,9 @@ func (g *guard) handle(e *event) (over bool, why error) {
 
 // freeze opens everything, and then freezes it.
 func (g *guard) freeze(ctx context.Context, since time.Time, until time.Duration) error {
-	// Two guards must not look at the same processes at the same time. Each would see
-	// processes that the other has stopped, and think that another program had stopped them.
+	// Only one guard may freeze at a time. Otherwise a guard could find processes stopped that
+	// were not in any journal when it read the journals. It would then accept them as stopped
+	// by an unrelated program, although the other guard continues them at its thaw.
 	unlock, err := lockDir(ctx, g.dir)
 	if err != nil {
 		return err
@@ -328,7 +330,7 @@ func (g *guard) open() (*host, error) {
 	return h, nil
 }
 
-// startJournal starts the journal. Other guards recognize us by it and do not freeze us.
+// startJournal starts the journal. Other guards recognise us by it, and do not freeze us.
 func (g *guard) startJournal() error {
 	if g.journal != nil {
 		return nil
@@ -352,7 +354,7 @@ func (g *guard) startJournal() error {
 	return err
 }
 
-// thawTries is how often thawing is tried.
+// thawTries is how many times a guard tries to thaw before it gives up.
 const thawTries = 5
 
 // end thaws everything, sends the result to the requester, and returns the guard's exit status.
@@ -504,8 +506,8 @@ func (g *guard) socketPath() string { return filepath.Join(g.dir, g.journal.rec.
 // maxAdopters is the largest number of connections besides the requester's.
 const maxAdopters = 16
 
-// listenForAdopters opens a socket in the directory. Processes that may use the directory can connect to
-// it.
+// listenForAdopters opens the socket to which [Adopt] connects. It is in the directory of the
+// journals, which only the guard's user may enter.
 func (g *guard) listenForAdopters() error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -534,7 +536,7 @@ func (g *guard) listenForAdopters() error {
 			if peer >= 0 {
 				g.events <- event{msg: message{Op: opConnect}, fd: peer}
 			} else {
-				time.Sleep(retryPause) // there are too many open files
+				time.Sleep(retryPause) // accept has failed, for example for lack of descriptors
 			}
 		}
 	}()

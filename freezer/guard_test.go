@@ -370,7 +370,8 @@ func TestAdoptedFreezeThatStaysFrozenIsAnError(t *testing.T) {
 	}
 }
 
-// The context ends after the guard has frozen the target, but before Freeze gets the answer.
+// A detached freeze is thawed if the context ends after the guard has frozen the target, but
+// before Freeze gets the answer.
 func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
@@ -430,7 +431,7 @@ func TestDetachedFreezeEndsAtTheDeadline(t *testing.T) {
 	awaitThaw(t)
 }
 
-// Somebody removes the guards' files during a freeze.
+// The thaw succeeds even if another program has removed the guards' files during the freeze.
 func TestThawWithoutAJournalSucceeds(t *testing.T) {
 	needIsolation(t)
 	g, _ := mustFreeze(t, Order{Targets: []Target{Tree(startTreeOfFour(t).pid())}, Timeout: time.Minute})

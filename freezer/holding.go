@@ -7,23 +7,25 @@ import (
 	"slices"
 )
 
-// A holding has those targets of an order that a guard freezes and thaws in the same way, for
-// example by signals. An order may need several holdings. The methods are called in the
-// sequence in which they are declared, by one goroutine at a time. The exception is await: it
-// starts after freeze, and runs beside the others.
+// A holding freezes and thaws a part of an order by one mechanism. An order has one
+// processHolding for all its processes, one cgroup for each of its cgroups, and one fsHolding
+// for all its file systems. The guard calls the methods in the sequence in which they are
+// declared, from one goroutine at a time. The exception is await: it starts after freeze, and
+// runs concurrently with the others.
 //
 // To add a new kind of target, add a Kind, a case in holdings, a kind of journal entry with
-// its case in undo, and a field in the Report. Some system calls may block for long, for
-// example when they wait for a disk. If such a call can be abandoned, freeze makes it in a
-// goroutine, and does not wait for the goroutine after ctx has ended. The goroutine may then
-// make a change after freeze has returned, and thaw must undo that change too.
+// its case in entry.undo, and a field in the Report.
+//
+// Some system calls may block for long, for example when they wait for a disk. If it is safe to
+// abandon the call, freeze runs it in a goroutine, and stops waiting for it when ctx ends. The
+// goroutine may then make a change after freeze has returned, and thaw must undo that change too.
 type holding interface {
-	// open opens everything that the freeze and the thaw will need, and changes nothing. From
-	// then until release, no file on a disk may be opened: its file system may be frozen.
+	// open opens everything that the freeze and the thaw will need, and changes nothing. Once
+	// the freeze has begun, no file on a disk may be opened: its file system may be frozen.
 	open(h *host) error
-	// prepare refuses what the kernel would refuse. It also does slow work in advance, so that
-	// the freeze is short. It freezes nothing. It may take as long as the disk needs. It is
-	// called only if the requester calls Guard.Prepare.
+	// prepare returns an error if the kernel would refuse the freeze. It also does slow work in
+	// advance, so that the freeze is short. It freezes nothing. It may take as long as the disk
+	// needs. It is called only if the requester calls Guard.Prepare.
 	prepare(h *host) error
 	// freeze returns when everything is frozen. After an error, a part may be frozen. When ctx
 	// ends, freeze returns the cause of ctx as soon as it can. If the kernel has begun to
@@ -36,24 +38,25 @@ type holding interface {
 	// file system may have to wait for the disk.
 	thaw() error
 	// await waits until another program has thawed a part of the holding, and returns a
-	// description of it. It returns "" if this kind of holding cannot be watched, or if our own
-	// thaw has begun. await is called when everything is frozen, in its own goroutine, which
-	// may last as long as the process. thaw may run at the same time, and does not wait for
-	// await.
+	// description of that part. It returns "" if the holding cannot be watched. await is called
+	// when everything is frozen, in its own goroutine, which may last as long as the process.
+	// thaw does not wait for await. Once our own thaw has begun, the guard ignores the result.
 	await() string
-	// finish is called after the thaw. It closes what other programs may wait for, such as
-	// mount points. If another program had thawed a part before our thaw, finish returns a
-	// description of that part. Otherwise it returns "".
+	// finish is called after the thaw. It closes descriptors that could hinder other programs,
+	// such as those that prevent an unmount. If another program had thawed a part before our
+	// thaw, finish returns a description of that part. Otherwise it returns "".
 	finish() string
-	// release closes what open has opened.
+	// release closes what open has opened. The guard calls it only on holdings that it replaces
+	// (see guard.open). The others are closed by the end of the process.
 	release()
 }
 
-// host has what holdings need to know about the order and about other guards.
+// host is the input of holding.open and holding.prepare: the order, and the other guards of this
+// host.
 type host struct {
-	dir       string
+	dir       string // of the journals
 	order     *Order
-	requester int
+	requester int              // its pid
 	others    []record         // the journals of living guards; ours too, if an earlier open has started it
 	named     map[int32]uint64 // start times of the processes that the order names, by pid; nil before the first open
 }

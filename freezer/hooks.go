@@ -34,7 +34,7 @@ type hooks struct {
 	journalDir string // the directory for journals; a file there lists the hooks that have begun
 	timeout    time.Duration
 	log        func(string, ...any)
-	turn       chan struct{} // has room for one token, so that only one goroutine runs hooks at a time
+	turn       chan struct{} // a semaphore of size 1: only one goroutine runs hooks at a time
 	pending    atomic.Int32  // how many hooks have been run with "freeze", and not yet with "thaw"
 }
 
@@ -106,7 +106,7 @@ const maxLinks = 40
 // one exception: other users may write to a directory on the way if it has the sticky bit
 // (inode(7)). That bit keeps them from removing or renaming the entries that root owns.
 func checkTrusted(path string) error {
-	at, names, links := "/", strings.Split(path, "/"), 0 // the path in at never has a symbolic link
+	at, names, links := "/", strings.Split(path, "/"), 0 // at is the part resolved so far, without symbolic links
 	for len(names) > 0 {
 		next := filepath.Join(at, names[0])
 		names = names[1:]
@@ -227,7 +227,7 @@ func (r *hookRun) thaw() {
 
 // run runs one hook with one argument, "freeze" or "thaw".
 func (r *hookRun) run(ctx context.Context, path, argument string) error {
-	// This cause tells the hook's own timeout from a deadline of the caller.
+	// The cause tooLong distinguishes the hook's own timeout from a deadline of the caller.
 	tooLong := errors.New("the hook's own timeout")
 	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.timeout, tooLong)
 	defer cancel()
@@ -268,7 +268,8 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	}
 }
 
-// mark is an environment variable of this run's hooks, and of all processes that they start.
+// mark returns an environment variable that is unique to this run. The hooks get it, and their
+// descendants inherit it. The method members recognises these processes by it.
 func (r *hookRun) mark() string { return "LOCKERD_HOOK_RUN=" + filepath.Base(r.path) }
 
 // noteGroup records the process group of the running hook, or 0 after its end. If the write
@@ -301,8 +302,8 @@ func (r *hookRun) killRunningHook() {
 	}
 }
 
-// members returns the processes of the recorded group. The group's number may have been reused
-// since. Processes of the new group do not have the mark, so they are left out.
+// members returns the processes in the process group r.group. An unrelated group may have reused
+// that id, so members leaves out processes without r.mark() in their environment.
 func (r *hookRun) members() (pids []int, err error) {
 	all, err := allProcesses()
 	for _, pid := range all {

@@ -160,7 +160,7 @@ func TestHookEndedByCallersDeadline(t *testing.T) {
 	}
 }
 
-// A hook is refused if another user than root could have written it.
+// A hook is refused if a user other than root could have written it.
 func TestHooksWritableByOthersAreRefused(t *testing.T) {
 	needIsolation(t)
 	for _, c := range []struct {

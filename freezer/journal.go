@@ -22,9 +22,10 @@ import (
 // A journal lists what a guard has frozen, so that another process can thaw it. The journal is
 // a file in a directory in memory. The guard writes each line before taking the step that the
 // line describes. As long as the guard lives, it keeps a lock on the journal (flock(2)). If
-// another process gets the lock, the guard is dead, and that process must thaw. The first line
-// is the record, in JSON. Each other line has one of these forms. The text on the right says
-// how to thaw, or what the line means:
+// another process gets the lock, the guard is dead, and that process must thaw.
+//
+// The first line is a [record], in JSON. Each other line has one of these forms. The text on
+// the right says how to thaw, or what the line means:
 //
 //	pid NUMBER START        send SIGCONT to this process
 //	cgroup INODE "PATH"     write 0 to the cgroup.freeze of this cgroup
@@ -62,10 +63,10 @@ type record struct {
 	damaged bool // only a part could be read
 }
 
-// process is a process of this boot and pid namespace.
+// process identifies a process within one boot and pid namespace, even if its pid is reused.
 type process struct {
 	pid   int32
-	start uint64
+	start uint64 // start time, in clock ticks since boot
 }
 
 func (p process) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%d.%d", p.pid, p.start), nil }
@@ -189,7 +190,7 @@ func readRecord(r io.Reader) (rec record, err error) {
 	}
 }
 
-// marshalRecord makes the first line.
+// marshalRecord returns the first line of a journal.
 func marshalRecord(r *record) ([]byte, error) {
 	text, err := json.Marshal(r)
 	return append(text, '\n'), err
@@ -273,9 +274,10 @@ func hasJournal(dir, id string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-// ensureDir makes sure that the directory for journals exists, is ours alone, and is in memory.
-// If the directory were on a disk, the guard could freeze that file system and then block on a
-// write to its own journal. Nothing would ever be thawed.
+// ensureDir creates the directory for journals if it is missing, and returns its path. It checks
+// that only our user has access, and that the directory is in memory. If it were on a disk, the
+// guard could freeze that file system and then block on a write to its own journal. Nothing
+// would ever be thawed.
 func ensureDir(dir string) (_ string, err error) {
 	if !filepath.IsAbs(dir) {
 		return "", fmt.Errorf("%w: the directory for journals must be an absolute path, and is %q", ErrOrder, dir)
@@ -332,8 +334,9 @@ func liveRecords(dir string) ([]record, error) {
 }
 
 // listFiles returns the paths of the files in dir whose names end with suffix. The list is empty
-// if dir is missing, or if the caller is not allowed to read it. Any other error is returned,
-// whereas [filepath.Glob] ignores them all: a lack of descriptors must not hide a freeze.
+// if dir is missing, or if the caller is not allowed to read it. Unlike [filepath.Glob],
+// listFiles returns all other errors. Otherwise a program that is out of descriptors would
+// conclude that nothing is frozen.
 func listFiles(dir, suffix string) (paths []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) {
@@ -377,7 +380,7 @@ func journals(dir string) (found []record, err error) {
 
 // lockIfOrphaned tries to lock a journal, and reports whether f now has the lock. If it has,
 // the guard of the journal has ended. If not, the guard may be alive, or another process may
-// be reading or recovering the journal.
+// be reading or recovering the journal. It works in the same way for the file of a hookRun.
 func lockIfOrphaned(f *os.File) bool {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 }

@@ -38,9 +38,9 @@ func AtGuard() {
 // that ps shows.
 func guardArgument() string { return guardName + strings.Repeat(" ", titleRoom-len(guardName)) }
 
-// startGuard starts this program as a guard. The guard has its own session. Unless this
-// process is a subreaper, the guard is not our descendant either, so actions on our
-// descendants do not affect it. startGuard returns our end of the socket.
+// startGuard starts this program as a guard, and returns our end of the guard's socket. It uses
+// a double fork: a short-lived launcher starts the guard in a new session, and exits. So a
+// program that kills or stops all our descendants misses the guard, unless we are a subreaper.
 func startGuard(dir string) (*packets, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -98,9 +98,8 @@ func startLauncher(dir string, sock int) error {
 // launchFailed is added to an errno to make the launcher's exit status.
 const launchFailed = 100
 
-// launch starts the guard, and returns the launcher's exit status. When the launcher has
-// ended, the guard is no longer a descendant of the requester, unless the requester is a
-// subreaper.
+// launch is the main function of the launcher: see startGuard. It starts the guard, and returns
+// the launcher's exit status.
 func launch() int {
 	_, err := syscall.ForkExec("/proc/self/exe", []string{guardArgument()}, &syscall.ProcAttr{
 		Env:   os.Environ(),

@@ -12,9 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// protectGuard makes a guard independent of what it may freeze. Its pages are locked in
-// memory, the kernel does not kill it when memory runs out, and its working directory is "/".
-// The warnings list the steps that were not permitted.
+// protectGuard makes sure that the guard can run while disks are frozen or the host is
+// overloaded. It locks the guard's pages in memory, exempts it from the OOM killer, raises its
+// priority and its limit of open files, and changes to the directory "/". The warnings list the
+// steps that were not permitted.
 func protectGuard() (warnings []string, err error) {
 	warn := func(consequence string, err error) {
 		if err != nil {
@@ -93,8 +94,8 @@ func raiseFileLimit() error {
 	return fmt.Errorf("open files are limited to %d: %w", limit.Cur, err)
 }
 
-// loadProgram reads the whole program into memory, where it stays locked: later the disk may
-// be frozen.
+// loadProgram faults in all pages of the executable, so that mlockall(2) keeps them in memory.
+// The guard then needs no disk to run its own code during a freeze.
 func loadProgram() error {
 	maps, err := os.Open("/proc/self/maps")
 	if err != nil {

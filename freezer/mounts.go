@@ -23,7 +23,7 @@ type mount struct {
 	dev           uint64
 	root, point   string // root is the directory in the file system that is mounted at point
 	fstype        string
-	source, super string // super are the options of the file system
+	source, super string // super has the super block's options, separated by commas
 }
 
 // maxMounts limits the text of a mountinfo, in bytes. It is enough for a hundred thousand
@@ -135,7 +135,8 @@ var wrongSeparator = regexp.MustCompile(`[,;\s](/|$)`)
 // alwaysProtected lists the directories that the system and the guard need.
 var alwaysProtected = []string{"/", "/usr", "/var", "/run", "/tmp"}
 
-// protectDepth limits how many levels of file systems inside file systems are followed.
+// protectDepth limits how many levels of nested file systems (image files, overlays) protect
+// follows.
 const protectDepth = 8
 
 // protected returns the device numbers of the file systems that must not be frozen. The value
@@ -173,9 +174,9 @@ func protected(mounts []mount, more []string) (map[uint64]string, error) {
 	return set, nil
 }
 
-// protect adds the file system of a path. If the path does not exist, its nearest existing
-// parent counts. If the file system is in an image file or is an overlay, protect also adds
-// the file system below it.
+// protect adds the file system of a path to set, with why as the reason. If the path does not
+// exist, its nearest existing parent counts. If the file system is in an image file or is an
+// overlay, protect also adds the file system that stores its data.
 func protect(set map[uint64]string, mounts []mount, path, why string, depth int) error {
 	if !filepath.IsAbs(path) {
 		return fmt.Errorf("%w: %q is not an absolute path", ErrOrder, path)

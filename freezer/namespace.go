@@ -51,7 +51,7 @@ type fileLock struct {
 	dev, inode uint64
 }
 
-// exclusiveFlocks lists the exclusive flock(2) locks of processes in our pid namespace and in the
+// exclusiveFlocks lists the exclusive flock(2) locks of processes in our pid namespace and the
 // namespaces below it.
 func exclusiveFlocks() (all []fileLock) {
 	if checkProc() != nil {
@@ -100,7 +100,8 @@ func isGuard(s *procfs.Stat) bool {
 	return err == nil && bytes.Contains(text, []byte("\nUid:\t0\t"))
 }
 
-// guardsWithJournals lists the guards that have a journal, in our pid namespace and in those below.
+// guardsWithJournals lists the guards that have a journal in any directory. It sees our pid
+// namespace and the namespaces below it.
 func guardsWithJournals() (all []process) {
 	for _, l := range exclusiveFlocks() {
 		if s, err := procfs.Read(int(l.pid)); err == nil && isGuard(&s) {

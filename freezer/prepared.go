@@ -12,7 +12,7 @@ import (
 const (
 	CauseAsked    = "asked"    // by Thaw, or by Close of the Executor
 	CauseDeadline = "deadline" // the timeout has passed
-	CauseQuorum   = "quorum"   // the lease has run out: the requester was disconnected and could not renew it
+	CauseQuorum   = "quorum"   // the lease has run out; a node renews it only while it hears from a leader
 	CauseGuard    = "guard"    // the guard was killed, or received SIGTERM
 	CauseLocal    = "local"    // another program on this host, such as thawfs, has thawed all or a part
 	CauseFailed   = "failed"   // Freeze has failed, or the guard could not thaw
@@ -30,7 +30,7 @@ type Prepared struct {
 	asked atomic.Bool // Thaw was called
 	done  chan struct{}
 	err   error  // set before done is closed, as is cause
-	cause string // of the thaw
+	cause string // one of the Cause constants
 }
 
 // Freeze carries out the freeze. The returned text says briefly what is frozen, and which
@@ -54,8 +54,8 @@ func (p *Prepared) Renew() { p.guard.Renew() }
 
 // Thaw thaws, and waits for it. An error means that something may still be frozen: the guard
 // could not thaw it ([ErrNotThawed]), or the guard was killed and recovery has failed so far
-// ([ErrGuardLost]). The Executor keeps trying until Done is closed. After that, the only
-// possible error is ErrNotThawed. Once everything is thawed, Thaw returns nil, even if the
+// ([ErrGuardLost]). The Executor keeps trying to thaw until Done is closed. From then on, the
+// only possible error is ErrNotThawed. Once everything is thawed, Thaw returns nil, even if the
 // guard was killed.
 func (p *Prepared) Thaw() error { return p.thaw(thawPatience) }
 
@@ -77,7 +77,7 @@ func (p *Prepared) thaw(patience time.Duration) error {
 }
 
 // Done is closed when everything is thawed, for any reason, or when the Executor was closed.
-// If the Executor could not thaw something, the next guard tries again.
+// If the Executor could not thaw something, the next call of [Start] or [Recover] tries again.
 func (p *Prepared) Done() <-chan struct{} { return p.done }
 
 // Err returns why the freeze has ended. It is nil before Done is closed, and if Thaw ended the
@@ -155,8 +155,8 @@ func (p *Prepared) String() string {
 
 // thawFromJournal thaws what the guard's journal lists. It tries again until the journal is
 // removed, or until the Executor is closed. It reports whether everything of this order is thawed.
-// It does not wait for the journals of other freezes. If it did, a failure to thaw one of those
-// would delay this order's "thaw" hooks, and its applications would stay paused.
+// It does not wait for the journals of other freezes. If it did, a stuck thaw of another freeze
+// would delay this order's "thaw" hooks, and the applications that they resume would stay paused.
 func (p *Prepared) thawFromJournal() (thawed bool) {
 	x := p.executor
 	for {

@@ -18,7 +18,7 @@ const (
 	kernelThread = 0x00200000 // PF_KTHREAD
 )
 
-// halted reports whether the thread is stopped, held by a tracer, or has ended.
+// halted reports whether the thread is stopped by a signal or a tracer, or has ended.
 func halted(s *procfs.Stat) bool { return bytes.IndexByte([]byte("TtZXx"), s.State) >= 0 }
 
 // allHalted reports whether all threads of a process have stopped. The first thread may stop,

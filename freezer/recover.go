@@ -17,9 +17,9 @@ import (
 // help of the journal.
 type Recovered struct {
 	ID        string    `json:"id"`
-	Guard     int       `json:"guard"`          // its process number
+	Guard     int       `json:"guard"`          // its pid
 	Since     time.Time `json:"since,omitzero"` // zero if the freeze had not begun
-	Processes int       `json:"processes"`      // that were still alive
+	Processes int       `json:"processes"`      // counts those that were still alive
 	Cgroups   int       `json:"cgroups"`
 	// FileSystems counts those that were still frozen.
 	FileSystems int `json:"filesystems,omitempty"`
@@ -80,9 +80,9 @@ func Recover(dir string) (done []Recovered, err error) {
 }
 
 // recoverOne undoes one journal if its guard has ended. It returns nil, nil if there is nothing
-// to do: the guard is alive, another process has removed the journal, or the journal has only
-// processes of another pid namespace left. If this call removes the journal, the result is not
-// nil, even if nothing was left to thaw.
+// to do: the guard is alive, another process has removed the journal, or all that remains in the
+// journal are processes of another pid namespace. If this call removes the journal, the result
+// is not nil, even if nothing was left to thaw.
 func recoverOne(path string) (*Recovered, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, os.ErrNotExist) {
@@ -137,9 +137,10 @@ func recoverOne(path string) (*Recovered, error) {
 	return r, errors.Join(err, os.Remove(path))
 }
 
-// hasLiveGuard reports whether the guard of a journal is alive. Only a guard holds an open file
-// description lock on its journal (fcntl_locking(2)). The lock is visible from every pid
-// namespace.
+// hasLiveGuard reports whether the guard of a journal is alive. The flock(2) lock does not tell,
+// because readers and recovering processes take it too. So a guard also takes an open file
+// description lock (fcntl_locking(2)), which no other process takes. That lock is visible from
+// every pid namespace.
 func hasLiveGuard(f *os.File) bool {
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
 	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type != unix.F_UNLCK {
@@ -159,7 +160,7 @@ func undo(rec *record, r *Recovered) (left []entry, failed error) {
 	if err := checkProc(); err != nil {
 		return rec.entries, err
 	}
-	dead := rec.foreign() && isEmptyNamespace(rec.PIDNS)
+	dead := rec.foreign() && isEmptyNamespace(rec.PIDNS) // all processes of the journal have ended
 	for _, e := range slices.Backward(rec.entries) {
 		switch {
 		case e.kind == entryPID && dead:

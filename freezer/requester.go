@@ -22,10 +22,10 @@ type Guard struct {
 	sock        *packets
 	pidfdMu     sync.Mutex  // protects pidfd
 	pidfd       int         // of the guard; -1 if the pidfd is closed, or if the guard has no pid in our namespace
-	id          string      // of the freeze, known after Prepare
+	id          string      // of the freeze; set by Adopt or Prepare, else empty
 	staysFrozen atomic.Bool // the freeze continues when we close the socket
 	closed      atomic.Bool
-	asking      sync.Mutex // one question at a time
+	asking      sync.Mutex // held by ask, so that only one request is in flight
 	answers     chan message
 	done        chan struct{}
 	err         error // set before done is closed
@@ -41,7 +41,7 @@ func newGuard(dir, id string, sock *packets, pidfd int) *Guard {
 }
 
 const (
-	// guardPatience limits the wait for an answer of a guard that is not freezing.
+	// guardPatience limits waits that should be short: for a guard's state, or for its exit.
 	guardPatience = 10 * time.Second
 	// thawPatience limits the wait for a thaw, which may have to wait for a disk.
 	thawPatience = 2 * time.Minute
@@ -199,8 +199,9 @@ func List(dir string) ([]State, error) {
 	return states, nil
 }
 
-// count checks which processes of a journal are stopped now, and which run. The journal says
-// only which ones were told to stop. Pids of another pid namespace cannot be checked.
+// count sets report.Processes and report.Running from the current states of a journal's
+// processes. The journal itself says only which ones got SIGSTOP. Pids of another pid namespace
+// cannot be checked, so for those count leaves the report unchanged.
 func (r *record) count(report *Report) error {
 	if r.foreign() {
 		return nil
@@ -241,8 +242,8 @@ func (r *record) state() State {
 			s.Overdue = late
 		}
 	}
-	// A freeze is detached if its requester has ended. We cannot check that for a requester in
-	// another pid namespace, so then we use the order's Detach instead.
+	// A freeze is detached if its requester has ended. For a requester in another pid namespace
+	// we cannot check that, so we use the order's Detach instead.
 	s.Detached = r.Detach
 	if !r.foreign() && checkProc() == nil {
 		s.Detached = !r.Requester.alive()
@@ -472,7 +473,7 @@ func (g *Guard) Extend(timeout time.Duration) (State, error) {
 // this one is dropped. To learn whether the guard has ended, use Done.
 func (g *Guard) Renew() { _ = g.sock.trySend(message{Op: opRenew}) }
 
-// State asks the guard what it holds.
+// State asks the guard what it has frozen, and until when.
 func (g *Guard) State() (State, error) { return g.askState(message{Op: opState}) }
 
 // askState sends a message that the guard answers with its state.

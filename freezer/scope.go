@@ -116,7 +116,7 @@ func (s *scope) isListed(pid int32) bool { return slices.Contains(s.listed, pid)
 // can find them.
 func (s *scope) keepsOrphans() bool { return s.machine || len(s.sessions) > 0 }
 
-// tableEntry is a process that a pass over the process table has found.
+// tableEntry is a process that a pass over the process table (/proc) has found.
 type tableEntry struct {
 	procfs.Stat
 	fds  pinned // open only if the target is the machine
@@ -155,7 +155,7 @@ func (s *scope) readProcess(pid int32) (e tableEntry, skip bool, err error) {
 }
 
 // markTarget marks the processes in a table that belong to the target. The table leaves out
-// the processes that this freeze already holds. The parameter held maps their pids to their
+// the processes that we have already stopped. The parameter held maps their pids to their
 // parents' pids, so that their descendants are still found.
 func (s *scope) markTarget(table []tableEntry, held map[int32]int32) []bool {
 	marks := make([]bool, len(table))
@@ -208,8 +208,8 @@ type pinned struct{ pidfd, stat int }
 
 var unpinned = pinned{-1, -1}
 
-// pin opens a process and reads it. The stat is read after both descriptors were opened. If
-// that succeeds, both belong to the same process.
+// pin opens both descriptors for a process, and then reads its stat. The read fails if the
+// process was reaped in between. So after a success, both descriptors belong to the same process.
 func pin(pid int32) (fds pinned, st procfs.Stat, err error) {
 	fds = unpinned
 	fds.stat, err = unix.Open("/proc/"+strconv.Itoa(int(pid))+"/stat", unix.O_RDONLY|unix.O_CLOEXEC, 0)

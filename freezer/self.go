@@ -8,7 +8,7 @@ import (
 
 // Checkpoint saves this program's whole job to a file, and returns. restored is false in the
 // original job, and true in a job that cr_restart(1) has started from the file. Checkpoint
-// needs another program that takes the checkpoint, such as lockersh --checkpointable. To tell
+// needs another program to take the checkpoint, such as lockersh --checkpointable. To tell
 // several restarts apart, or to stop waiting for the checkpoint, use package self.
 func Checkpoint(path string) (restored bool, err error) {
 	return self.Checkpoint(context.Background(), path, self.Stay)

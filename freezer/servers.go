@@ -12,11 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serverName is the process name of lock servers (proc_pid_comm(5)).
+// serverName is the process name of lockerd, whether server or agent (proc_pid_comm(5)).
 const serverName = "lockerd"
 
-// protectServers adds the file systems that lock servers of this host write to. It finds all
-// running servers, wherever their data directories are.
+// protectServers adds to set the file systems that a lockerd of this host writes to: see
+// protected. It looks at the open files of each running lockerd, so it need not know where their
+// data directories are.
 func protectServers(set map[uint64]string, mounts []mount) error {
 	pids, err := allProcesses()
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 // The pause between two checks grows from firstPause to longestPause.
 const firstPause, longestPause = 50 * time.Microsecond, 2 * time.Millisecond
 
-// awaitStopped waits until processes that were signalled have stopped.
+// awaitStopped waits until the signalled members have stopped. It reports those that do not stop
+// in time as unstoppable, which is an error unless the order is partial.
 func (w *processHolding) awaitStopped(ctx context.Context, members []*member) error {
 	waiting := members
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
@@ -52,8 +53,8 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 	}
 }
 
-// sampleStopped checks 16 of the waiting processes and reports whether these have stopped. If
-// there are fewer than parallelFrom, it checks none and returns true.
+// sampleStopped checks a sample of 16 members, and reports whether all of these have stopped. A
+// list shorter than parallelFrom is cheap to check in full, so for it the result is always true.
 func sampleStopped(waiting []*member) bool {
 	if len(waiting) < parallelFrom {
 		return true
@@ -79,8 +80,8 @@ func (m *member) hasStopped() (stopped bool, s procfs.Stat) {
 	return stopped, s
 }
 
-// giveUp reports whether a process has not stopped in time, and puts the reason into the
-// member's field stuck.
+// giveUp reports whether to stop waiting for a member because it is unstoppable. If so, it puts
+// the reason into m.stuck.
 func (w *processHolding) giveUp(m *member, s *procfs.Stat) bool {
 	waited := time.Since(m.signalled)
 	switch {

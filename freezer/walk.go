@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processHolding has all targets of an order that are processes. It freezes them by SIGSTOP and
-// thaws them by SIGCONT.
+// processHolding is the [holding] for all processes of an order. It freezes them by SIGSTOP and
+// thaws them by SIGCONT. It finds them in passes over the process table, that is, over /proc.
 //
 // A parent in the target must not notice that its child was stopped (WUNTRACED, waitpid(2)). So a
 // process gets SIGSTOP only after its parent has stopped, and is continued before its parent.
@@ -26,18 +26,18 @@ import (
 type processHolding struct {
 	*scope
 	order  *Order
-	guards []record             // the other guards that hold a freeze
+	guards []record             // the journals of the living guards
 	until  time.Time            // when to give up
 	note   func(...entry) error // writes to the journal
 
-	batches         [][]*member
-	alive           map[int32]*member
-	zombies         map[int32]uint64 // pid to start time, from the previous pass
-	traced          []int32          // held by a tracer in the last pass
-	stoppedByOthers []procfs.Stat    // stopped by other programs, or held by a tracer, in the last pass
-	partlyStopped   []procfs.Stat    // those of stoppedByOthers that still have running threads
-	whyIncomplete   string           // why the last pass may have missed processes
-	rounds          int
+	batches         [][]*member       // all members, one batch for each call of signal
+	alive           map[int32]*member // by pid: the members that are not known to have ended
+	zombies         map[int32]uint64  // pid to start time, from the previous pass
+	traced          []int32           // pids in a ptrace stop, in the last pass
+	stoppedByOthers []procfs.Stat     // stopped by other programs or by a tracer, in the last pass
+	partlyStopped   []procfs.Stat     // those of stoppedByOthers that still have running threads
+	whyIncomplete   string            // why the last pass may have missed processes
+	rounds          int               // the number of passes so far
 	report          *Report
 
 	frozen        bool  // everything has stopped, and the thaw has not begun
@@ -91,8 +91,8 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 // A process may fork and end during a pass. But pids grow, and the table is read in ascending
 // order, so the pass normally still comes to the child. It can miss the child only in two
 // cases: the parent ended after its pid was listed and before its state was read, or pids have
-// wrapped around. In both cases stopAll makes another pass, if a child still belongs to the
-// target after its parent has ended (see keepsOrphans).
+// wrapped around. In both cases stopAll makes another pass. It does so only for targets that
+// include orphans (see keepsOrphans): an orphan normally leaves a tree, but not a session.
 func (w *processHolding) stopAll(ctx context.Context) error {
 	w.until = time.Now().Add(w.order.within())
 	w.alive = map[int32]*member{}
@@ -151,7 +151,7 @@ func (w *processHolding) stopAgain(ctx context.Context, running []*member, late 
 	return nil
 }
 
-// completeFreeze completes a freeze: every process that can be stopped has stopped.
+// completeFreeze runs the final checks, after every process that can be stopped has stopped.
 func (w *processHolding) completeFreeze() error {
 	for i := range w.partlyStopped {
 		s := &w.partlyStopped[i]
@@ -336,8 +336,8 @@ func (w *processHolding) stop(ctx context.Context, fresh []*member) error {
 	return w.awaitStopped(ctx, fresh)
 }
 
-// closeUnsignalled closes the descriptors of the members that were never signalled. Signalled members
-// keep their descriptors, because the thaw needs them.
+// closeUnsignalled closes the descriptors of the members that were never signalled. Signalled
+// members keep their descriptors, because the thaw needs them.
 func closeUnsignalled(levels [][]*member) {
 	for _, level := range levels {
 		for _, m := range level {
@@ -437,8 +437,8 @@ func (w *processHolding) signal(level []*member) error {
 	return nil
 }
 
-// checkTraced finds processes that are held by a tracer that itself still runs. Such a tracer
-// could continue them at any time.
+// checkTraced reports a process in a ptrace stop as unstoppable, unless we have stopped its
+// tracer. A running tracer could continue the process at any time.
 func (w *processHolding) checkTraced() error {
 	for _, pid := range w.traced {
 		tracer := tracerOf(pid)
@@ -463,8 +463,8 @@ func (w *processHolding) checkTraced() error {
 	return nil
 }
 
-// checkOtherGuards refuses processes that another guard has stopped: that guard would continue them
-// when its own freeze ends.
+// checkOtherGuards refuses processes that another guard has stopped: that guard would continue
+// them when its own freeze ends.
 func (w *processHolding) checkOtherGuards() error {
 	if len(w.stoppedByOthers) == 0 {
 		return nil
@@ -576,8 +576,8 @@ func workerCount(n int) int {
 	return runtime.GOMAXPROCS(0)
 }
 
-// inParallel calls f for 0 to n-1 on all processors. worker is a number below workerCount(n). Calls
-// with the same worker never run at the same time.
+// inParallel calls f for i from 0 to n-1, in workerCount(n) goroutines. worker is the index of
+// the goroutine, so calls with the same worker never run at the same time.
 func inParallel(n int, f func(worker, i int)) {
 	workers := workerCount(n)
 	if workers == 1 {

@@ -349,7 +349,7 @@ func newTestHolding(t *testing.T, o *Order) *processHolding {
 	return w
 }
 
-// A process that ends after newScope, and before the freeze, is no target any more.
+// If the only target process ends between newScope and the freeze, the error is ErrNoTarget.
 func TestProcessThatEndedIsNotFrozen(t *testing.T) {
 	needIsolation(t)
 	for _, target := range []func(int) Target{Tree, func(pid int) Target { return Processes(pid) }} {
@@ -392,7 +392,7 @@ func TestThreadThatCannotStopIsReported(t *testing.T) {
 	mustThaw(t, g)
 }
 
-// Another program continues the process whenever it has stopped.
+// If another program continues a process each time it stops, the process is reported.
 func TestProcessContinuedByOthersIsReported(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 0")
@@ -459,7 +459,7 @@ func TestCancelledSecondStopIsThawed(t *testing.T) {
 	}
 }
 
-// A new process starts each time a batch of processes is about to be stopped.
+// The freeze gives up if a new process starts each time a batch is about to be stopped.
 func TestGivesUpOnEndlessNewProcesses(t *testing.T) {
 	needIsolation(t)
 	startRole(t, "sleepers 3")

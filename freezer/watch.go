@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// If a guard is killed, watch thaws everything that the guard has left frozen. The guard's
-// journal lists these targets. Other programs may start guards that use the same directory, so
-// watch learns of new guards from inotify(7). Pidfds report when guards end. If a guard was
-// stopped by a signal, watch continues it at its deadline.
+// A watch supervises, for an Executor, all guards whose journals are in one directory. If a
+// guard is killed, the watch thaws everything in that guard's journal. If a guard was stopped
+// by a signal, the watch continues it at its deadline. Other programs may start guards too, so
+// the watch learns of new journals from inotify(7). Pidfds report when guards end.
 type watch struct {
 	dir     string
 	log     func(string, ...any)
@@ -23,7 +23,7 @@ type watch struct {
 	mu      sync.Mutex
 	guards  map[string]*os.File // pidfds of the guards, by the ID of the freeze
 	unseen  bool                // there are guards in pid namespaces that we cannot see
-	again   chan struct{}       // has a token if something could not be thawed
+	again   chan struct{}       // wakes retry if something could not be thawed
 	closing context.Context
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
@@ -75,7 +75,7 @@ func (w *watch) wake() {
 		}
 		found, err := liveRecords(w.dir)
 		if err != nil {
-			continue // listen logs it
+			continue // try again at the next tick
 		}
 		now := boottime()
 		w.mu.Lock()
@@ -119,8 +119,8 @@ func (w *watch) listen() {
 		if _, err := w.inotify.Read(buf[:]); err != nil {
 			return // closed
 		}
-		// The events need no decoding, because watchDir reads the directory. If the directory
-		// itself was removed, watchDir makes and watches a new one.
+		// The events need no decoding, because watchDir reads the whole directory again. If the
+		// directory itself was removed, watchDir makes and watches a new one.
 		if err := w.watchDir(); err != nil && w.closing.Err() == nil {
 			w.log("cannot watch the guards of this host", "error", err)
 		}

@@ -10,10 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The wire. A requester and its guard talk over a pair of UNIX sockets that keep packets
-// separate (SOCK_SEQPACKET, unix(7)). A program that adopts a freeze connects to the guard's
-// socket, which is in the same directory as the journal. A packet is one message in JSON. It has
-// at most maxOrder bytes if it has an order, and else at most maxMessage.
+// message is one packet of the protocol between a guard and other programs. A requester and its
+// guard talk over a pair of UNIX sockets that keep packets separate (SOCK_SEQPACKET, unix(7)). A
+// program that adopts a freeze connects to the guard's socket, which is in the same directory as
+// the journal. A message is in JSON. It has at most maxOrder bytes if it contains an order, and
+// otherwise at most maxMessage.
 //
 //	to the guard    {"op":"prepare","order":{...}}  from the requester, before the freeze
 //	                {"op":"freeze","order":{...}}   only once; after prepare, it repeats that order
@@ -28,8 +29,8 @@ import (
 //	                {"op":"failed","code":"...","error":"...","report":{...}}
 //	                {"op":"thawed","code":"...","error":"...","report":{...}}  at the end, to all
 //
-// The guard answers every message except renew. While it is still freezing, it answers state and
-// extend at once with "failed". After "frozen", the answers come in the order of the messages.
+// The guard answers every message except "renew". While it is still freezing, it answers "state"
+// and "extend" at once with "failed". After "frozen", it answers messages as they arrive.
 // The message "thawed" may come at any time, and no message follows it.
 type message struct {
 	Op      string        `json:"op"`
@@ -63,13 +64,13 @@ const (
 // State describes the freeze of a guard.
 type State struct {
 	ID        string        `json:"id"`
-	Guard     int           `json:"guard"`     // process number
+	Guard     int           `json:"guard"`     // its pid
 	Requester int           `json:"requester"` // its pid; the process may have ended
-	Detached  bool          `json:"detached"`
+	Detached  bool          `json:"detached"`  // the freeze goes on without its requester
 	Targets   []Target      `json:"targets"`
 	Since     time.Time     `json:"since"`
 	Left      time.Duration `json:"left"`              // until the deadline; less than 0 without one
-	Overdue   time.Duration `json:"overdue,omitempty"` // time past the deadline; a guard is late if it is stopped, or waits for a disk
+	Overdue   time.Duration `json:"overdue,omitempty"` // past the deadline: the guard is stopped, or waits for a disk
 	Lease     time.Duration `json:"lease,omitempty"`   // as in the [Order]
 	Report    Report        `json:"report"`
 }
