@@ -65,10 +65,10 @@ type remoteWatch struct {
 	conn  net.Conn // nil at first, and after a question without an answer
 }
 
-// ask sends one question, and reads answers until the deadline. It returns earlier if the
-// process is dead, or if a notice has come. [Alive] means that the server will send a notice
-// when the process ends. If the second result is true, this notice has come, and the caller
-// must repeat the question at once.
+// ask sends one question, and reads answers until the time until. It returns earlier if the
+// process is dead, or if a death notice has come. The verdict is [Alive] only if the server has
+// promised to send a notice. If again is true, the notice has come, and the caller must repeat
+// the question at once.
 func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.Time) (v Verdict, again bool) {
 	if w.conn == nil {
 		// On a connected socket, the kernel drops datagrams from other addresses.
@@ -90,8 +90,8 @@ func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	}
 	// A server that will send a notice puts the process's birth into its answer. If the process
 	// ends at this moment, the notice (verdict Unknown) may arrive before that answer. A notice
-	// without such an answer is ignored: very old servers may answer each question with the text
-	// of a notice.
+	// counts only together with an answer that has a birth. Very old servers may answer every
+	// question with UNKN, which looks like a notice, and we would ask them in a tight loop.
 	noticed := false
 	var buf [maxDatagram]byte
 	for {

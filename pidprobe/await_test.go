@@ -322,7 +322,7 @@ func TestForgedNoticesCauseNoExtraQuestions(t *testing.T) {
 		if !fromServer {
 			return text
 		}
-		// A notice instead of each answer.
+		// The client gets a notice in place of each answer.
 		return "UNKN " + f[1] + " na " + f[3]
 	})
 	began := time.Now()

@@ -31,8 +31,8 @@ func (p Process) birth() string {
 	return strconv.FormatUint(p.Start, 10) + birthSuffix()
 }
 
-// hasOtherBirth reports whether a birth certainly belongs to another process than p. The
-// process p is the one that has the pid now.
+// hasOtherBirth reports whether a birth, which a client has sent, certainly belongs to an
+// earlier process with p's pid. p must be the process that has the pid now.
 func (p Process) hasOtherBirth(birth []byte) bool {
 	suffix := birthSuffix()
 	ticks, ok := bytes.CutSuffix(birth, []byte(suffix))

@@ -105,7 +105,7 @@ func (c *Client) Exists(ctx context.Context, host string, pid int32) (Verdict, e
 
 func (c *Client) port() uint16 { return cmp.Or(c.Port, DefaultPort) }
 
-// Resolve looks up the addresses of a host and caches them. For half a minute [Client.Exists]
+// Resolve looks up the addresses of a host and caches them. For half a minute, [Client.Exists]
 // and [Client.AwaitDeath] then need no lookup of their own. The error is [ErrNoHost] or the
 // context's.
 func (c *Client) Resolve(ctx context.Context, host string) error {

@@ -101,7 +101,7 @@ func TestClientIgnoresOtherAnswers(t *testing.T) {
 	}
 }
 
-// The client ignores an answer from another address than the one it has asked.
+// The client ignores an answer from an address that it has not asked.
 func TestClientChecksTheSource(t *testing.T) {
 	asked, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

@@ -13,9 +13,9 @@
 //
 // # Only a certain death counts
 //
-// On [Dead], callers free a lock or kill a command. So everything uncertain is [Unknown], the
-// zero value. Examples: no answer, an unreachable host, a /proc that hides the process or
-// belongs to another pid namespace.
+// Callers free a lock or kill a command when the [Verdict] is [Dead]. So the verdict in every
+// uncertain case is [Unknown], the zero value. Examples: no answer, an unreachable host, a /proc
+// that hides the process or belongs to another pid namespace.
 //
 // # Three ways to ask
 //
@@ -29,14 +29,16 @@
 // # Death notices from another host
 //
 // [Client.AwaitDeath] asks once a second. The question also asks for a notice of the death, by
-// a flag bit that IPC::Locker's servers ignore. A [Server] that accepts this watches the
-// process with a [Watcher], and adds the process's birth to the answer. The birth is a text
-// that distinguishes the process from others with the same pid. Other answers have no birth.
+// a flag bit that IPC::Locker's servers ignore. If a [Server] accepts this subscription, it
+// watches the process with a [Watcher], and adds the process's birth to the answer. The birth is
+// a text that distinguishes the process from others with the same pid. An answer without a birth
+// means that no notice will come.
 //
 // When the process ends, the server sends the client one datagram, the notice. It only means
-// "ask again", so a forged one does no harm. The client then asks again, with the birth, and
-// only that answer counts. A new process that has reused the pid has another birth. A server
-// that was restarted, or has forgotten the subscription, can still check the birth.
+// "ask again", so a forged one does no harm. The client repeats the question, with the birth,
+// and believes only the answer to it. If a new process has reused the pid, its birth differs, so
+// the server still reports the death. The comparison needs no state on the server: it also
+// works after a restart, or after the subscription has expired.
 //
 // Each question renews the subscription. The server drops a subscription that is not renewed
 // for five seconds. The client keeps asking once a second, so the loss of one datagram does
@@ -46,8 +48,8 @@
 //
 // # macOS and FreeBSD
 //
-// There, [Check] and [Await] use sysctl(3) and kqueue(2), and start times are in microseconds.
-// [Watcher], [Server] and [Locate] exist only on Linux.
+// On these systems, [Check] and [Await] use sysctl(3) and kqueue(2), and start times are in
+// microseconds. [Watcher], [Server] and [Locate] exist only on Linux.
 //
 // # Invariants
 //

@@ -2,12 +2,12 @@ package pidprobe
 
 import "golang.org/x/sys/unix"
 
-// pidChecker checks pids. It keeps the pidfds of up to 1,024 live processes that it has
-// checked: poll(2) on a kept pidfd takes a third of the time that it takes to open a new one.
-// pidChecker uses kill(2) only if pidfd_open(2) does not work, because kill(2) succeeds for
-// zombies too.
+// pidChecker is [Check] with a cache, for one worker of a Server. It caches the pidfds of up to
+// 1,024 live processes, because poll(2) on a cached pidfd is three times as fast as opening a
+// new one. It falls back to kill(2) only if pidfd_open(2) does not work, because kill(2)
+// succeeds for zombies too.
 type pidChecker struct {
-	maxFD int                           // pidfds from this number on are not kept: the rest of the program needs descriptors
+	maxFD int                           // only pidfds below this are cached, to leave descriptors for other uses
 	slots [1024]struct{ pid, fd int32 } // a pid has the slot pid % 1024; unused slots have pid 0
 }
 
@@ -31,7 +31,7 @@ func (c *pidChecker) check(pid int32) Verdict {
 	case ended(fd):
 		unix.Close(fd)
 		return Dead
-	case fd >= c.maxFD: // too many are in use: the kernel always gives the lowest free number
+	case fd >= c.maxFD: // the kernel returns the lowest free number, so all below maxFD are in use
 		unix.Close(fd)
 	default:
 		s.pid, s.fd = pid, int32(fd)

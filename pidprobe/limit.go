@@ -9,7 +9,7 @@ import (
 
 const (
 	limitSets = 1024 // a power of two
-	limitWays = 4
+	limitWays = 4    // slots in each set
 )
 
 // limiter limits the questions per second, in total and from each source address. It uses token
@@ -20,7 +20,7 @@ const (
 // replaced source asks again, it starts with a full bucket. (Source addresses can be forged, so
 // only the total limit is reliable.)
 type limiter struct {
-	rate, sourceRate float64 // answers a second; 0 means no limit
+	rate, sourceRate float64 // questions per second; 0 or less means no limit
 
 	mu      sync.Mutex
 	seed    maphash.Seed

@@ -33,7 +33,7 @@ func Locate(p Process, namespace string) (Process, error) {
 		return p, fmt.Errorf("%w: %w", ErrUnsure, err)
 	}
 	inner := strconv.Itoa(int(p.PID))
-	var likely []Process
+	var likely []Process // these have the right inner pid and start time, but their namespace is unreadable
 	_, err = os.ReadFile("/proc/1/status")
 	doubt := err != nil // /proc hides processes of other users (proc(5), hidepid)
 	for _, name := range names {
@@ -78,8 +78,8 @@ func Locate(p Process, namespace string) (Process, error) {
 	return p, ErrDead
 }
 
-// inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)). Start
-// times that were read in different time namespaces cannot be compared.
+// inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)).
+// Start times that were read in different time namespaces cannot be compared.
 func inOurTimeNamespace(pid string) bool {
 	var ours, its unix.Stat_t
 	if err := unix.Stat("/proc/self/ns/time", &ours); err != nil {

@@ -14,8 +14,8 @@ const DefaultPort = 1752
 // serviceName is the name of pidstatd in /etc/services.
 const serviceName = "pidstatd"
 
-// Port reads a port: a number, or the name of a UDP service (services(5)). Empty means the
-// service pidstatd, or DefaultPort if services(5) does not have it.
+// Port parses a port: a number, or the name of a UDP service (services(5)). An empty text means
+// the service pidstatd, or DefaultPort if services(5) does not have it.
 func Port(ctx context.Context, text string) (uint16, error) {
 	name := text
 	if name == "" {

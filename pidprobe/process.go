@@ -16,15 +16,13 @@ var (
 	ErrUnsure = errors.New("the process cannot be identified for certain")
 )
 
-// Process identifies a process. Start is in clock ticks since boot (proc_pid_stat(5), field
-// 22), 0 if not known. Boot is the kernel's boot id (random(4)), empty if not known. Unknown
-// fields are not compared. Host is for the caller's use only: this package treats every
-// Process as one of this host.
+// Process identifies a process. Start and Boot may be zero if they are not known, and are then
+// left out of comparisons.
 type Process struct {
-	Host  string
+	Host  string // for the caller's use only: this package assumes that the process is on this host
 	PID   int32
-	Start uint64
-	Boot  string
+	Start uint64 // start time; on Linux in clock ticks since boot (proc_pid_stat(5), field 22)
+	Boot  string // the kernel's boot id (random(4))
 }
 
 // Verdict says what is known about a process.
@@ -76,9 +74,10 @@ func Lookup(pid int32) (Process, error) {
 	return p, nil
 }
 
-// Identify fills in the start time of a process, if it is missing, from the process that has
-// the pid now. On an error it returns p unchanged. The error is [ErrPID], [ErrDead] if the
-// process has ended, or [ErrUnsure] if the start time cannot be read.
+// Identify fills in p.Start from the process that has the pid now. If p.Start is already set,
+// Identify checks only the boot id, not whether the process lives. On an error it returns p
+// unchanged. The error is [ErrPID], [ErrDead] if the process has ended, or [ErrUnsure] if the
+// start time cannot be read.
 func Identify(p Process) (Process, error) {
 	switch {
 	case p.PID < 1:
@@ -90,7 +89,7 @@ func Identify(p Process) (Process, error) {
 	}
 	st, ok := readStat(p.PID)
 	switch {
-	case ok && !st.dead && st.start != 0: // the earliest processes of a boot have start time 0, which here means "not known"
+	case ok && !st.dead && st.start != 0: // a boot's first processes start at 0, but Start 0 means "not known"
 		p.Start = st.start
 		return p, nil
 	case Check(p) == Dead:

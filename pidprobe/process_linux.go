@@ -51,10 +51,9 @@ func checkWithoutPidfd(p Process) Verdict {
 	return Unknown
 }
 
-// replaced reports whether another process certainly has p's pid now. Call it after opening a
-// pidfd. If p.Start is not known or /proc/PID/stat is unreadable, the result is always false.
-// In all other cases, a result of false means that the pidfd belongs to p, or to a process that
-// has already ended.
+// replaced reports whether another process certainly has p's pid now. It returns false if p.Start
+// is not known, or /proc/PID/stat is unreadable. Open the pidfd first, and call replaced second.
+// If the start time then still matches, the pidfd cannot belong to a later process.
 func (p Process) replaced() bool {
 	if p.Start == 0 {
 		return false

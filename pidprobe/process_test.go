@@ -170,7 +170,7 @@ func TestCheck(t *testing.T) {
 		if got := Check(p); got != want {
 			t.Errorf("%s: got %v, want %v", when, got, want)
 		}
-		if got := checkWithoutPidfd(p); got != want && !p.ofAnotherBoot() { // only Check compares boot ids, checkWithoutPidfd does not
+		if got := checkWithoutPidfd(p); got != want && !p.ofAnotherBoot() { // only Check compares boot ids
 			t.Errorf("%s, without a pidfd: got %v, want %v", when, got, want)
 		}
 	}

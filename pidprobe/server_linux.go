@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ServerConfig are the settings of a [Server]. The zero value is ready to use.
+// ServerConfig has the settings of a [Server]. The zero value is ready to use.
 type ServerConfig struct {
 	// Name is the host name in answers to questions without a host. If it is empty, the
 	// kernel's host name is used. Use the fully qualified name: clients recognise the host by
@@ -27,7 +27,7 @@ type ServerConfig struct {
 	// negative number no limit. Questions over the limit are dropped; clients ask again.
 	Rate, SourceRate int
 	// Workers is the number of goroutines that answer; 0 means 1. It limits the processor time
-	// that very many questions can use. More workers help only on hosts with many processors,
+	// that a flood of questions can use. More workers help only on hosts with many processors,
 	// because all workers share one socket.
 	Workers int
 }
@@ -90,7 +90,7 @@ func NewServer(conn *net.UDPConn, cfg ServerConfig) (*Server, error) {
 	_ = conn.SetReadBuffer(receiveBuffer) // the kernel may limit it (net.core.rmem_max)
 	s := &Server{conn: conn, name: []byte(cfg.Name), workers: max(cfg.Workers, 1)}
 	s.limit = newLimiter(cmp.Or(cfg.Rate, DefaultRate), cmp.Or(cfg.SourceRate, DefaultSourceRate))
-	s.start = time.Now().Add(-time.Hour)
+	s.start = time.Now().Add(-time.Hour) // long ago, so that token buckets start full: see limiter.allow
 	s.subs = newSubscriptions(conn, s.start)
 	return s, nil
 }
@@ -217,10 +217,11 @@ func requestAddresses(conn *net.UDPConn) error {
 }
 
 // sameAddress turns the control message of a question into one for its answer (ip(7),
-// IP_PKTINFO; ipv6(7), IPV6_PKTINFO). The answer then leaves from the address to which the
-// question came: a client would not recognise it from another address of this host. The kernel
-// chooses the interface for the answer. The exception is a question to an IPv6 link-local
-// address: its answer uses the interface on which the question came.
+// IP_PKTINFO; ipv6(7), IPV6_PKTINFO). The source address of the answer is then the destination
+// address of the question. Clients drop an answer from any other address of this host.
+//
+// sameAddress clears the interface index, so that the kernel routes the answer. The exception is
+// a question to an IPv6 link-local address: its answer must use the same interface.
 func sameAddress(control []byte) []byte {
 	if len(control) == 0 {
 		return nil

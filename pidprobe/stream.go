@@ -36,10 +36,10 @@ type Stream struct {
 	c       *Client
 	conn    *net.UDPConn
 	addrs   map[string]netip.AddrPort // looked up once
-	pending map[pendingKey]int
-	waiting int
-	local   []Answer
-	out, in []byte
+	pending map[pendingKey]int        // how many copies of each question are unanswered
+	waiting int                       // the sum of the counts in pending
+	local   []Answer                  // answers about this host that Receive has not returned yet
+	out, in []byte                    // buffers for datagrams
 }
 
 type pendingKey struct {
@@ -63,7 +63,7 @@ func (c *Client) Stream() (*Stream, error) {
 	}, nil
 }
 
-// Request sends a question. Old servers may also send answers that the parameter want excludes.
+// Request sends a question. want selects the verdicts to be answered, but old servers ignore it.
 // An error is [ErrPID], [ErrNoHost], [ErrPending], the context's or one of the network.
 func (s *Stream) Request(ctx context.Context, host string, pid int32, want Flags) error {
 	if pid < 1 {
@@ -117,7 +117,7 @@ func (s *Stream) Receive(ctx context.Context) (Answer, error) {
 	})
 	defer func() {
 		if !stop() {
-			<-interrupted // otherwise the deadline set above could end the next Receive
+			<-interrupted // or the AfterFunc could set its deadline during the next Receive
 		}
 	}()
 	for {

@@ -26,8 +26,8 @@ const (
 	subscribeRate = 5000
 )
 
-// subscriptions are the requests of clients for a notice when a process ends. Until the first
-// one comes, a server uses no goroutine and no descriptor for them.
+// subscriptions are the requests of clients for a notice when a process ends. The goroutine and
+// the descriptors that they need are created at the first subscription.
 //
 // Invariants: a subscription is counted in all three maps or in none. The watcher watches
 // exactly the keys of byProcess, which all have a start time. A subscription ends when its
@@ -43,8 +43,8 @@ type subscriptions struct {
 	closed    bool
 	watcher   *Watcher // nil until the first subscription
 	expiry    *time.Timer
-	max       int // the largest number of processes to watch
-	newSubs   bucket
+	max       int    // the largest number of processes to watch
+	newSubs   bucket // enforces subscribeRate
 	byAsker   map[asker]*subscription
 	byProcess map[Process]map[*subscription]struct{}
 	bySource  map[sourceKey]int
@@ -127,8 +127,8 @@ func (s *subscriptions) ask(now time.Duration, q *question, host []byte, from ne
 	return Alive, birth
 }
 
-// hasRoom reports whether the limits allow another subscription. For the first one it starts the
-// watcher.
+// hasRoom reports whether the limits allow another subscription. Before the first subscription,
+// it also starts the watcher.
 func (s *subscriptions) hasRoom(from sourceKey, p Process) bool {
 	if len(s.byAsker) >= maxSubscriptions || s.bySource[from] >= maxSourceSubscriptions {
 		return false

@@ -18,18 +18,18 @@ const pollEvery = 500 * time.Millisecond
 // about 200 bytes. A Watcher needs no thread, and no processor time while no process ends.
 //
 // A Watcher uses at most three quarters of the descriptors that this program may open. Go's
-// runtime has already raised the soft limit to the hard limit. When the Watcher has used up
-// its three quarters, or the kernel is older than 5.3, the Watcher checks further processes
-// twice a second instead. The Watcher then calls warn, and uses pidfds again as soon as it
-// can.
+// runtime has already raised the soft limit to the hard limit. If the Watcher gets no pidfd for
+// a process, because of this limit or a kernel older than 5.3, it polls the process twice a
+// second. It then calls the function warn of [NewWatcher], and switches to a pidfd as soon as
+// it can get one.
 //
 // Invariant: each watch in watches is also in byFD if it has a pidfd, and otherwise in polled.
 type Watcher struct {
 	dead func(Process)
 	warn func(error)
 
-	// Go's runtime poller waits for the epoll set, so no thread blocks. The read deadline of
-	// the set wakes the loop.
+	// set is the epoll set. Go's runtime poller waits for it, so no thread blocks. To wake the
+	// method loop without an event, wake sets a read deadline on it.
 	set   *os.File
 	setFD int
 	done  chan struct{} // closed when the loop has ended
@@ -43,17 +43,16 @@ type Watcher struct {
 	deadline time.Time // when the loop runs next; zero if it only waits for events
 	gone     []Process // processes that have ended, and that the loop will report
 	warning  error     // the loop passes it to the function warn
-	seq      int32
-	budget   int // the largest number of pidfds
+	seq      int32     // the last watch.seq that was given out
+	budget   int       // the largest number of pidfds
 }
 
-// watch is a watched process. The field process is the value that the caller gave to Watch.
-// The field identified is a copy of that value. If there is no pidfd, the copy also has the
-// start time that was read when the watch began. The field fd is the pidfd, or -1. The field
-// seq distinguishes the watch from earlier ones with the same descriptor.
+// watch is a watched process.
 type watch struct {
-	process, identified Process
-	fd, seq             int32
+	process    Process // as the caller gave it to Watch
+	identified Process // the same; if Watch got no pidfd, it has filled in a missing start time
+	fd         int32   // the pidfd, or -1
+	seq        int32   // distinguishes epoll events of this watch from those of an earlier one with the same fd
 }
 
 // NewWatcher starts a Watcher. The Watcher calls the function dead once for each process that
@@ -134,10 +133,11 @@ func (w *Watcher) Watch(p Process) error {
 	return nil
 }
 
-// Identify is [Identify].
+// Identify calls the function [Identify]. With this method and Locate, a caller can put all its
+// access to processes behind one interface.
 func (w *Watcher) Identify(p Process) (Process, error) { return Identify(p) }
 
-// Locate is [Locate].
+// Locate calls the function [Locate].
 func (w *Watcher) Locate(p Process, namespace string) (Process, error) { return Locate(p, namespace) }
 
 // Unwatch ends a watch. If the process has just ended, its death may still be reported.

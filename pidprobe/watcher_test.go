@@ -96,7 +96,8 @@ func TestWatcherReportsProcessesThatAreDeadAlready(t *testing.T) {
 	}
 }
 
-// A node that replays its log watches old holders, whose pids may be thread ids by now.
+// A pid may have been reused as a thread id, for example when a node replays its Raft log and
+// watches the processes of old holds.
 func TestPidThatAThreadHasTakenIsDeadWithoutAWarning(t *testing.T) {
 	dead := make(chan Process, 1)
 	w, err := NewWatcher(func(p Process) { dead <- p }, func(err error) { t.Errorf("warned: %v", err) })

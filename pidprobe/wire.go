@@ -24,7 +24,7 @@ import (
 //	EXIS PID 1 HOST BIRTH        it exists, and the server will send a notice when it ends
 //	UNKN PID na HOST             the notice, which means: ask again
 //	PIDR PID HOST 10 BIRTH       question about the process with this birth
-//	EXIS PID 0 HOST              this process does not exist any more
+//	EXIS PID 0 HOST              the process with that birth has ended
 //
 // An answer without BIRTH is an ordinary answer: the server sends it only if the other bits of
 // FLAGS ask for it, and no notice will follow.
@@ -94,9 +94,9 @@ func parseQuestion(b []byte) (q question, ok bool) {
 	return q, true
 }
 
-// parseFlags reads flags as Perl does. If the word is missing or is 0, the default applies:
-// IfAlive and IfDead. A word without a leading number, such as x, sets no flag at all, so the
-// question gets no answer.
+// parseFlags reads FLAGS as Perl converts a string to a number. If the word is missing or is 0,
+// the default applies: IfAlive and IfDead. A word without a leading number, such as x, sets no
+// flag at all, so the question gets no answer.
 func parseFlags(b []byte) Flags {
 	if len(b) == 0 || len(b) == 1 && b[0] == '0' {
 		return IfAlive | IfDead

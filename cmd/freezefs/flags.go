@@ -43,10 +43,10 @@ and /tmp, those with swap files, and those with the data of lockerd (everything 
 a process called lockerd writes to). File systems without a device, such as tmpfs
 and nfs, cannot be frozen.
 
-A guard process holds the freeze and thaws at the end. Until then, the file systems
-cannot be unmounted. If the guard is killed, they stay frozen until thawfs or the
-next freeze thaws them. A lockerd with --executors thaws them at once, if it has the
-same FREEZER_RUN.
+A separate guard process thaws the file systems at the end. Until then, they cannot
+be unmounted. If the guard is killed, they stay frozen until thawfs or the next
+freeze thaws them. A lockerd with --executors thaws them at once, if it has the same
+FREEZER_RUN.
 
 The guard thaws early if its systemd unit or login session ends. If its container
 (its pid namespace) ends, the guard is killed. A container ends with its first
@@ -100,7 +100,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVarP(&o.timeout, "timeout", "t", "0", "thaw after this whole number of `SECONDS`; 0 means the default (60), less than 0 means no timeout")
 	fs.BoolVar(&o.wait, "wait", false, "return only after the thaw; if freezefs ends earlier, for example by a signal, the file systems are thawed")
 	fs.StringArrayVar(&o.protect, "protect", nil, "refuse to freeze the file system of this `DIRECTORY`; may be given several times")
-	fs.BoolVar(&o.dryRun, "dry-run", false, "print what would be frozen, in the order of the freeze, and freeze nothing")
+	fs.BoolVar(&o.dryRun, "dry-run", false, "print the file systems in the sequence in which they would be frozen, and freeze nothing")
 	fs.BoolVar(&o.json, "json", false, "print in JSON; times are in nanoseconds")
 	o.Add(fs)
 	return fs

@@ -105,8 +105,8 @@ func freeze(ctx context.Context, o *options) int {
 	return undo(guard, err)
 }
 
-// undo thaws everything, because the user could not be told about the freeze. err says why, and
-// is nil if a signal was the cause.
+// undo thaws everything after freezefs has failed to print what is frozen: the user would not
+// know that a thaw is needed. err is the failure, or nil if a signal has interrupted the output.
 func undo(guard *freezer.Guard, err error) int {
 	if thawErr := guard.Thaw(); thawErr != nil {
 		return program.Complain(thawErr)
@@ -143,7 +143,7 @@ func interrupted() int {
 	return freezing.ExitTempFail
 }
 
-// outputFiles returns the regular files among standard output and standard error.
+// outputFiles returns the paths of standard output and standard error, if they are regular files.
 func outputFiles() (paths []string) {
 	for _, f := range []*os.File{os.Stdout, os.Stderr} {
 		name, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", f.Fd()))
@@ -179,8 +179,8 @@ func until(s *freezer.State) string {
 	return "until " + time.Now().Add(s.Left).Format(time.DateTime)
 }
 
-// query prints what is frozen. The exit status is that of the worst answer: an unknown state
-// is worse than a frozen one.
+// query prints what is frozen. It returns the highest exit status of all file systems, so an
+// error for one of them takes precedence over "frozen" for another.
 func query(o *options) int {
 	code := 0
 	all := []freezer.FSState{}

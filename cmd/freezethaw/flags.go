@@ -57,8 +57,8 @@ Exit status: that of the command, 128+n if signal n ended it, or
    74  the output of --list, --dry-run or --recover cannot be written
    75  cannot freeze now, because a process does not stop, or another guard has frozen
        it; the command was not run
-   76  thawed too early. If the timeout passes, the guard is killed, or another program
-       thaws, freezethaw ends the command. If another program continues a stopped
+   76  thawed too early. freezethaw ends the command if the timeout passes, if the guard
+       is killed, or if another program thaws. If another program continues a stopped
        process, freezethaw notices that only after the command has ended
    77  only root may freeze, thaw, and see what is frozen
   126  the command cannot be executed
@@ -93,7 +93,7 @@ func flags(o *options) *pflag.FlagSet {
 	o.timeout = getopt.SignedSeconds(freezer.DefaultTimeout)
 	fs.Var(&o.timeout, "timeout", "thaw after this time, and end the command; 0 means 60, less than 0 means no timeout")
 	o.patience = getopt.SignedSeconds(freezer.DefaultPatience)
-	fs.Var(&o.patience, "patience", "how long to wait for a process that does not stop, for example because it waits for a disk")
+	fs.Var(&o.patience, "patience", "how long to wait for a process in uninterruptible sleep to stop, for example one that waits for a disk")
 	fs.BoolVar(&o.dryRun, "dry-run", false, "print which processes would be stopped, and run nothing")
 	fs.BoolVar(&o.list, "list", false, "print what is frozen now, by which program, and until when")
 	fs.BoolVar(&o.recover, "recover", false, "thaw what killed guards have left frozen; every freeze does this first")

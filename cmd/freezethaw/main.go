@@ -56,9 +56,9 @@ func freeze(o *options) int {
 	signal.Notify(pipe, syscall.SIGPIPE)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// Start the guard before Prepare. The guard starts as an orphan, and Prepare makes this
-	// process adopt orphans. If the guard started later, it would become a child of this process.
-	// The job would then treat the guard as a process of the command.
+	// Start the guard before job.Prepare, which makes this process a subreaper. The guard starts
+	// as an orphan, so afterwards it would become our child. Package job would then treat the
+	// guard as a process of the command.
 	guard, err := freezer.Start(ctx, "")
 	if err != nil {
 		return complain(err)
@@ -141,8 +141,8 @@ func freeze(o *options) int {
 	return exit.Code
 }
 
-// interrupted returns the exit status of a program that sig has killed. After SIGINT at a
-// terminal, it ends this process by SIGINT instead.
+// interrupted returns 128+sig, the exit status that a shell shows for a program killed by sig.
+// After SIGINT at a terminal, it ends this process by SIGINT instead.
 func interrupted(sig syscall.Signal) int {
 	if sig == syscall.SIGINT && job.HasTerminal() {
 		job.Interrupt()

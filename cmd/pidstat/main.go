@@ -59,8 +59,8 @@ seconds. It prints one line for each process:
   HOST:PID down       the process does not exist, or is a zombie
   HOST:PID host_down  unknown, for example because the host has not answered
 
-pidstat checks the processes of this host itself, if HOST is the name of this
-host or localhost.
+If HOST is localhost or the name of this host, pidstat checks the process
+directly, and needs no pidstatd.
 
 Options:
 `
@@ -153,8 +153,8 @@ type outcome struct {
 	took    time.Duration
 }
 
-// exists asks about up to maxParallel processes at the same time, and prints the answers in the
-// order of the command line.
+// exists asks about up to maxParallel processes at the same time, and prints the answers in
+// the order of the command line. It returns the exit status.
 func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process, stdout, stderr io.Writer) int {
 	outcomes := make([]chan outcome, len(all))
 	for i := range outcomes {

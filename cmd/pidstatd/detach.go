@@ -20,8 +20,8 @@ import (
 )
 
 // After fork(2), a Go program has lost its other threads and cannot continue. The background
-// process is therefore a new run of this program. It inherits the socket, and a pipe on which
-// it reports that it serves.
+// process therefore executes this program again. It inherits the socket, and a pipe on which it
+// reports that it is ready.
 const (
 	detachedEnv = "PIDSTATD_DETACHED"
 	socketFD    = 3

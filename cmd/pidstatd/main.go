@@ -23,8 +23,7 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Exit codes besides those of package getopt. exitCannotServe is from sysexits(3), and exitInUse is
-// the errno.
+// Exit codes besides those of package getopt. exitCannotServe is from sysexits(3).
 const (
 	exitOK          = 0
 	exitCannotServe = 69
@@ -71,7 +70,8 @@ background, it logs to syslog. Options can be shortened, and can begin with one
 dash.
 
 Exit status:
-   0  pidstatd serves in the background; or a signal ended it in the foreground
+   0  pidstatd serves in the background; or, in the foreground, SIGTERM or
+      SIGINT ended it
   64  wrong usage
   69  pidstatd cannot serve on that address
   70  internal error

@@ -17,9 +17,10 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// This process becomes the command, so the watch runs in another process. The other process
-// must not be a child of this process: the command may be a shell, which would not expect a
-// child that it has not started. A first stage therefore starts the watch and ends at once.
+// pidwatch replaces itself with the command by exec, so a background process, "the watch", has to
+// do the watching. The watch must not be our child: the command may be a shell, which would not
+// expect a child that it has not started. So pidwatch uses a double fork. It runs itself with
+// stageStart, and that process starts the watch (stageWatch) and exits at once.
 const (
 	stageEnv   = "PIDWATCH_STAGE"
 	taskEnv    = "PIDWATCH_TASK"
@@ -30,8 +31,8 @@ const (
 	startedFD = 4
 )
 
-// The watch reports to startWatch through a pipe. It writes either the constant readyText or the
-// text of an error. If the error is a pidprobe.ErrNoHost, the text has the prefix noHostPrefix.
+// The watch reports to startWatch through a pipe. It writes either readyText or the text of an
+// error. If the error is a pidprobe.ErrNoHost, the text begins with noHostPrefix.
 const (
 	readyText    = "ready"
 	noHostPrefix = "nohost "
@@ -70,14 +71,14 @@ func startWatch(t task, started *os.File) error {
 	}
 }
 
-// noHostError is a pidprobe.ErrNoHost that the other process has reported.
+// noHostError is a pidprobe.ErrNoHost that the watch has reported.
 type noHostError string
 
 func (e noHostError) Error() string        { return string(e) }
 func (e noHostError) Is(target error) bool { return target == pidprobe.ErrNoHost }
 
-// spawn prepares the next stage of this program. The arguments of the new process have no
-// effect. They only tell the readers of a process list what the process does.
+// spawn returns the command for a background stage. text is t in JSON, and reaches the new
+// process through its environment. The arguments have no effect: they are only there for ps.
 func spawn(t task, stage, text string, tell, started *os.File) *exec.Cmd {
 	cmd := exec.Command(ownProgram)
 	cmd.Args = []string{"pidwatch", "--host", t.Host, "--pid", fmt.Sprint(t.PID), "--foreground", fmt.Sprint(t.Foreground)}

@@ -88,7 +88,7 @@ Exit status: that of the command, 0 with --foreground, or
   126  /bin/sh cannot be executed
 
 Examples:
-  ssh other pidwatch --host $HOSTNAME --pid $$ make     ends with this shell
+  ssh other pidwatch --host $HOSTNAME --pid $$ make     end make with this shell
   pidwatch --host build7 --pid 4711 sleep 9999999; echo 4711 has ended
   pidwatch --pid 4711 --signal TERM --foreground 4712   end 4712 after 4711
 `
@@ -132,8 +132,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if !o.hasForeground {
 		changeDir(o.cd, stderr)
 	}
-	// The other end of this pipe closes when this process ends or becomes the command. The
-	// watch then begins.
+	// otherEnd closes when this process ends, or executes the command. The background process
+	// then reads EOF from started, and begins to watch.
 	started, otherEnd, err := os.Pipe()
 	if err != nil {
 		return complain(stderr, err)

@@ -78,7 +78,7 @@ func (r *remote) command(args ...string) *exec.Cmd {
 	return exec.Command("ip", append([]string{"netns", "exec", r.netns}, args...)...)
 }
 
-// start starts a program and reads its output from the parameter out, until a line contains the
+// start starts a program and reads its output from the parameter out until a line contains the
 // given text. It returns a reader of the output after that line.
 func (r *remote) start(cmd *exec.Cmd, out io.Reader, text string) *bufio.Reader {
 	r.t.Helper()

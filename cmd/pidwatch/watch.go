@@ -37,7 +37,7 @@ type task struct {
 	Whole      bool  // end its descendants too
 	Signal     syscall.Signal
 	SignalName string // as it was given, without - and SIG
-	Killer     string // path of the program to end it with, or empty
+	Killer     string // path of the program to run instead of sending Signal, or empty
 
 	Debug bool
 }
@@ -110,9 +110,9 @@ func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser
 	return t.end(ctx, fg, log)
 }
 
-// end ends the process fg. If there is a killer, it runs the killer once. Otherwise it signals
-// the process until it ends. With Whole, it signals the descendants too: fg is usually a shell,
-// and the command that a shell runs does not end with the shell.
+// end terminates the process fg. If t.Killer is set, that program replaces this process.
+// Otherwise end signals fg until fg has ended. With t.Whole, it signals the descendants too: fg
+// is usually a shell, and the command that a shell runs does not end with the shell.
 func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) int {
 	if t.Killer != "" {
 		if pidprobe.Check(fg) == pidprobe.Dead {

@@ -115,7 +115,7 @@ func run(args []string) int {
 		return thaw(o, o.mounts, wouldThaw)
 	}
 	// File systems that were frozen together also thaw together. So the first thaw may make a
-	// later one fail with ErrNotFrozen. That is no error if the file system was frozen when
+	// later one fail with ErrNotFrozen. Ignore that error for file systems that were frozen when
 	// thawfs began.
 	frozen := map[string]bool{}
 	if len(o.mounts) > 1 {

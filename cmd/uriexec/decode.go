@@ -26,8 +26,8 @@ func decode(s string) string {
 	return string(b)
 }
 
-// show decodes a text for people. If the text contains a nested uriexec, show decodes the rest
-// once more, and marks each level with its number.
+// show decodes a text for --show. If the result contains a nested uriexec, show decodes the text
+// after that word once more, and so on. It encloses level N in "{N{" and "}N".
 func show(s string) string {
 	var b strings.Builder
 	level := 1

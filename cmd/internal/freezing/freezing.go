@@ -1,5 +1,5 @@
 // Package freezing has the code that freezethaw, freezefs, thawfs and lockctl share: exit
-// statuses, and functions that read the processes and file systems of a command line.
+// statuses, and functions that turn command-line arguments into the targets of a freeze.
 package freezing
 
 import (

@@ -18,7 +18,8 @@ import (
 //go:embed abbreviations.txt
 var abbreviations string
 
-// Abbreviations parses each short form of the program with new flags, and checks what it sets.
+// Abbreviations checks that each short form of the program's options sets the right flag. It calls
+// flags for a fresh FlagSet each time. Options that take a value get the value 7.
 func Abbreviations(t *testing.T, program string, flags func() *pflag.FlagSet) {
 	t.Helper()
 	tried := 0
