@@ -67,9 +67,36 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 
 // delayedCRIU returns a CRIU that first writes to the job's FIFO "begin", and then waits until
 // the FIFO "done" has been opened and closed. So a test can act between the two checks of pipes.
+//
+// Opening a FIFO blocks until another process opens its other end. To avoid a hang, this CRIU
+// fails if the script or the process to save has ended, or after about 30 seconds.
 func delayedCRIU(t *testing.T, j *job) *CRIU {
 	t.Helper()
-	return wrappedCRIU(t, j, "echo >begin; read x <done")
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the script's output: %q", j.lines())
+		}
+	})
+	// The function fail prints its message in the format of CRIU's log, for the error of Checkpoint.
+	return wrappedCRIU(t, j, fmt.Sprintf(`{ echo >begin; read x <done; : >ready; } &
+		fail() { kill $!; echo "Error (delayedCRIU:0): $1" >&2; exit 1; }
+		lives() { grep -qs '^State:.[^ZX]' /proc/$1/status; }
+		n=0
+		until [ -e ready ]; do
+			lives %d || fail "the script has ended early"
+			lives %d || fail "the process to save has ended early"
+			[ $((n += 1)) -le 3000 ] || fail "the script has not opened the FIFOs begin and done"
+			sleep 0.01
+		done
+		wait`, j.pid(), j.number()))
+}
+
+// mustLive fails the test if the job's script has ended.
+func (j *job) mustLive(t *testing.T) {
+	t.Helper()
+	if p, _ := readProcess(j.pid()); !p.lives() {
+		t.Fatalf("the script has ended early; its output: %q", j.lines())
+	}
 }
 
 // wrappedCRIU returns a CRIU that first runs shell commands in the job's directory. The commands
@@ -141,6 +168,7 @@ func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 				read x <begin; `+c.outside+`
 				: >go; wait`)
 			j.await(t, "all processes to open their FIFOs", func() bool {
+				j.mustLive(t)
 				sleepers := slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return nameOf(pid) != "sleep" })
 				stderr, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", j.number()))
 				return len(sleepers) == 5 && strings.HasSuffix(stderr, "2.fifo")
@@ -195,6 +223,7 @@ func TestPipesAtOtherDescriptors(t *testing.T) {
 			var broken []int
 			var err error
 			await(t, "the expected result", func() bool {
+				j.mustLive(t)
 				all, e := readTable()
 				if e != nil {
 					t.Fatal(e)
