@@ -167,8 +167,8 @@ func parse(args []string) (*options, error) {
 	o.plan.NewPIDs = !o.keepPIDs
 	o.plan.OurTime = o.omit == checkpoint.OmitNever
 	words := fs.Args()
-	given := 0
-	for _, name := range []string{"file", "fd", "dir"} {
+	given := len(words) // how many checkpoint files the command line names
+	for _, name := range []string{"file", "fd"} {
 		if fs.Changed(name) {
 			given++
 		}
@@ -176,7 +176,7 @@ func parse(args []string) (*options, error) {
 	switch {
 	case fs.Changed("dir"):
 		return o, wrong("--dir is not implemented: a checkpoint is one file")
-	case given > 1 || given == 1 && len(words) > 0 || len(words) > 1:
+	case given > 1:
 		return o, wrong("give exactly one checkpoint file; see --help")
 	case len(words) == 1:
 		o.file = words[0]

@@ -284,7 +284,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if o.Signal == 0 {
 		return r, nil
 	}
-	if !o.keepsFrozen() || o.Signal != syscall.SIGKILL && o.Signal != syscall.SIGSTOP {
+	if o.Signal != syscall.SIGKILL && o.Signal != syscall.SIGSTOP { // CRIU sends these two itself: see arguments
 		signalAll(r.Manifest, o.Signal)
 	}
 	if !o.keepsFrozen() {

@@ -55,7 +55,7 @@ func copyPart(w io.Writer, path string, buf []byte) (size int64, err error) {
 }
 
 // writeContext writes a context file of the images in a directory.
-func writeContext(w io.Writer, m *Manifest, dir string, compress bool) (err error) {
+func writeContext(w io.Writer, m *Manifest, dir string, compress bool) error {
 	if compress {
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest))
 		if err != nil {

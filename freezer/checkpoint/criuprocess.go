@@ -207,7 +207,7 @@ func (k *criuProcess) end(early bool) {
 	}
 	// CRIU tries some kernel features in a stopped child. If CRIU is killed during such a
 	// test, the child stays. So kill all processes that are left in the group.
-	k.eachInGroup(killTime, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
+	k.killGroup()
 	_ = k.cmd.Wait()
 	closeAll(k.status, k.frozen)
 	k.private.remove()
@@ -221,6 +221,11 @@ func (k *criuProcess) end(early bool) {
 func (k *criuProcess) abort() {
 	none := &unix.Rlimit{}
 	k.eachInGroup(k.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
+	k.killGroup()
+}
+
+// killGroup kills all processes in the shell's process group, except the shell.
+func (k *criuProcess) killGroup() {
 	k.eachInGroup(killTime, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
 }
 
@@ -248,8 +253,6 @@ const (
 	// killTime is how long a killed CRIU may take to end. It may be in the kernel, waiting for
 	// a disk.
 	killTime = 10 * time.Second
-	// abortInterval is the pause between two rounds of the function repeat.
-	abortInterval = time.Millisecond
 )
 
 // eachInGroup calls the function do for every living process in the shell's group. It repeats

@@ -105,10 +105,13 @@ func (o *restoreOrder) kill() {
 	})
 }
 
+// repeatInterval is the pause between two rounds of repeat.
+const repeatInterval = time.Millisecond
+
 // repeat calls the function round with the current process table. It does so again and again,
 // until round returns true, the timeout has passed, or the table cannot be read.
 func repeat(timeout time.Duration, round func(table) (done bool)) {
-	for until := time.Now().Add(timeout); time.Now().Before(until); time.Sleep(abortInterval) {
+	for until := time.Now().Add(timeout); time.Now().Before(until); time.Sleep(repeatInterval) {
 		if all, err := readTable(); err != nil || round(all) {
 			return
 		}

@@ -38,14 +38,23 @@ func parseImage(data []byte) (*image, error) {
 	}
 	img := &image{magic: data[:8]}
 	for rest := data[8:]; len(rest) > 0; {
-		if len(rest) < 4 || uint64(binary.LittleEndian.Uint32(rest)) > uint64(len(rest)-4) {
+		message, after, ok := cutMessage(rest)
+		if !ok {
 			return nil, errImage
 		}
-		size := binary.LittleEndian.Uint32(rest)
-		img.entries = append(img.entries, rest[4:4+size])
-		rest = rest[4+size:]
+		img.entries, rest = append(img.entries, message), after
 	}
 	return img, nil
+}
+
+// cutMessage splits one length-prefixed message off the front of data. It returns false if data
+// is too short.
+func cutMessage(data []byte) (message, rest []byte, ok bool) {
+	if len(data) < 4 || uint64(binary.LittleEndian.Uint32(data)) > uint64(len(data)-4) {
+		return nil, nil, false
+	}
+	end := 4 + binary.LittleEndian.Uint32(data)
+	return data[4:end], data[end:], true
 }
 
 func (img *image) bytes() []byte {

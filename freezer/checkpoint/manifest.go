@@ -146,7 +146,7 @@ func (m *Manifest) check() error {
 		}
 		seen[p.Name] = true
 	}
-	if len(m.Processes) == 0 || !slices.ContainsFunc(m.Processes, func(p Process) bool { return p.PID == m.Root }) {
+	if m.process(m.Root) == nil {
 		return damaged(manifestName, "it has no eldest process")
 	}
 	for _, p := range m.Processes {

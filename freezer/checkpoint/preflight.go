@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // probeTime is the timeout of [CRIU.Preflight].
@@ -87,4 +90,51 @@ func startProbe(deadline time.Time) (cmd *exec.Cmd, address string, err error) {
 		return nil, "", fmt.Errorf("it did not report its port: %w", err)
 	}
 	return cmd, net.JoinHostPort("127.0.0.1", strings.TrimSpace(line)), nil
+}
+
+// probePipe is the descriptor at which the probe reports its port.
+const probePipe = 3
+
+// probeInterval is how often a probe checks whether its parent has ended.
+const probeInterval = 200 * time.Millisecond
+
+// execProbe executes the probe without the descriptors that we have inherited. They may be on
+// mounts that CRIU cannot find. The probe would then fail, although the host is fine. The Go
+// runtime has opened its own descriptors by now, and still needs them. So nothing is closed
+// yet: all descriptors are marked close-on-exec, and exec closes them together.
+func execProbe() int {
+	if unix.CloseRange(probePipe+1, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) == nil {
+		_ = unix.Exec("/proc/self/exe", []string{probeAlone}, os.Environ())
+	}
+	return 1
+}
+
+// probeMain is the main function of the process that [CRIU.Preflight] checkpoints. It listens
+// at a port, and sends the port's number to its parent. It runs until it is killed, or until
+// its parent has ended.
+func probeMain() int {
+	parent := os.Getppid() // the same one after the restart
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
+	if err == nil {
+		err = unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+	}
+	if err == nil {
+		err = unix.Listen(fd, 1)
+	}
+	if err != nil {
+		return 1
+	}
+	name, err := unix.Getsockname(fd)
+	if err != nil {
+		return 1
+	}
+	out := os.NewFile(probePipe, "port")
+	if _, err := fmt.Fprintln(out, name.(*unix.SockaddrInet4).Port); err != nil {
+		return 1 // the parent has ended, maybe before Getppid was called
+	}
+	_ = out.Close()
+	for os.Getppid() == parent {
+		time.Sleep(probeInterval)
+	}
+	return 0
 }

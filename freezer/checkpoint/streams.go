@@ -2,7 +2,6 @@ package checkpoint
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -156,22 +155,21 @@ func pipeData(data []byte, pipe uint32) ([]byte, error) {
 		return nil, errImage
 	}
 	for rest := data[8:]; len(rest) > 0; {
-		if len(rest) < 4 || uint64(binary.LittleEndian.Uint32(rest)) > uint64(len(rest)-4) {
+		message, after, ok := cutMessage(rest)
+		if !ok {
 			return nil, errImage
 		}
-		size := binary.LittleEndian.Uint32(rest)
 		e := &pipedata.PipeDataEntry{}
-		if err := proto.Unmarshal(rest[4:4+size], e); err != nil {
+		if err := proto.Unmarshal(message, e); err != nil {
 			return nil, fmt.Errorf("%w: %w", errImage, err)
 		}
-		rest = rest[4+size:]
-		if uint64(e.GetBytes()) > uint64(len(rest)) {
+		if uint64(e.GetBytes()) > uint64(len(after)) {
 			return nil, errImage
 		}
 		if e.GetPipeId() == pipe {
-			return bytes.Clone(rest[:e.GetBytes()]), nil
+			return bytes.Clone(after[:e.GetBytes()]), nil
 		}
-		rest = rest[e.GetBytes():]
+		rest = after[e.GetBytes():]
 	}
 	return nil, nil
 }

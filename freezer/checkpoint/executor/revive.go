@@ -90,9 +90,9 @@ func findSuspended(ctx context.Context, m *checkpoint.Manifest, s RestartSpec, l
 			return nil, fmt.Errorf("the job in %s is already running: it holds %s, with fence %d, as process %d of %s", s.File, lock.Name, h.Fence, h.PID, h.Host)
 		}
 	}
-	for _, h := range holds {
+	if len(holds) > 0 {
 		return nil, fmt.Errorf("the lock %s is no longer kept for the job in %s (fence %d): it is held by %s, with fence %d",
-			lock.Name, s.File, lock.Fence, h.Owner, h.Fence)
+			lock.Name, s.File, lock.Fence, holds[0].Owner, holds[0].Fence)
 	}
 	return nil, fmt.Errorf("the lock %s is no longer kept for the job in %s: the hold with fence %d has ended", lock.Name, s.File, lock.Fence)
 }

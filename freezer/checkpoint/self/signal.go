@@ -27,11 +27,10 @@ const markName = "lockerd looks at SIGCKPT"
 // Notify passes [SIGCKPT] and [SIGCKPTEXIT] on to the channel c (see [signal.Notify]). It also
 // marks this process, so that [Catches] returns true for these signals.
 func Notify(c chan<- os.Signal) error {
-	fd, err := unix.MemfdCreate(markName, unix.MFD_CLOEXEC)
-	if err != nil {
+	// The descriptor stays open as long as the process lives.
+	if _, err := unix.MemfdCreate(markName, unix.MFD_CLOEXEC); err != nil {
 		return fmt.Errorf("mark this process as one that handles SIGCKPT: %w", err)
 	}
-	_ = fd // stays open as long as the process lives
 	signal.Notify(c, SIGCKPT, SIGCKPTEXIT)
 	return nil
 }
