@@ -154,7 +154,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.order.Incremental, "incremental", false, "save only the memory that has changed since the last checkpoint (not implemented)")
 
 	no := func(what string) func() {
-		return func() { o.refused = wrong("%s", what) }
+		return func() { o.refused = usageError("%s", what) }
 	}
 	act.Alone("save-none", "", "save files by their names (default)", func() {})
 	for _, part := range []string{"exe", "private", "shared", "all"} {
@@ -192,7 +192,7 @@ func parse(args []string) (*options, error) {
 	o := &options{fd: -1, scope: checkpoint.Tree}
 	fs := flags(o)
 	if err := fs.Parse(args); err != nil {
-		return o, wrong("%s; see --help", err)
+		return o, usageError("%s; see --help", err)
 	}
 	words := fs.Args()
 	switch {
@@ -201,19 +201,19 @@ func parse(args []string) (*options, error) {
 	case o.self:
 		return o, o.parseSelf(fs)
 	case o.exit:
-		return o, wrong("--exit needs --self; without it, use --kill")
+		return o, usageError("--exit needs --self; without it, use --kill")
 	case o.refused != nil:
 		return o, o.refused
 	case fs.Changed("dir"):
-		return o, wrong("--dir is not implemented: a checkpoint is one file")
+		return o, usageError("--dir is not implemented: a checkpoint is one file")
 	case o.file != "" && o.fd >= 0:
-		return o, wrong("--file and --fd exclude each other")
+		return o, usageError("--file and --fd exclude each other")
 	case len(words) != 1:
-		return o, wrong("give the number of exactly one process, group or session; see --help")
+		return o, usageError("give the number of exactly one process, group or session; see --help")
 	}
 	id, err := strconv.Atoi(words[0])
 	if err != nil || id <= 0 {
-		return o, wrong("%q is not a process number", words[0])
+		return o, usageError("%q is not a process number", words[0])
 	}
 	o.order.Target = o.scope(id)
 	switch o.tcp {
@@ -221,7 +221,7 @@ func parse(args []string) (*options, error) {
 	case "restore", "close":
 		o.order.TCP = checkpoint.TCP(o.tcp)
 	default:
-		return o, wrong("--tcp=%s: the value must be refuse, restore or close", o.tcp)
+		return o, usageError("--tcp=%s: the value must be refuse, restore or close", o.tcp)
 	}
 	if o.fd < 0 {
 		o.order.File = o.file
@@ -231,7 +231,7 @@ func parse(args []string) (*options, error) {
 		return o, nil
 	}
 	if _, err := unix.FcntlInt(uintptr(o.fd), unix.F_GETFD, 0); err != nil {
-		return o, wrong("file descriptor %d: %w", o.fd, err)
+		return o, usageError("file descriptor %d: %w", o.fd, err)
 	}
 	unix.CloseOnExec(o.fd)
 	o.order.Writer = os.NewFile(uintptr(o.fd), "fd "+strconv.Itoa(o.fd))
@@ -243,14 +243,14 @@ func (o *options) parseSelf(fs *pflag.FlagSet) error {
 	var other error
 	fs.Visit(func(f *pflag.Flag) {
 		if f.Name != "self" && f.Name != "exit" && f.Name != "quiet" {
-			other = wrong("--%s cannot be used with --self", f.Name)
+			other = usageError("--%s cannot be used with --self", f.Name)
 		}
 	})
 	if other != nil {
 		return other
 	}
 	if fs.NArg() != 1 || fs.Arg(0) == "" {
-		return wrong("--self: give the name of exactly one file; see --help")
+		return usageError("--self: give the name of exactly one file; see --help")
 	}
 	o.file = fs.Arg(0)
 	return nil
@@ -267,10 +267,10 @@ func backupName(file, name string) (string, error) {
 			return name, nil
 		}
 	}
-	return "", wrong("%s already has 999999 numbered backups: remove some", file)
+	return "", usageError("%s already has 999999 numbered backups: remove some", file)
 }
 
-func wrong(format string, args ...any) error {
+func usageError(format string, args ...any) error {
 	errno := syscall.EINVAL
 	err := fmt.Errorf(format, args...)
 	errors.As(err, &errno)

@@ -63,7 +63,7 @@ func run(args []string) int {
 		return o.failed(err)
 	}
 	if o.kmsg == kmsgWarning {
-		o.tell(report.Warnings)
+		o.printLog(report.Warnings)
 	}
 	if text := report.Manifest.Advice(); text != "" {
 		o.say("cr_checkpoint: " + text)
@@ -133,12 +133,12 @@ func (o *options) failed(err error) int {
 	}
 	o.say("Checkpoint failed: " + err.Error() + hint)
 	if o.kmsg != kmsgNone {
-		o.tell(e.Log)
+		o.printLog(e.Log)
 	}
 	return int(e.Errno)
 }
 
-func (o *options) tell(log []string) {
+func (o *options) printLog(log []string) {
 	for _, line := range log {
 		o.say("CRIU: " + line)
 	}

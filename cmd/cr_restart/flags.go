@@ -158,8 +158,8 @@ func parse(args []string) (*options, error) {
 	fs := flags(o)
 	err := fs.Parse(args)
 	if err != nil {
-		hooksOf(o, args)
-		return o, wrong("%s; see --help", err)
+		scanHooks(o, args)
+		return o, usageError("%s; see --help", err)
 	}
 	if o.help || o.version {
 		return o, nil
@@ -175,13 +175,13 @@ func parse(args []string) (*options, error) {
 	}
 	switch {
 	case fs.Changed("dir"):
-		return o, wrong("--dir is not implemented: a checkpoint is one file")
+		return o, usageError("--dir is not implemented: a checkpoint is one file")
 	case given > 1:
-		return o, wrong("give exactly one checkpoint file; see --help")
+		return o, usageError("give exactly one checkpoint file; see --help")
 	case len(words) == 1:
 		o.file = words[0]
 	case given == 0:
-		return o, wrong("no checkpoint file specified; see --help")
+		return o, usageError("no checkpoint file specified; see --help")
 	}
 	o.plan.Streams = [3]*os.File{os.Stdin, os.Stdout, os.Stderr}
 	if fs.Changed("fd") {
@@ -189,22 +189,22 @@ func parse(args []string) (*options, error) {
 			o.plan.Streams[o.fd] = nil
 		}
 		if _, err := unix.FcntlInt(uintptr(o.fd), unix.F_GETFD, 0); err != nil {
-			return o, wrong("file descriptor %d: %w", o.fd, err)
+			return o, usageError("file descriptor %d: %w", o.fd, err)
 		}
 		unix.CloseOnExec(o.fd)
 		o.plan.Reader = os.NewFile(uintptr(o.fd), "fd "+strconv.Itoa(o.fd))
 		return o, nil
 	}
 	if o.file == "" {
-		return o, wrong("the name of the checkpoint file is empty")
+		return o, usageError("the name of the checkpoint file is empty")
 	}
 	o.plan.File = o.file
 	return o, nil
 }
 
-// hooksOf reads --quiet and the hooks for invalid arguments from a command line that could not
+// scanHooks reads --quiet and the hooks for invalid arguments from a command line that could not
 // be parsed.
-func hooksOf(o *options, args []string) {
+func scanHooks(o *options, args []string) {
 	for i, arg := range args {
 		if arg == "--" {
 			return
@@ -223,7 +223,7 @@ func hooksOf(o *options, args []string) {
 	}
 }
 
-func wrong(format string, args ...any) error {
+func usageError(format string, args ...any) error {
 	errno := syscall.EINVAL
 	err := fmt.Errorf(format, args...)
 	errors.As(err, &errno)

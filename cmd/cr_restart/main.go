@@ -66,7 +66,7 @@ func restart(o *options) int {
 		return o.failed(err)
 	}
 	if o.kmsg == kmsgWarning {
-		o.tell(restarted.Warnings)
+		o.printLog(restarted.Warnings)
 	}
 	if err := restarted.Mark(o.omit); err != nil {
 		o.say("cr_restart: warning: " + err.Error())
@@ -122,12 +122,12 @@ func (o *options) failed(err error) int {
 	}
 	o.say("Restart failed: " + err.Error() + hint)
 	if o.kmsg != kmsgNone {
-		o.tell(e.Log)
+		o.printLog(e.Log)
 	}
 	return int(e.Errno)
 }
 
-func (o *options) tell(log []string) {
+func (o *options) printLog(log []string) {
 	for _, line := range log {
 		o.say("CRIU: " + line)
 	}

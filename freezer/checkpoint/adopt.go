@@ -99,15 +99,15 @@ func (m *Manifest) leaders(keepGroup, keepSession bool) (all []missingLeader, er
 	return all, nil
 }
 
-// reapTime is how long a restart waits until ended processes are reaped. If a job is killed
+// reapTimeout is how long a restart waits until ended processes are reaped. If a job is killed
 // and restarted at once, init may not have reaped its children yet.
-const reapTime = 10 * time.Second
+const reapTimeout = 10 * time.Second
 
-// waitFree waits, at most reapTime, until the ids that a restart needs are free. It fails at
+// waitFree waits, at most reapTimeout, until the ids that a restart needs are free. It fails at
 // once if a living process uses one of them.
 func (m *Manifest) waitFree(ctx context.Context, leaders []missingLeader) error {
-	for until := time.Now().Add(reapTime); ; {
-		id, err := m.inUse(leaders)
+	for until := time.Now().Add(reapTimeout); ; {
+		id, err := m.findIDInUse(leaders)
 		if err == nil || time.Now().After(until) || !onlyEnded(id) {
 			return err
 		}
@@ -119,9 +119,9 @@ func (m *Manifest) waitFree(ctx context.Context, leaders []missingLeader) error 
 	}
 }
 
-// inUse looks for a pid, group id or session id that a restart needs and that is in use.
-func (m *Manifest) inUse(leaders []missingLeader) (id int, err error) {
-	busy := func(what string) (int, error) { return id, inUse(what, id) }
+// findIDInUseError looks for a pid, group id or session id that a restart needs and that is in use.
+func (m *Manifest) findIDInUse(leaders []missingLeader) (id int, err error) {
+	busy := func(what string) (int, error) { return id, inUseError(what, id) }
 	sessions := make(map[int]bool) // a session keeps its id after its leader has ended
 	all, _ := readTable()          // if /proc cannot be read, CRIU itself notices that an id is in use
 	for _, p := range all {
@@ -154,8 +154,8 @@ func (m *Manifest) inUse(leaders []missingLeader) (id int, err error) {
 // ErrInUse says that a pid, group id or session id that a restart needs is in use.
 var ErrInUse = errors.New("is in use")
 
-// inUse returns an error that names the process that uses the id, if it can be found.
-func inUse(what string, id int) *Error {
+// findIDInUseError returns an error that names the process that uses the id, if it can be found.
+func inUseError(what string, id int) *Error {
 	e := fail(Temp, syscall.EBUSY, "the %s number %d %w", what, id, ErrInUse)
 	if name := nameOf(id); name != "" { // this also finds threads
 		return fail(Temp, syscall.EBUSY, "%w by %q", e, name)

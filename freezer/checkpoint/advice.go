@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// temporary lists directories that are cleaned up automatically: by programs such as
+// tempDirs lists directories that are cleaned up automatically: by programs such as
 // systemd-tmpfiles(8), or at the next boot.
-var temporary = []string{"/tmp", "/var/tmp", "/dev/shm"}
+var tempDirs = []string{"/tmp", "/var/tmp", "/dev/shm"}
 
 // risks lists things that a restart may lack, for [Manifest.Advice]. The list is made during
 // the checkpoint, and is not stored in the file.
@@ -24,8 +24,8 @@ type risks struct {
 	pipes   []int    // descriptors whose pipes a restart breaks
 }
 
-// adviceNames is the largest number of names in one list of Advice.
-const adviceNames = 3
+// maxAdviceNames is the largest number of names in one list of Advice.
+const maxAdviceNames = 3
 
 // Advice says what to do so that the job can be restarted from its checkpoint later. It names
 // the files in temporary directories that the job had open. For a manifest from [Checkpoint],
@@ -38,7 +38,7 @@ func (m *Manifest) Advice() string {
 		contains := func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") }
 		switch {
 		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint has its content
-		case slices.ContainsFunc(temporary, contains):
+		case slices.ContainsFunc(tempDirs, contains):
 			cleaned = append(cleaned, name)
 		case slices.ContainsFunc(m.risks.tmpdirs, contains):
 			own = append(own, name)
@@ -54,8 +54,8 @@ func (m *Manifest) Advice() string {
 		if len(names) == 0 {
 			return
 		}
-		list := strings.Join(names[:min(len(names), adviceNames)], ", ")
-		if more := len(names) - adviceNames; more > 0 {
+		list := strings.Join(names[:min(len(names), maxAdviceNames)], ", ")
+		if more := len(names) - maxAdviceNames; more > 0 {
 			list += fmt.Sprintf(" and %d more", more)
 		}
 		parts = append(parts, fmt.Sprintf(format, list))

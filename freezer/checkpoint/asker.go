@@ -33,19 +33,19 @@ func (a Asker) Tell(line string) error {
 	path := fmt.Sprintf("/proc/%d/fd/%d", a.PID, a.Pipe)
 	// Check the file type first: opening another kind of file, such as a device, can have side
 	// effects.
-	look, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	pathFD, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", path, err)
 	}
-	defer unix.Close(look)
+	defer unix.Close(pathFD)
 	var fs unix.Statfs_t
-	if err := unix.Fstatfs(look, &fs); err != nil {
+	if err := unix.Fstatfs(pathFD, &fs); err != nil {
 		return fmt.Errorf("look at %s: %w", path, err)
 	}
 	if fs.Type != unix.PIPEFS_MAGIC {
 		return fmt.Errorf("%s is not a pipe: %w", path, syscall.EPIPE)
 	}
-	fd, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", look), unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", pathFD), unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", path, err)
 	}

@@ -127,19 +127,19 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 	if o.Incremental {
 		return nil, o.refuseIncremental(ctx)
 	}
-	in := cmp.Or(o.Scratch, os.TempDir())
+	parent := cmp.Or(o.Scratch, os.TempDir())
 	if o.File != "" {
 		var err error
 		if o.File, err = filepath.Abs(o.File); err != nil {
-			return nil, classed(err, "find the working directory")
+			return nil, classify(err, "find the working directory")
 		}
 	}
 	if o.File != "" && o.User == nil {
-		in = filepath.Dir(o.File)
+		parent = filepath.Dir(o.File)
 		if _, err := os.Lstat(o.File); err == nil && o.Exclusive {
 			return nil, fail(Args, syscall.EEXIST, "%s already exists", o.File)
 		}
-		if err := replaceable(o.File); err != nil {
+		if err := checkReplaceable(o.File); err != nil {
 			return nil, err
 		}
 		if err := o.checkBackup(); err != nil {
@@ -147,13 +147,13 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 		}
 	}
 	return o.retry(ctx, func() (*Report, error) {
-		private, err := newPrivateDir(in)
+		private, err := newPrivateDir(parent)
 		if err != nil {
-			return nil, o.explainFull(classed(err, "make a directory for the images"), in)
+			return nil, o.explainFull(classify(err, "make a directory for the images"), parent)
 		}
 		r, err := o.run(ctx, private)
 		if err != nil {
-			return nil, o.explainFull(classed(err, fmt.Sprintf("checkpoint %v", o.Target)), in)
+			return nil, o.explainFull(classify(err, fmt.Sprintf("checkpoint %v", o.Target)), parent)
 		}
 		return r, nil
 	})
@@ -163,15 +163,15 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 // says what to do. It does so only for the images and for File. If File is set and User is nil,
 // an error without a path counts as one of those. Other errors, such as those from Writer, stay
 // unchanged. The parameter in is the parent of the private directory.
-func (o *Order) explainFull(err error, in string) error {
+func (o *Order) explainFull(err error, parent string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
 		return err
 	}
-	dir, more := in, ""
+	dir, more := parent, ""
 	path := (*os.PathError)(nil)
 	named := errors.As(err, &path)
-	inPrivateDir := named && (strings.HasPrefix(path.Path, privateDirPrefix()) || strings.HasPrefix(path.Path, filepath.Join(in, strings.TrimSuffix(privateDirPattern, "*"))))
+	inPrivateDir := named && (strings.HasPrefix(path.Path, privateDirPrefix()) || strings.HasPrefix(path.Path, filepath.Join(parent, strings.TrimSuffix(privateDirPattern, "*"))))
 	switch {
 	case o.File != "" && o.User == nil && (inPrivateDir || !named || path.Path == o.File): // images and file share one file system
 		more = " (twice as much as the processes have in memory), or write to another file system"
@@ -201,11 +201,11 @@ func (o *Order) refuseIncremental(ctx context.Context) error {
 
 // run makes the checkpoint in a private directory, and then removes the directory.
 func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err error) {
-	var k *criuProcess
-	ended := false
+	var dump *criuProcess
+	criuEnded := false
 	defer func() {
-		if k != nil {
-			k.end(!ended && ctx.Err() != nil)
+		if dump != nil {
+			dump.end(!criuEnded && ctx.Err() != nil)
 		} else {
 			private.remove()
 		}
@@ -214,7 +214,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	root, before, err := o.Target.resolve(all)
+	root, members, err := o.Target.resolve(all)
 	if err != nil {
 		return nil, err
 	}
@@ -222,25 +222,25 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	pipes, err := checkPipes(all, before, o.Reconnect, nil)
+	pipes, err := checkPipes(all, members, o.Reconnect, nil)
 	if err != nil {
 		return nil, err
 	}
-	seen := risks{tmpdirs: tmpdirs(before)}
-	if k, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen()); err != nil {
+	seen := risks{tmpdirs: tmpdirs(members)}
+	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen()); err != nil {
 		return nil, err
 	}
 	if o.keepsFrozen() {
-		err = k.waitFrozen(ctx)
+		err = dump.waitFrozen(ctx)
 	} else {
-		err = k.wait(ctx)
-		ended = err == nil
+		err = dump.wait(ctx)
+		criuEnded = err == nil
 	}
 	log := readLog(private.path(dumpLog))
 	if errors.Is(err, errCRIU) {
-		ended = true
+		criuEnded = true
 		if len(log.errors) == 0 { // CRIU may have failed before it could log
-			if err := private.room(); err != nil {
+			if err := private.checkWritable(); err != nil {
 				return nil, err
 			}
 		}
@@ -253,7 +253,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		o.Copied()
 	}
 	r = &Report{Warnings: log.warnings, Pause: readPause(private.images())}
-	if r.Manifest, err = describe(private.images(), before); err != nil {
+	if r.Manifest, err = describe(private.images(), members); err != nil {
 		return nil, err
 	}
 	if o.keepsFrozen() { // the job ran between the first check and the freeze
@@ -263,7 +263,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	}
 	r.Manifest.Target, r.Manifest.TCP, r.Manifest.Locks, r.Manifest.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
 	r.Manifest.Asker, r.Manifest.Suspended = o.Asker, o.Suspended
-	r.Manifest.Streams, seen.pipes = atRestart(pipes)
+	r.Manifest.Streams, seen.pipes = splitPipes(pipes)
 	if o.File != "" {
 		seen.local = localFiles(r.Manifest.Files, filepath.Dir(o.File), isLocal)
 	}
@@ -290,13 +290,13 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if !o.keepsFrozen() {
 		return r, nil
 	}
-	if err := k.release(); err != nil {
+	if err := dump.release(); err != nil {
 		return nil, err
 	}
-	if err := k.wait(context.WithoutCancel(ctx)); err != nil {
+	if err := dump.wait(context.WithoutCancel(ctx)); err != nil {
 		return nil, fmt.Errorf("the file is complete, but some processes may still run: %w", err)
 	}
-	ended = true
+	criuEnded = true
 	return r, nil
 }
 
@@ -340,7 +340,7 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 // catches reports whether a process has a handler for a signal (SigCgt of
 // proc_pid_status(5)).
 func catches(pid int, sig syscall.Signal) bool {
-	mask, err := strconv.ParseUint(statusWord(pid, "SigCgt"), 16, 64)
+	mask, err := strconv.ParseUint(statusField(pid, "SigCgt"), 16, 64)
 	return err == nil && mask>>(sig-1)&1 == 1
 }
 
@@ -371,7 +371,7 @@ func (o *Order) save(ctx context.Context, m *Manifest, private *privateDir) (siz
 		return 0, err
 	}
 	if o.Writer != nil {
-		w := &counter{ctx: ctx, w: o.Writer}
+		w := &countingWriter{ctx: ctx, w: o.Writer}
 		err := writeContext(w, m, private.images(), o.Compress)
 		return w.n, err
 	}
@@ -413,7 +413,7 @@ func (o *Order) save(ctx context.Context, m *Manifest, private *privateDir) (siz
 }
 
 func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *privateDir) (size int64, err error) {
-	w := &counter{ctx: ctx, w: f, flush: f}
+	w := &countingWriter{ctx: ctx, w: f, flush: f}
 	if o.NoSync {
 		w.flush = nil
 	}
@@ -421,10 +421,10 @@ func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *pri
 	return w.n, err
 }
 
-// replaceable refuses to replace a directory, a pipe or a device, or a symbolic link to one.
+// checkReplaceable refuses to replace a directory, a pipe or a device, or a symbolic link to one.
 // Without this check, a checkpoint to /dev/stdout, for example, would replace a link that all
 // programs use.
-func replaceable(path string) error {
+func checkReplaceable(path string) error {
 	switch st, err := os.Stat(path); {
 	case err != nil: // the file is missing, or creating it will fail later with the same error
 		return nil
@@ -444,9 +444,9 @@ func (o *Order) checkBackup() error {
 	}
 	var err error
 	if o.Backup, err = filepath.Abs(o.Backup); err != nil {
-		return classed(err, "find the working directory")
+		return classify(err, "find the working directory")
 	}
-	if err := replaceable(o.Backup); err != nil {
+	if err := checkReplaceable(o.Backup); err != nil {
 		return err
 	}
 	file, err := os.Lstat(o.File)
@@ -454,15 +454,15 @@ func (o *Order) checkBackup() error {
 		return nil // there is nothing to keep
 	}
 	if err != nil {
-		return classed(err, "look at the old file")
+		return classify(err, "look at the old file")
 	}
 	backupDir, err := os.Stat(filepath.Dir(o.Backup))
 	if err != nil {
-		return classed(err, "look at the directory of the backup")
+		return classify(err, "look at the directory of the backup")
 	}
 	fileDir, err := os.Stat(filepath.Dir(o.File))
 	if err != nil {
-		return classed(err, "look at the directory of the file")
+		return classify(err, "look at the directory of the file")
 	}
 	if os.SameFile(fileDir, backupDir) && filepath.Base(o.Backup) == filepath.Base(o.File) { // because of symbolic links, two paths may mean the same directory
 		return fail(Args, syscall.EINVAL, "%s cannot be its own backup", o.File)
@@ -520,9 +520,9 @@ func keepBackup(file, name string, private *privateDir) error {
 	return nil
 }
 
-// counter counts the written bytes, fails when ctx ends, and makes the kernel start writing to
+// countingWriter counts the written bytes, fails when ctx ends, and makes the kernel start writing to
 // the disk early.
-type counter struct {
+type countingWriter struct {
 	ctx     context.Context
 	w       io.Writer
 	n       int64
@@ -532,7 +532,7 @@ type counter struct {
 
 const flushEvery = 16 << 20
 
-func (c *counter) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	if c.ctx.Err() != nil {
 		return 0, context.Cause(c.ctx)
 	}

@@ -47,7 +47,7 @@ func startAs(l missingLeader, name string, env []string) (pid int, err error) {
 	case 0:
 		return int(child), nil
 	case unix.EEXIST:
-		return 0, inUse("process", l.PID)
+		return 0, inUseError("process", l.PID)
 	}
 	return 0, fmt.Errorf("start a process with pid %d: %w", l.PID, os.NewSyscallError("clone3", errno))
 }

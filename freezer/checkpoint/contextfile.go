@@ -24,7 +24,7 @@ const (
 // sumParts fills in the parts of a manifest. The images were written just now, so they are
 // mostly read from the page cache.
 func (m *Manifest) sumParts(dir string) error {
-	names, err := images(dir)
+	names, err := imageNames(dir)
 	if err != nil {
 		return err
 	}
@@ -103,9 +103,9 @@ func (m *Manifest) header(name string, size int64) *tar.Header {
 	return &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: m.Created.Truncate(time.Second), Format: tar.FormatGNU}
 }
 
-// blocks reads a tar archive. It fails if the padding after a member is not zero. It keeps the
+// blockReader reads a tar archive. It fails if the padding after a member is not zero. It keeps the
 // last block, which after [tar.Reader.Next] is the header.
-type blocks struct {
+type blockReader struct {
 	r    io.Reader
 	pad  int64 // how many zeros come next
 	last []byte
@@ -113,7 +113,7 @@ type blocks struct {
 
 var errPadding = errors.New("the bytes after it are not zero")
 
-func (b *blocks) Read(p []byte) (int, error) {
+func (b *blockReader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
 	fill := min(int64(n), b.pad)
 	b.pad -= fill
@@ -130,7 +130,7 @@ var zstdMagic = []byte{0x28, 0xB5, 0x2F, 0xFD}
 
 // contextReader reads a context file from its beginning.
 type contextReader struct {
-	blocks   *blocks
+	blocks   *blockReader
 	tar      *tar.Reader
 	manifest *Manifest
 	close    func()
@@ -141,9 +141,9 @@ func openContext(r io.Reader) (*contextReader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	first, err := in.Peek(len(zstdMagic))
 	if err != nil && err != io.EOF {
-		return nil, unreadable(err)
+		return nil, readError(err)
 	}
-	c := &contextReader{blocks: &blocks{r: in}, close: func() {}}
+	c := &contextReader{blocks: &blockReader{r: in}, close: func() {}}
 	if bytes.Equal(first, zstdMagic) {
 		z, err := zstd.NewReader(in, zstd.WithDecoderMaxWindow(16<<20))
 		if err != nil {
@@ -163,8 +163,8 @@ func (c *contextReader) readManifest() error {
 	h, err := c.tar.Next()
 	header := bytes.Clone(c.blocks.last)
 	switch {
-	case err != nil && unreadable(err) != nil:
-		return unreadable(err)
+	case err != nil && readError(err) != nil:
+		return readError(err)
 	case err != nil && len(header) < blockSize && bytes.HasPrefix([]byte(manifestName), header[:min(len(header), len(manifestName))]):
 		return damaged("the header of "+manifestName, "the file ends in the middle of it")
 	case err != nil:
@@ -182,12 +182,12 @@ func (c *contextReader) readManifest() error {
 	if c.manifest, err = decodeManifest(text); err != nil {
 		return err
 	}
-	return c.compare(header, manifestName, h.Size)
+	return c.checkHeader(header, manifestName, h.Size)
 }
 
-// compare fails unless the header is exactly the one that we would have written. Tar can write
+// checkHeader fails unless the header is exactly the one that we would have written. Tar can write
 // the same header in several ways, and its checksum is weak.
-func (c *contextReader) compare(written []byte, name string, size int64) error {
+func (c *contextReader) checkHeader(written []byte, name string, size int64) error {
 	var ours bytes.Buffer
 	if err := tar.NewWriter(&ours).WriteHeader(c.manifest.header(name, size)); err != nil {
 		return damaged(name, err.Error())
@@ -221,7 +221,7 @@ func (c *contextReader) unpack(dir string) error {
 		case h.Size != p.Size:
 			return damaged(p.Name, fmt.Sprintf("it has %d bytes, not %d", h.Size, p.Size))
 		}
-		if err := c.compare(c.blocks.last, p.Name, p.Size); err != nil {
+		if err := c.checkHeader(c.blocks.last, p.Name, p.Size); err != nil {
 			return err
 		}
 		if err := c.unpackPart(p, dir, buf); err != nil {
@@ -257,7 +257,7 @@ func (c *contextReader) unpackPart(p Part, dir string, buf []byte) error {
 		var err error
 		f, err = os.OpenFile(filepath.Join(dir, p.Name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
-			return classed(err, "unpack the context file")
+			return classify(err, "unpack the context file")
 		}
 		defer f.Close()
 		to = io.MultiWriter(sum, f)
@@ -268,7 +268,7 @@ func (c *contextReader) unpackPart(p Part, dir string, buf []byte) error {
 	}
 	switch e := (*os.PathError)(nil); {
 	case errors.As(err, &e) && (e.Op == "write" || e.Op == "close"): // NFS can report a failed write at close(2)
-		return classed(err, "unpack the context file")
+		return classify(err, "unpack the context file")
 	case err != nil:
 		return partError(p.Name, err)
 	}
@@ -280,7 +280,7 @@ func (c *contextReader) unpackPart(p Part, dir string, buf []byte) error {
 
 // partError returns the error for a part that could not be read.
 func partError(part string, err error) error {
-	if e := unreadable(err); e != nil {
+	if e := readError(err); e != nil {
 		return e
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) || err == io.EOF {
@@ -289,8 +289,8 @@ func partError(part string, err error) error {
 	return damaged(part, err.Error())
 }
 
-// unreadable wraps a system error from reading the file. It returns nil for any other error.
-func unreadable(err error) error {
+// readError wraps a system error from reading the file. It returns nil for any other error.
+func readError(err error) error {
 	var errno syscall.Errno
 	if errors.As(err, &errno) {
 		return fail(Args, errno, "read the context file: %w", err)

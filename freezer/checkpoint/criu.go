@@ -22,8 +22,8 @@ const SystemPrefix = "/usr/local/lib/lockerd/criu"
 
 // The oldest CRIU that can dump a socket on kernels since 6.17.
 const (
-	leastMajor = 4
-	leastMinor = 2
+	minMajor = 4
+	minMinor = 2
 )
 
 // CRIU is an installed program criu.
@@ -49,7 +49,7 @@ func Find(ctx context.Context) (*CRIU, error) {
 	}
 	last := fmt.Errorf("it is neither in %s nor in PATH", SystemPrefix)
 	for _, path := range places {
-		c, err := look(ctx, path)
+		c, err := checkVersion(ctx, path)
 		switch {
 		case err == nil:
 			return c, nil
@@ -60,20 +60,20 @@ func Find(ctx context.Context) (*CRIU, error) {
 		}
 	}
 	if ctx.Err() != nil {
-		return nil, classed(context.Cause(ctx), "find CRIU")
+		return nil, classify(context.Cause(ctx), "find CRIU")
 	}
 	return nil, fail(Env, syscall.ENOENT, "%w: %w; scripts/install-criu installs one", ErrNoCRIU, last)
 }
 
-// lookTime is the timeout for asking CRIU for its version or for a feature.
-const lookTime = 20 * time.Second
+// queryTimeout is the timeout for asking CRIU for its version or for a feature.
+const queryTimeout = 20 * time.Second
 
-// look asks a program for its version.
-func look(ctx context.Context, path string) (*CRIU, error) {
+// checkVersion asks a program for its version.
+func checkVersion(ctx context.Context, path string) (*CRIU, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, path, "--version").Output()
 	if err != nil {
@@ -85,8 +85,8 @@ func look(ctx context.Context, path string) (*CRIU, error) {
 	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil {
 		return nil, fmt.Errorf("it does not print a version of CRIU, but %.40q", first)
 	}
-	if major < leastMajor || major == leastMajor && minor < leastMinor {
-		return nil, fmt.Errorf("it has version %s, but %d.%d or later is needed", version, leastMajor, leastMinor)
+	if major < minMajor || major == minMajor && minor < minMinor {
+		return nil, fmt.Errorf("it has version %s, but %d.%d or later is needed", version, minMajor, minMinor)
 	}
 	return &CRIU{Path: path, Version: version}, nil
 }
@@ -94,7 +94,7 @@ func look(ctx context.Context, path string) (*CRIU, error) {
 // Supports reports whether the kernel has a feature that CRIU can check for, such as
 // mem_dirty_track.
 func (c *CRIU) Supports(ctx context.Context, feature string) bool {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return exec.CommandContext(ctx, c.Path, "check", "--feature", feature).Run() == nil
 }

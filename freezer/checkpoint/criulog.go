@@ -21,17 +21,17 @@ type criuLog struct {
 	errors, warnings []string
 }
 
-// outputEnd is the suffix for a second file beside the log. This second file has the output
+// outputSuffix is the suffix for a second file beside the log. This second file has the output
 // that CRIU prints before it opens its log.
-const outputEnd = ".stderr"
+const outputSuffix = ".stderr"
 
 func outputFile(log string) (*os.File, error) {
-	return os.OpenFile(log+outputEnd, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	return os.OpenFile(log+outputSuffix, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
 // readLog reads a log. A missing log counts as an empty one.
 func readLog(path string) (l criuLog) {
-	for _, name := range []string{path + outputEnd, path} {
+	for _, name := range []string{path + outputSuffix, path} {
 		if f, err := os.Open(name); err == nil {
 			l.scan(f)
 			_ = f.Close()
@@ -53,18 +53,18 @@ func (l *criuLog) scan(log io.Reader) {
 	}
 }
 
-// verdict is what a line of CRIU's log means.
-type verdict struct {
-	has   []string // the line contains all of these
-	class Class
-	errno syscall.Errno
-	say   string // our explanation; "" keeps CRIU's words
+// logRule is what a line of CRIU's log means.
+type logRule struct {
+	has         []string // the line contains all of these
+	class       Class
+	errno       syscall.Errno
+	explanation string // our explanation; "" keeps CRIU's words
 }
 
 // Each error of the log, from the first, is compared with all verdicts in this order. The first
 // match counts, because later lines are mostly consequences. CRIU's exit status does not help:
 // it is 1 for every error.
-var verdicts = []verdict{
+var logRules = []logRule{
 	{[]string{"Can't fork for", "File exists"}, Temp, syscall.EBUSY, ""},
 	{[]string{"Pid", "already exist"}, Temp, syscall.EBUSY, ""},
 	{[]string{"Unable to create a thread: -17"}, Temp, syscall.EBUSY, "another process uses the id of one of its threads"},
@@ -130,11 +130,11 @@ func (l *criuLog) toError() *Error {
 	}
 lines:
 	for _, line := range l.errors {
-		for _, v := range verdicts {
+		for _, v := range logRules {
 			if slices.ContainsFunc(v.has, func(part string) bool { return !strings.Contains(line, part) }) {
 				continue
 			}
-			if class, errno, say = v.class, v.errno, v.say; say == "" {
+			if class, errno, say = v.class, v.errno, v.explanation; say == "" {
 				say = explain(line)
 			}
 			break lines

@@ -65,7 +65,7 @@ type criuProcess struct {
 // startCRIU starts CRIU. With keepFrozen, CRIU keeps the processes frozen until release is
 // called.
 func startCRIU(private *privateDir, criu string, args []string, keepFrozen bool) (_ *criuProcess, err error) {
-	k := &criuProcess{private: private, finished: make(chan error, 1), patience: giveUpTime}
+	k := &criuProcess{private: private, finished: make(chan error, 1), patience: giveUpTimeout}
 	var keepAliveEnd, statusEnd *os.File
 	defer func() {
 		closeAll(keepAliveEnd, statusEnd)
@@ -202,7 +202,7 @@ func (k *criuProcess) end(early bool) {
 	// The shell normally ends after CRIU. But if the shell was killed, CRIU may still run in the
 	// shell's process group. It is safe to signal that group: its number cannot be reused
 	// before we have reaped the shell.
-	if !k.ended() {
+	if !k.shellExited() {
 		k.abort()
 	}
 	// CRIU tries some kernel features in a stopped child. If CRIU is killed during such a
@@ -226,12 +226,12 @@ func (k *criuProcess) abort() {
 
 // killGroup kills all processes in the shell's process group, except the shell.
 func (k *criuProcess) killGroup() {
-	k.eachInGroup(killTime, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
+	k.eachInGroup(killTimeout, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
 }
 
-// ended waits for the end of the shell without reaping it. It reports whether the shell exited
+// shellExited waits for the end of the shell without reaping it. It reports whether the shell exited
 // by itself, and was not killed.
-func (k *criuProcess) ended() bool {
+func (k *criuProcess) shellExited() bool {
 	var info unix.Siginfo
 	for {
 		switch err := unix.Waitid(unix.P_PID, k.cmd.Process.Pid, &info, unix.WEXITED|unix.WNOWAIT, nil); err {
@@ -248,11 +248,11 @@ func (k *criuProcess) ended() bool {
 const cldExited = 1
 
 const (
-	// giveUpTime is the default for how long CRIU may take to give up.
-	giveUpTime = 10 * time.Second
-	// killTime is how long a killed CRIU may take to end. It may be in the kernel, waiting for
+	// giveUpTimeout is the default for how long CRIU may take to give up.
+	giveUpTimeout = 10 * time.Second
+	// killTimeout is how long a killed CRIU may take to end. It may be in the kernel, waiting for
 	// a disk.
-	killTime = 10 * time.Second
+	killTimeout = 10 * time.Second
 )
 
 // eachInGroup calls the function do for every living process in the shell's group. It repeats

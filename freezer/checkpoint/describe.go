@@ -160,9 +160,9 @@ func readPause(dir string) (pause time.Duration) {
 	return pause
 }
 
-// images lists the names of the image files in a directory. A restart needs only these files
+// imageNames lists the names of the image files in a directory. A restart needs only these files
 // of CRIU.
-func images(dir string) (names []string, err error) {
+func imageNames(dir string) (names []string, err error) {
 	all, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err

@@ -46,8 +46,8 @@ func (e *Error) prefix(text string) *Error {
 	return e
 }
 
-// classed turns a system error into an [Error] with the class for its errno.
-func classed(err error, doing string) error {
+// classify turns a system error into an [Error] with the class for its errno.
+func classify(err error, doing string) error {
 	if e := (*Error)(nil); err == nil || errors.As(err, &e) {
 		return err
 	}

@@ -40,7 +40,7 @@ func (m *Manifest) temporaryPIDs() (pids []int) {
 // created returns the pids of all processes that CRIU may create for the job.
 func (o *restoreOrder) created() []int { return slices.Concat(o.PIDs, o.Temporary) }
 
-// giveUp kills CRIU and all processes that it has restored or started. One of them may be a
+// msgGiveUp kills CRIU and all processes that it has restored or started. One of them may be a
 // child in which CRIU tries kernel features. If only CRIU were killed, that child would stay,
 // stopped or asleep.
 func (o *restoreOrder) giveUp(criu *os.Process) error {
@@ -53,7 +53,7 @@ func (o *restoreOrder) giveUp(criu *os.Process) error {
 
 // killBelow kills all descendants of CRIU. The caller must have sent SIGSTOP to CRIU.
 func (o *restoreOrder) killBelow(criu int) {
-	repeat(killTime, func(all table) (done bool) {
+	repeat(killTimeout, func(all table) (done bool) {
 		for pid := range all {
 			if pid != criu && all.descends(pid, criu) {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -93,7 +93,7 @@ func adoptOrphans() (stop func()) {
 // process whose parent was killed meanwhile becomes our child, and so is found.
 func (o *restoreOrder) kill() {
 	adoptOrphans()
-	repeat(killTime, func(all table) (done bool) {
+	repeat(killTimeout, func(all table) (done bool) {
 		done = true
 		for _, pid := range o.created() {
 			if all[pid].lives() && pid != os.Getpid() && all.descends(pid, os.Getpid()) {

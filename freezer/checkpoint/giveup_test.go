@@ -45,7 +45,7 @@ func inSigreturn(pid int) bool {
 // no candidate has it. See proc_pid_status(5).
 func findByInnerPID(candidates []int, number int) (pid int) {
 	for _, pid := range candidates {
-		if words := strings.Fields(statusWord(pid, "NSpid")); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {
+		if words := strings.Fields(statusField(pid, "NSpid")); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {
 			return pid
 		}
 	}
@@ -204,7 +204,7 @@ func cancelRestartsWhileItLives(t *testing.T, j *job, pid int) {
 		case !errors.Is(err, context.Canceled) && !errors.Is(err, syscall.EINTR):
 			t.Fatal(err)
 		case exists(pid):
-			t.Errorf("after the cancelled restart, %v", inUse("process", pid))
+			t.Errorf("after the cancelled restart, %v", inUseError("process", pid))
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 			reapAll([]int{pid})
 			return

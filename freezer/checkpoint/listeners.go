@@ -16,11 +16,11 @@ const (
 	tcpClose  = 7
 )
 
-// portsFree returns an error if another process already receives at a port that the job needs.
+// checkPortsFree returns an error if another process already receives at a port that the job needs.
 // CRIU does not notice such a conflict, because it sets SO_REUSEPORT while it restores a
 // socket. Without this check, a second copy of a server could share the port with the first,
 // and take half of its clients.
-func portsFree(images string) error {
+func checkPortsFree(images string) error {
 	files, err := readFiles(images)
 	if err != nil {
 		return err

@@ -141,7 +141,7 @@ func decodeManifest(text []byte) (*Manifest, error) {
 func (m *Manifest) check() error {
 	seen := map[string]bool{manifestName: true}
 	for _, p := range m.Parts {
-		if !partName(p.Name) || seen[p.Name] || p.Size < 0 {
+		if !validPartName(p.Name) || seen[p.Name] || p.Size < 0 {
 			return damaged(manifestName, fmt.Sprintf("its part %.40q has an invalid name, the same name as another part, or a negative size", p.Name))
 		}
 		seen[p.Name] = true
@@ -157,8 +157,8 @@ func (m *Manifest) check() error {
 	return nil
 }
 
-// partName reports whether a member's name is safe: it cannot lead out of the directory.
-func partName(name string) bool {
+// validPartName reports whether a member's name is safe: it cannot lead out of the directory.
+func validPartName(name string) bool {
 	if name == "" || name[0] == '.' || len(name) > 255 {
 		return false
 	}
@@ -209,7 +209,7 @@ func (m *Manifest) describeHost() {
 // prefixes. These flags stand for processor instructions that a program may have detected, and
 // will go on using. The other flags are ignored, because they depend on the version of the
 // kernel.
-var instructions = []string{
+var instructionFlags = []string{
 	"sse", "ssse", "avx", "amx", "aes", "vaes", "pclmulqdq", "vpclmulqdq", "fma", "f16c", "bmi", "abm", "adx", "sha", "gfni",
 	"movbe", "popcnt", "xsave", "rdrand", "rdseed", "erms", "fsrm", "cx16", "rtm", "clflushopt", "clwb", "movdir", "lahf_lm",
 }
@@ -226,7 +226,7 @@ func cpuFeatures() (features []string) {
 			continue
 		}
 		for word := range strings.FieldsSeq(value) {
-			if runtime.GOARCH != "amd64" || slices.ContainsFunc(instructions, func(i string) bool { return strings.HasPrefix(word, i) }) {
+			if runtime.GOARCH != "amd64" || slices.ContainsFunc(instructionFlags, func(i string) bool { return strings.HasPrefix(word, i) }) {
 				features = append(features, word)
 			}
 		}

@@ -30,7 +30,7 @@ const markPattern = "cr_restart omit=%s job=%d"
 func (j *Job) Mark(omit Omit) error {
 	fd, err := unix.MemfdCreate(fmt.Sprintf(markPattern, omit, j.Manifest.Root), unix.MFD_CLOEXEC)
 	if err != nil {
-		return classed(err, "make a mark for later checkpoints")
+		return classify(err, "make a mark for later checkpoints")
 	}
 	j.mark = os.NewFile(uintptr(fd), "mark")
 	return nil
@@ -39,24 +39,24 @@ func (j *Job) Mark(omit Omit) error {
 // restoringMark is the name of the file in memory that a process has open during a restart.
 const restoringMark = "cr_restart restoring"
 
-// restoring marks this process, so that no checkpoint saves it during a restart. If the mark
+// markRestoring marks this process, so that no checkpoint saves it during a restart. If the mark
 // cannot be made, the restart goes on without it.
-func restoring() (done func()) {
+func markRestoring() (done func()) {
 	fd, _ := unix.MemfdCreate(restoringMark, unix.MFD_CLOEXEC)
 	return func() { _ = unix.Close(fd) }
 }
 
 // isRestoring reports whether a process restores a job, or is about to.
 func isRestoring(pid int) bool {
-	if slices.ContainsFunc(links(pid), func(l string) bool { return strings.HasPrefix(l, "/memfd:"+restoringMark) }) {
+	if slices.ContainsFunc(fdLinks(pid), func(l string) bool { return strings.HasPrefix(l, "/memfd:"+restoringMark) }) {
 		return true
 	}
-	_, _, marked := mark(pid)
+	_, _, marked := readMark(pid)
 	return !marked && nameOf(pid) == "cr_restart"
 }
 
-// links returns the names that /proc shows for the open descriptors of a process.
-func links(pid int) (list []string) {
+// fdLinks returns the names that /proc shows for the open descriptors of a process.
+func fdLinks(pid int) (list []string) {
 	dir := "/proc/" + strconv.Itoa(pid) + "/fd"
 	names, err := os.ReadDir(dir)
 	if err != nil {
@@ -70,9 +70,9 @@ func links(pid int) (list []string) {
 	return list
 }
 
-// mark reads the mark of a process.
-func mark(pid int) (omit Omit, job int, ok bool) {
-	for _, link := range links(pid) {
+// readMark reads the mark of a process.
+func readMark(pid int) (omit Omit, job int, ok bool) {
+	for _, link := range fdLinks(pid) {
 		text, isMark := strings.CutPrefix(link, "/memfd:cr_restart ")
 		if !isMark {
 			continue
@@ -98,14 +98,14 @@ func rootToSave(all table, root int) (int, error) {
 		}
 	}
 	eldest := root
-	if omit, job, ok := mark(eldest); ok && omit != OmitNever && all[job].parent == eldest {
+	if omit, job, ok := readMark(eldest); ok && omit != OmitNever && all[job].parent == eldest {
 		root = job
 	}
 	for pid := range all {
 		if pid == eldest || !all.descends(pid, root) {
 			continue
 		}
-		if omit, _, ok := mark(pid); ok && omit == OmitAlways {
+		if omit, _, ok := readMark(pid); ok && omit == OmitAlways {
 			return 0, fail(Args, syscall.EINVAL, "process %d must be left out of checkpoints, but only the eldest process can be left out: checkpoint the child of %[1]d", pid)
 		}
 	}

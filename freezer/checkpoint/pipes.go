@@ -74,7 +74,7 @@ type outerPipe struct {
 }
 
 // isStandard reports whether the pipe is the job's standard input, output or error output.
-func (p *outerPipe) isStandard() bool { return p.fd < len(streams) }
+func (p *outerPipe) isStandard() bool { return p.fd < len(streamNames) }
 
 // carryOver keeps what an earlier check has found out about the same end.
 func (p *outerPipe) carryOver(earlier *outerPipe) {
@@ -173,7 +173,7 @@ func (p *outerPipe) isNamed() bool {
 func (p *outerPipe) String() string {
 	name, way := fmt.Sprintf("descriptor %d", p.fd), "from"
 	if p.isStandard() {
-		name = streams[p.fd]
+		name = streamNames[p.fd]
 	}
 	if p.write {
 		way = "to"
@@ -220,9 +220,9 @@ func recheckPipes(m *Manifest, reconnect bool, earlier []*outerPipe) ([]*outerPi
 	return checkPipes(all, members, reconnect, earlier)
 }
 
-// atRestart divides the result of checkPipes. A restart has to replace the standard streams,
+// splitPipes divides the result of checkPipes. A restart has to replace the standard streams,
 // and it breaks the pipes at the other descriptors.
-func atRestart(pipes []*outerPipe) (replaced []Stream, broken []int) {
+func splitPipes(pipes []*outerPipe) (replaced []Stream, broken []int) {
 	for _, p := range pipes {
 		if p.isStandard() {
 			replaced = append(replaced, Stream{FD: p.fd, Pipe: uint32(p.ino)})
@@ -236,5 +236,5 @@ func atRestart(pipes []*outerPipe) (replaced []Stream, broken []int) {
 // ErrPipe says what to do with a job that has a pipe from or to another process.
 var ErrPipe = errors.New("use a file instead, as with >>LOG 2>&1")
 
-// streams are the names of the descriptors 0, 1 and 2 in messages.
-var streams = [...]string{"the standard input", "the standard output", "the standard error output"}
+// streamNames are the names of the descriptors 0, 1 and 2 in messages.
+var streamNames = [...]string{"the standard input", "the standard output", "the standard error output"}

@@ -174,7 +174,7 @@ func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 				return len(sleepers) == 5 && strings.HasSuffix(stderr, "2.fifo")
 			})
 			var want []Stream
-			for fd := range streams {
+			for fd := range streamNames {
 				var st syscall.Stat_t
 				if err := syscall.Stat(j.path(fmt.Sprintf("%d.fifo", fd)), &st); err != nil {
 					t.Fatal(err)
@@ -230,7 +230,7 @@ func TestPipesAtOtherDescriptors(t *testing.T) {
 				}
 				var pipes []*outerPipe
 				pipes, err = checkPipes(all, []process{all[j.number()]}, true, nil)
-				_, broken = atRestart(pipes)
+				_, broken = splitPipes(pipes)
 				if c.refusal == "" {
 					return err == nil && slices.Equal(broken, c.broken)
 				}

@@ -17,27 +17,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// probeTime is the timeout of [CRIU.Preflight].
-const probeTime = 30 * time.Second
+// preflightTimeout is the timeout of [CRIU.Preflight].
+const preflightTimeout = 30 * time.Second
 
 // Preflight checkpoints and restarts a process with a listening TCP socket, and checks that it
 // still listens. On some kernels this fails although `criu check` reports no problem. The
 // error says what did not work.
 func (c *CRIU) Preflight(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
 	if err := needRoot(); err != nil {
 		return err
 	}
 	private, err := newPrivateDir(os.TempDir()) // if we are killed, the next Preflight removes it
 	if err != nil {
-		return classed(err, "try CRIU")
+		return classify(err, "try CRIU")
 	}
 	defer private.remove()
 	deadline, _ := ctx.Deadline()
 	cmd, address, err := startProbe(deadline)
 	if err != nil {
-		return classed(err, "start a process to try CRIU with")
+		return classify(err, "start a process to try CRIU with")
 	}
 	file := filepath.Join(private.dir, "probe")
 	_, err = Checkpoint(ctx, Order{Target: Tree(cmd.Process.Pid), File: file, Signal: syscall.SIGKILL, NoSync: true, CRIU: c})

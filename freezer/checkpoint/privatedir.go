@@ -36,26 +36,26 @@ const (
 // newPrivateDir makes a private directory inside another directory. The parameter in is the
 // path of that outer directory. newPrivateDir also removes the private directories that killed
 // processes left behind there.
-func newPrivateDir(in string) (*privateDir, error) {
-	in, err := filepath.Abs(in) // because CRIU changes its working directory
+func newPrivateDir(parent string) (*privateDir, error) {
+	parent, err := filepath.Abs(parent) // because CRIU changes its working directory
 	if err != nil {
 		return nil, err
 	}
 	for range 3 {
-		dir, err := os.MkdirTemp(in, privateDirPattern)
+		dir, err := os.MkdirTemp(parent, privateDirPattern)
 		if err != nil {
 			return nil, err
 		}
 		d, err := openPrivateDir(dir)
 		if err == nil {
-			sweep(in, d.owner)
+			sweep(parent, d.owner)
 			return d, nil
 		}
 		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EAGAIN) { // these two errors mean that another process removed the directory before it was locked
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%s: another process removes new directories there", in)
+	return nil, fmt.Errorf("%s: another process removes new directories there", parent)
 }
 
 // errNotOurDir says that something else now has the name of the directory that we made.
@@ -125,8 +125,8 @@ func hasRoom(dir string, size uint64) bool {
 	return unix.Statfs(dir, &st) == nil && st.Bavail*uint64(st.Bsize) >= size
 }
 
-// room returns an error if nothing more can be written to the directory.
-func (d *privateDir) room() error {
+// checkWritable returns an error if nothing more can be written to the directory.
+func (d *privateDir) checkWritable() error {
 	return os.WriteFile(d.path("room"), make([]byte, 4096), 0o600)
 }
 
@@ -153,16 +153,16 @@ func (d *privateDir) remove() {
 // Sweep removes the private directories that killed checkpoints and restarts have left in a
 // directory. The next checkpoint or restart in that directory does the same. Sweep reports no
 // errors: a private directory that cannot be removed stays visible there.
-func Sweep(in string) { sweep(in, uint32(os.Geteuid())) }
+func Sweep(parent string) { sweep(parent, uint32(os.Geteuid())) }
 
 // sweep is like Sweep, for the user with the given uid. It empties a directory only if the
 // directory and its lock file belong to that user, and no other user has rights on them. This
 // rule protects other users' directories. It also protects the user's own ordinary directories:
 // another user could rename one of them to look like a private directory.
-func sweep(in string, owner uint32) {
-	left, _ := fs.Glob(os.DirFS(in), privateDirPattern)
+func sweep(parent string, owner uint32) {
+	left, _ := fs.Glob(os.DirFS(parent), privateDirPattern)
 	for _, name := range left {
-		d := &privateDir{dir: filepath.Join(in, name)}
+		d := &privateDir{dir: filepath.Join(parent, name)}
 		if d.open() != nil {
 			continue
 		}

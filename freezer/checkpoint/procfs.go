@@ -75,8 +75,8 @@ func (t table) descends(pid, ancestor int) bool {
 	return false
 }
 
-// statusWord reads a field of proc_pid_status(5); empty if it is not there.
-func statusWord(pid int, field string) string {
+// statusField reads a field of proc_pid_status(5); empty if it is not there.
+func statusField(pid int, field string) string {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
 	if err != nil {
 		return ""

@@ -60,14 +60,14 @@ func relocate(path string, all []Relocation) string {
 	return path
 }
 
-// canonical makes the new paths absolute. If a new path exists, its symbolic links are
+// resolveNewPaths makes the new paths absolute. If a new path exists, its symbolic links are
 // resolved too.
-func canonical(all []Relocation) ([]Relocation, error) {
+func resolveNewPaths(all []Relocation) ([]Relocation, error) {
 	out := make([]Relocation, len(all))
 	for i, r := range all {
 		path, err := filepath.Abs(r.New)
 		if err != nil {
-			return nil, classed(err, "find the working directory")
+			return nil, classify(err, "find the working directory")
 		}
 		if real, err := filepath.EvalSymlinks(path); err == nil {
 			path = real

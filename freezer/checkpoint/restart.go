@@ -79,8 +79,8 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	if err := p.check(); err != nil {
 		return nil, err
 	}
-	defer restoring()()
-	in := os.TempDir()
+	defer markRestoring()()
+	parent := os.TempDir()
 	from := p.Reader
 	if p.File != "" {
 		f, err := p.open()
@@ -88,7 +88,7 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 			return nil, err
 		}
 		defer f.Close()
-		from, in = f, filepath.Dir(p.File)
+		from, parent = f, filepath.Dir(p.File)
 	} else if err := trustReader(from); err != nil && !p.Trusted {
 		return nil, err
 	}
@@ -103,23 +103,23 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	}
 	saved, err := openContext(from)
 	if err != nil {
-		return nil, p.named(err)
+		return nil, p.withFileName(err)
 	}
 	defer saved.close()
-	if err := saved.manifest.mayRun(p.Suspended); err != nil {
+	if err := saved.manifest.checkSuspended(p.Suspended); err != nil {
 		return nil, err
 	}
 	size := saved.manifest.size()
-	if p.File != "" && !hasRoom(in, size) && hasRoom(os.TempDir(), size) {
-		in = os.TempDir()
+	if p.File != "" && !hasRoom(parent, size) && hasRoom(os.TempDir(), size) {
+		parent = os.TempDir()
 	}
-	private, err := newPrivateDir(in)
+	private, err := newPrivateDir(parent)
 	if err != nil && p.File != "" { // the directory of the file may be read-only
-		in = os.TempDir()
-		private, err = newPrivateDir(in)
+		parent = os.TempDir()
+		private, err = newPrivateDir(parent)
 	}
 	if err != nil {
-		return nil, classed(err, "make a directory for the images")
+		return nil, classify(err, "make a directory for the images")
 	}
 	defer private.remove()
 	// Normally the paths of the images begin with /proc/PID/fd of this process (see
@@ -130,19 +130,19 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	private.prefix = private.dir
 	if err := saved.unpack(private.images()); err != nil {
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-			err = fail(Temp, syscall.ENOSPC, "%s has no space for the images (%.1f MB): free some there, or set TMPDIR to another directory", in, float64(size)/1e6)
+			err = fail(Temp, syscall.ENOSPC, "%s has no space for the images (%.1f MB): free some there, or set TMPDIR to another directory", parent, float64(size)/1e6)
 		}
-		return nil, p.named(err)
+		return nil, p.withFileName(err)
 	}
 	j := &Job{Manifest: saved.manifest}
 	if err := p.start(ctx, private, j); err != nil {
-		return nil, classed(err, "start the job")
+		return nil, classify(err, "start the job")
 	}
 	return j, nil
 }
 
-// named adds the name of the file to an error that the file itself causes.
-func (p *Plan) named(err error) error {
+// withFileName adds the name of the file to an error that the file itself causes.
+func (p *Plan) withFileName(err error) error {
 	if e := (*Error)(nil); p.File != "" && errors.As(err, &e) && e.Class == Perm {
 		return e.prefix(p.File)
 	}
@@ -153,8 +153,8 @@ func (p *Plan) named(err error) error {
 // without them.
 var ErrSuspended = errors.New("is kept for this job")
 
-func (m *Manifest) mayRun(suspended bool) error {
-	if !m.Suspended || suspended {
+func (m *Manifest) checkSuspended(allowed bool) error {
+	if !m.Suspended || allowed {
 		return nil
 	}
 	var names []string
@@ -194,10 +194,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 			return err
 		}
 	}
-	if err := portsFree(private.images()); err != nil {
+	if err := checkPortsFree(private.images()); err != nil {
 		return err
 	}
-	relocations, err := canonical(p.Relocations)
+	relocations, err := resolveNewPaths(p.Relocations)
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 			return err
 		}
 	}
-	input, err := p.input(m)
+	input, err := p.openTerminal(m)
 	if err != nil {
 		return err
 	}
@@ -238,9 +238,9 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 	return err
 }
 
-// input opens our controlling terminal (tty(4)), which CRIU gives to the job in place of its
+// openTerminal opens our controlling terminal (tty(4)), which CRIU gives to the job in place of its
 // old one. For a job without a terminal it opens /dev/null.
-func (p *Plan) input(m *Manifest) (*os.File, error) {
+func (p *Plan) openTerminal(m *Manifest) (*os.File, error) {
 	if len(m.Terminals) == 0 {
 		return os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	}
@@ -393,7 +393,7 @@ func (j *Job) PID() int {
 // already stopped when checkpointed stay stopped.
 func (j *Job) Continue() error {
 	if j.stage != nil {
-		return j.stage.signal(resume)
+		return j.stage.signal(msgResume)
 	}
 	j.order.resume()
 	return nil

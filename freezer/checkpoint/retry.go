@@ -31,7 +31,7 @@ func (o *Order) retry(ctx context.Context, attempt func() (*Report, error)) (*Re
 		select {
 		case <-time.After(attemptPause):
 		case <-ctx.Done():
-			return nil, classed(context.Cause(ctx), fmt.Sprintf("checkpoint %v", o.Target))
+			return nil, classify(context.Cause(ctx), fmt.Sprintf("checkpoint %v", o.Target))
 		}
 		if now, _ := readProcess(o.Target.id); now.start != first.start { // the pid may belong to another process now
 			return nil, err

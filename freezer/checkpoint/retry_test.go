@@ -83,7 +83,7 @@ func TestRetryEndsEarly(t *testing.T) {
 	for name, attempt := range map[string]func(j *job, cancel func()) error{
 		"cancelled":             func(_ *job, cancel func()) error { cancel(); return timeout },
 		"the job has ended":     func(j *job, _ func()) error { j.kill(); return timeout },
-		"timeout of the writer": func(*job, func()) error { return classed(syscall.ETIMEDOUT, "write") },
+		"timeout of the writer": func(*job, func()) error { return classify(syscall.ETIMEDOUT, "write") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

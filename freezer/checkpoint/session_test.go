@@ -330,7 +330,7 @@ func TestSessionIDWithoutItsLeaderIsInUse(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = syscall.Kill(left, syscall.SIGKILL) })
 	m := &Manifest{Processes: []Process{{PID: shell}}}
-	if _, err := m.inUse(nil); !errors.Is(err, ErrInUse) {
+	if _, err := m.findIDInUse(nil); !errors.Is(err, ErrInUse) {
 		t.Errorf("got %v, want %v", err, ErrInUse)
 	}
 }

@@ -59,9 +59,9 @@ type stage struct {
 	answers *json.Decoder
 }
 
-// report is a message from a stage. The first one says whether the job was restored, and the
+// stageReport is a message from a stage. The first one says whether the job was restored, and the
 // second one how it has ended.
-type report struct {
+type stageReport struct {
 	Failed string              // why the job was not restored
 	CRIU   bool                // CRIU failed, and has a log
 	Class  Class               // of the failure
@@ -96,7 +96,7 @@ func startStage(ctx context.Context, o *restoreOrder, input *os.File) (s *stage,
 	}
 	_ = theirs.Close()
 	stop := context.AfterFunc(ctx, s.giveUp)
-	var r report
+	var r stageReport
 	if err = json.NewEncoder(ours).Encode(o); err == nil {
 		err = s.answers.Decode(&r)
 	}
@@ -122,7 +122,7 @@ func startStage(ctx context.Context, o *restoreOrder, input *os.File) (s *stage,
 // wait waits for the end of the eldest process. The stage may live on, to wait for other
 // processes of the job.
 func (s *stage) wait() (status syscall.WaitStatus, err error) {
-	var r report
+	var r stageReport
 	err = s.answers.Decode(&r)
 	go func() { _ = s.cmd.Wait() }() // until the job's last process has ended
 	if err != nil || r.Status == nil {
@@ -131,8 +131,8 @@ func (s *stage) wait() (status syscall.WaitStatus, err error) {
 	return *r.Status, nil
 }
 
-// giveUp tells the stage to end the job, whether it is already restored or not.
-func (s *stage) giveUp() { _ = s.signal(giveUp) }
+// msgGiveUp tells the stage to end the job, whether it is already restored or not.
+func (s *stage) giveUp() { _ = s.signal(msgGiveUp) }
 
 func (s *stage) signal(sig syscall.Signal) error {
 	s.mu.Lock()
@@ -176,23 +176,23 @@ func stageMain() int {
 			unix.CloseOnExec(stageSocket + 1 + i)
 			o.streams = append(o.streams, inherited{os.NewFile(uintptr(stageSocket+1+i), name), name, true})
 		}
-		err = o.stage(in)
+		err = o.restoreInStage(in)
 		closeStreams(o.streams)
 	}
 	if err != nil {
 		e := (*Error)(nil)
-		errors.As(classed(err, "start the job"), &e)
-		_ = out.Encode(report{Failed: err.Error(), Class: e.Class, Errno: e.Errno, CRIU: errors.Is(err, errCRIU)})
+		errors.As(classify(err, "start the job"), &e)
+		_ = out.Encode(stageReport{Failed: err.Error(), Class: e.Class, Errno: e.Errno, CRIU: errors.Is(err, errCRIU)})
 		return 1
 	}
-	_ = out.Encode(report{})
-	return reap(o.Root, func(status syscall.WaitStatus) { _ = out.Encode(report{Status: &status}) })
+	_ = out.Encode(stageReport{})
+	return reap(o.Root, func(status syscall.WaitStatus) { _ = out.Encode(stageReport{Status: &status}) })
 }
 
-// stage restores the job, and then passes on the signals that come through the socket. If the
+// restoreInStage restores the job, and then passes on the signals that come through the socket. If the
 // other end closes, a restored job stays as it is, running or stopped. A job that is not
 // restored yet is ended.
-func (o *restoreOrder) stage(in *json.Decoder) error {
+func (o *restoreOrder) restoreInStage(in *json.Decoder) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	restored := make(chan struct{})
 	go func() { // until the caller closes the socket
@@ -202,14 +202,14 @@ func (o *restoreOrder) stage(in *json.Decoder) error {
 				cancel() // the caller is gone: give up a job that is not restored yet
 				return
 			}
-			if sig == giveUp {
+			if sig == msgGiveUp {
 				cancel()
 			}
 			<-restored
 			switch sig {
-			case giveUp:
+			case msgGiveUp:
 				o.kill()
-			case resume:
+			case msgResume:
 				o.resume()
 			default:
 				_ = syscall.Kill(o.Root, sig)
@@ -225,8 +225,8 @@ func (o *restoreOrder) stage(in *json.Decoder) error {
 
 // Messages to a stage, instead of a signal's number.
 const (
-	resume syscall.Signal = -1 // let the processes run
-	giveUp syscall.Signal = -2 // end them, and do not go on with restoring them
+	msgResume syscall.Signal = -1 // let the processes run
+	msgGiveUp syscall.Signal = -2 // end them, and do not go on with restoring them
 )
 
 // orderVariable is the environment variable in which a stage passes the order to the next

@@ -52,11 +52,11 @@ func (p *Plan) reconnect(private *privateDir, m *Manifest) (all []inherited, err
 		}
 	}()
 	for _, s := range m.Streams {
-		if s.FD < 0 || s.FD >= len(streams) {
+		if s.FD < 0 || s.FD >= len(streamNames) {
 			return all, damaged(manifestName, fmt.Sprintf("it has an invalid stream %d", s.FD))
 		}
 		if p.Streams[s.FD] == nil {
-			return all, fail(Env, syscall.EPIPE, "%s of the job %w: restart it with cr_restart FILE, which replaces the pipe by its own stream", streams[s.FD], ErrStreams)
+			return all, fail(Env, syscall.EPIPE, "%s of the job %w: restart it with cr_restart FILE, which replaces the pipe by its own stream", streamNames[s.FD], ErrStreams)
 		}
 		if err := replacePipe(private.images(), s); err != nil {
 			return all, err

@@ -47,7 +47,7 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 		return 0, nil, fail(Args, syscall.EINVAL, "%d is not the id of a process, group or session that can be checkpointed: ids begin at 2", t.id)
 	}
 	root = t.id
-	in := func(p process) bool {
+	belongs := func(p process) bool {
 		switch t.scope {
 		case scopeProcess:
 			return p.pid == root
@@ -59,7 +59,7 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 		return true
 	}
 	if t.scope == scopeGroup || t.scope == scopeSession {
-		if root, err = t.eldest(all, in); err != nil {
+		if root, err = t.eldest(all, belongs); err != nil {
 			return 0, nil, err
 		}
 	}
@@ -76,11 +76,11 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 		if !all.descends(pid, root) {
 			continue
 		}
-		if !in(p) && p.lives() {
+		if !belongs(p) && p.lives() {
 			return 0, nil, fail(Args, syscall.EINVAL,
 				"process %[1]d descends from %[2]d but does not belong to the %[3]s, and CRIU saves only whole trees: checkpoint the tree of %[2]d", pid, root, t.scope)
 		}
-		if tracer := statusWord(pid, "TracerPid"); tracer != "" && tracer != "0" {
+		if tracer := statusField(pid, "TracerPid"); tracer != "" && tracer != "0" {
 			return 0, nil, fail(Temp, syscall.EBUSY, "process %d is traced by %s", pid, tracer)
 		}
 		if where := wrongNamespace(pid, root); where != "" && p.lives() {
@@ -134,12 +134,12 @@ func wrongNamespace(pid, eldest int) string {
 }
 
 // eldest returns the member that all other members descend from.
-func (t Target) eldest(all table, in func(process) bool) (root int, err error) {
+func (t Target) eldest(all table, belongs func(process) bool) (root int, err error) {
 	for pid, p := range all {
-		if !in(p) || !p.lives() {
+		if !belongs(p) || !p.lives() {
 			continue
 		}
-		if parent, ok := all[p.parent]; ok && in(parent) {
+		if parent, ok := all[p.parent]; ok && belongs(parent) {
 			continue
 		}
 		if root != 0 {

@@ -39,11 +39,11 @@ func Trust(path string) error {
 
 // openTrusted opens a file, unless another user could have written it (see [Trust]).
 func openTrusted(path string) (*os.File, error) {
-	look, st, err := walkTrusted(path)
+	pathFD, st, err := walkTrusted(path)
 	if err != nil {
 		return nil, err
 	}
-	defer unix.Close(look)
+	defer unix.Close(pathFD)
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
 	case unix.S_IFDIR:
@@ -51,7 +51,7 @@ func openTrusted(path string) (*os.File, error) {
 	default: // to open a FIFO or a device may block, or have side effects
 		return nil, fail(Args, syscall.EINVAL, "%s is not a regular file: open it, and pass its descriptor instead", path)
 	}
-	fd, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", look), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", pathFD), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
@@ -97,7 +97,7 @@ func walkTrusted(path string) (fd int, st unix.Stat_t, err error) {
 	if !filepath.IsAbs(path) {
 		here, err := os.Getwd()
 		if err != nil {
-			return fd, st, classed(err, "find the working directory")
+			return fd, st, classify(err, "find the working directory")
 		}
 		absolute = here + "/" + path
 	}

@@ -122,10 +122,10 @@ func (u *User) become() error {
 	return nil
 }
 
-// partEnd is the suffix of the name of an unfinished file.
-const partEnd = ".part"
+// partSuffix is the suffix of the name of an unfinished file.
+const partSuffix = ".part"
 
-// userFile is a file that is made for a user. Its name ends in partEnd until it is complete. We
+// userFile is a file that is made for a user. Its name ends in partSuffix until it is complete. We
 // keep its directory open, so we use the same directory even if the user renames a part of the
 // path.
 type userFile struct {
@@ -140,7 +140,7 @@ type userFile struct {
 func (u *User) create(path string) (f *userFile, err error) {
 	f = &userFile{user: u, name: filepath.Base(path)}
 	err = u.do(func() error {
-		if err := replaceable(path); err != nil {
+		if err := checkReplaceable(path); err != nil {
 			return err
 		}
 		if f.dir, err = os.OpenFile(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY, 0); err != nil {
@@ -157,10 +157,10 @@ func (u *User) create(path string) (f *userFile, err error) {
 				if err == unix.EWOULDBLOCK || err == unix.ENOENT { // another checkpoint has locked the new file first, to replace it
 					continue
 				}
-				return &os.PathError{Op: "lock", Path: path + partEnd, Err: err}
+				return &os.PathError{Op: "lock", Path: path + partSuffix, Err: err}
 			}
 			if err != unix.EEXIST {
-				return &os.PathError{Op: "create", Path: path + partEnd, Err: err}
+				return &os.PathError{Op: "create", Path: path + partSuffix, Err: err}
 			}
 			fd, err = unix.Openat(int(f.dir.Fd()), f.part(), unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 			if err == nil {
@@ -170,10 +170,10 @@ func (u *User) create(path string) (f *userFile, err error) {
 				_ = unix.Close(fd)
 			}
 			if err != nil && err != unix.ENOENT {
-				return fail(Temp, syscall.EBUSY, "cannot replace the unfinished file %s%s: %w", path, partEnd, err)
+				return fail(Temp, syscall.EBUSY, "cannot replace the unfinished file %s%s: %w", path, partSuffix, err)
 			}
 		}
-		return fail(Temp, syscall.EBUSY, "other checkpoints create %s%s again and again", path, partEnd)
+		return fail(Temp, syscall.EBUSY, "other checkpoints create %s%s again and again", path, partSuffix)
 	})
 	if err != nil {
 		f.close()
@@ -202,7 +202,7 @@ func (f *userFile) lock(fd int) error {
 	return nil
 }
 
-func (f *userFile) part() string { return f.name + partEnd }
+func (f *userFile) part() string { return f.name + partSuffix }
 
 // publish gives the file its final name. If sync is set, it brings the file and its name to
 // the disk.

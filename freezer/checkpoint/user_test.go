@@ -18,7 +18,7 @@ func TestOnlyOneCheckpointWritesTheUnfinishedFile(t *testing.T) {
 	u := &User{}
 	path := filepath.Join(t.TempDir(), "x")
 	for range 200 {
-		if err := os.WriteFile(path+partEnd, nil, 0o600); err != nil {
+		if err := os.WriteFile(path+partSuffix, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		var files [8]*userFile

@@ -178,7 +178,7 @@ func (r *runner) begin() (code int, err error) {
 	}
 	defer func() {
 		if err != nil {
-			r.forgetFence()
+			r.removeFenceFile()
 		}
 	}()
 	if code, err := r.restore(contexts); err != nil || r.root != 0 {
@@ -190,7 +190,7 @@ func (r *runner) begin() (code int, err error) {
 	return r.start()
 }
 
-func (r *runner) forgetFence() { _ = os.Remove(fencefile.Path(r.Lock)) }
+func (r *runner) removeFenceFile() { _ = os.Remove(fencefile.Path(r.Lock)) }
 
 // restore restores the newest context that can be restored. It renames damaged contexts, so
 // that they are not used again. If all are damaged, or there are none, it restores nothing and
@@ -199,7 +199,7 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 	var first error // why the newest cannot be restored
 	for _, id := range contexts {
 		restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
-			File: r.series.path(id, contextEnd), Trusted: r.Trust, KeepGroups: true, KeepSessions: true, CRIU: r.criu,
+			File: r.series.path(id, contextSuffix), Trusted: r.Trust, KeepGroups: true, KeepSessions: true, CRIU: r.criu,
 		})
 		switch e := (*checkpoint.Error)(nil); {
 		case err == nil:
@@ -244,7 +244,7 @@ func (r *runner) start() (code int, err error) {
 // end cleans up, and ends in the same way as the command.
 func (r *runner) end() int {
 	if r.series != nil {
-		r.forgetFence()
+		r.removeFenceFile()
 		if r.state == ended && !r.toldToEnd && r.status.Exited() { // by itself
 			if err := r.series.finish(r.status.ExitStatus()); err != nil {
 				r.say("%v", err)

@@ -36,28 +36,28 @@ type series struct {
 type contextID struct{ fence, number uint64 }
 
 const (
-	contextEnd = ".ckpt"
-	damagedEnd = ".damaged"
-	doneEnd    = ".done"
+	contextSuffix = ".ckpt"
+	damagedSuffix = ".damaged"
+	doneSuffix    = ".done"
 
 	// keptContexts is how many contexts are kept. If the newest is damaged, the one before it
 	// can be restored.
 	keptContexts = 2
 )
 
-func (s *series) path(id contextID, end string) string {
-	return filepath.Join(s.dir, fmt.Sprintf("%s.%d.%d%s", s.name, id.fence, id.number, end))
+func (s *series) path(id contextID, suffix string) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%s.%d.%d%s", s.name, id.fence, id.number, suffix))
 }
 
-// list finds the contexts whose file names have the given end, contextEnd or damagedEnd. It
+// list finds the contexts whose file names have the given end, contextSuffix or damagedSuffix. It
 // returns the newest first.
-func (s *series) list(end string) (ids []contextID, err error) {
+func (s *series) list(suffix string) (ids []contextID, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return nil, fmt.Errorf("list the checkpoints: %w", err)
 	}
 	for _, e := range entries {
-		if id, ok := s.parse(e.Name(), end); ok {
+		if id, ok := s.parse(e.Name(), suffix); ok {
 			ids = append(ids, id)
 		}
 	}
@@ -68,20 +68,20 @@ func (s *series) list(end string) (ids []contextID, err error) {
 }
 
 // parse reads a file name that [series.path] has made.
-func (s *series) parse(file, end string) (id contextID, ok bool) {
+func (s *series) parse(file, suffix string) (id contextID, ok bool) {
 	_, err := fmt.Sscanf(strings.TrimPrefix(file, s.name+"."), "%d.%d", &id.fence, &id.number)
-	return id, err == nil && filepath.Base(s.path(id, end)) == file
+	return id, err == nil && filepath.Base(s.path(id, suffix)) == file
 }
 
 // takeOver renames the contexts to our fence, and returns them, newest first.
 func (s *series) takeOver(done ending) (ours []contextID, err error) {
-	all, err := s.list(contextEnd)
+	all, err := s.list(contextSuffix)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) > 0 && (all[0].fence > s.fence || all[0].fence == s.fence && !s.takenOver) {
 		return nil, fmt.Errorf("the fence of %s is not below ours, which is %d: does the file come from another cluster? Remove it, or use another directory",
-			s.path(all[0], contextEnd), s.fence)
+			s.path(all[0], contextSuffix), s.fence)
 	}
 	kept := all[:min(len(all), keptContexts)]
 	if i := slices.IndexFunc(kept, func(id contextID) bool { return id.fence <= done.Fence }); i >= 0 {
@@ -90,13 +90,13 @@ func (s *series) takeOver(done ending) (ours []contextID, err error) {
 	s.number = uint64(len(kept))
 	for i, id := range kept { // the newest is renamed first, so that it stays the newest at every moment
 		to := contextID{s.fence, s.number - uint64(i)}
-		if err := os.Rename(s.path(id, contextEnd), s.path(to, contextEnd)); err != nil {
+		if err := os.Rename(s.path(id, contextSuffix), s.path(to, contextSuffix)); err != nil {
 			return nil, fmt.Errorf("rename a checkpoint to the new fence: %w", err)
 		}
 		ours = append(ours, to)
 	}
 	for _, id := range all[len(kept):] {
-		_ = os.Remove(s.path(id, contextEnd))
+		_ = os.Remove(s.path(id, contextSuffix))
 	}
 	return ours, atomicfile.SyncDir(s.dir)
 }
@@ -104,23 +104,23 @@ func (s *series) takeOver(done ending) (ours []contextID, err error) {
 // next returns the path for the next context.
 func (s *series) next() string {
 	s.number++
-	return s.path(contextID{s.fence, s.number}, contextEnd)
+	return s.path(contextID{s.fence, s.number}, contextSuffix)
 }
 
 // setAside renames a damaged context, so that it is not used again.
 func (s *series) setAside(id contextID) (name string) {
-	name = s.path(id, damagedEnd)
-	if os.Rename(s.path(id, contextEnd), name) != nil {
-		return s.path(id, contextEnd)
+	name = s.path(id, damagedSuffix)
+	if os.Rename(s.path(id, contextSuffix), name) != nil {
+		return s.path(id, contextSuffix)
 	}
 	return name
 }
 
 // prune removes old contexts. The newest ones stay, see keptContexts.
 func (s *series) prune() {
-	all, _ := s.list(contextEnd) // files that are not removed now are removed next time
+	all, _ := s.list(contextSuffix) // files that are not removed now are removed next time
 	for _, id := range all[min(len(all), keptContexts):] {
-		_ = os.Remove(s.path(id, contextEnd))
+		_ = os.Remove(s.path(id, contextSuffix))
 	}
 }
 
@@ -140,7 +140,7 @@ const maxEnding = 4096
 
 // lastEnding returns how the job last ended by itself. It is zero if the job never did.
 func (s *series) lastEnding() (e ending, err error) {
-	path := filepath.Join(s.dir, s.name+doneEnd)
+	path := filepath.Join(s.dir, s.name+doneSuffix)
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return e, nil
@@ -173,7 +173,7 @@ func parseEnding(text []byte) (e ending, err error) {
 
 // finish records that the job has ended, and removes its contexts.
 func (s *series) finish(status int) error {
-	all, err := s.list(contextEnd)
+	all, err := s.list(contextSuffix)
 	if err != nil {
 		return err
 	}
@@ -192,11 +192,11 @@ func (s *series) finish(status int) error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Write(filepath.Join(s.dir, s.name+doneEnd), append(text, '\n'), 0o644); err != nil {
+	if err := atomicfile.Write(filepath.Join(s.dir, s.name+doneSuffix), append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("record the job's exit status: %w", err)
 	}
-	for _, end := range []string{contextEnd, damagedEnd} {
-		all, err := s.list(end)
+	for _, suffix := range []string{contextSuffix, damagedSuffix} {
+		all, err := s.list(suffix)
 		if err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func (s *series) finish(status int) error {
 			if id.fence > s.fence {
 				continue
 			}
-			if err := os.Remove(s.path(id, end)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			if err := os.Remove(s.path(id, suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("remove the job's checkpoints: %w", err)
 			}
 		}

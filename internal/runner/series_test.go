@@ -22,7 +22,7 @@ func listFiles(t *testing.T, dir string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.HasSuffix(e.Name(), doneEnd) {
+		if strings.HasSuffix(e.Name(), doneSuffix) {
 			text = nil
 		}
 		all = append(all, e.Name()+"="+string(text))
@@ -65,7 +65,7 @@ func TestTakeOverRenamesTheNewestContexts(t *testing.T) {
 			}
 			var got []string
 			for _, id := range ours {
-				got = append(got, strings.TrimSuffix(strings.TrimPrefix(filepath.Base(s.path(id, contextEnd)), "a."), contextEnd))
+				got = append(got, strings.TrimSuffix(strings.TrimPrefix(filepath.Base(s.path(id, contextSuffix)), "a."), contextSuffix))
 			}
 			if strings.Join(got, " ") != tc.ours {
 				t.Errorf("got the contexts %q, want %q", got, tc.ours)
@@ -151,8 +151,8 @@ func FuzzContextName(f *testing.F) {
 	f.Add("a.b.5.7.ckpt")
 	s := &series{dir: "/d", name: "a"}
 	f.Fuzz(func(t *testing.T, file string) {
-		if id, ok := s.parse(file, contextEnd); ok && filepath.Base(s.path(id, contextEnd)) != file {
-			t.Errorf("%q: got %+v, but the file of that context is %s", file, id, s.path(id, contextEnd))
+		if id, ok := s.parse(file, contextSuffix); ok && filepath.Base(s.path(id, contextSuffix)) != file {
+			t.Errorf("%q: got %+v, but the file of that context is %s", file, id, s.path(id, contextSuffix))
 		}
 	})
 }

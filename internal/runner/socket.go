@@ -32,7 +32,7 @@ func (r *runner) listen() (l *net.UnixListener, err error) {
 	if r.Dir == "" {
 		l, err = listen(fencefile.Dir, r.Lock, maxSockets)
 	} else {
-		l, err = listenAlone(fencefile.Dir, r.Lock, otherPatience)
+		l, err = listenAlone(fencefile.Dir, r.Lock, predecessorTimeout)
 	}
 	if err != nil {
 		return nil, err
@@ -81,9 +81,9 @@ func (r *runner) serve(l *net.UnixListener) (stop func()) {
 // several lockersh on this host can need the same name, for example for a shared lock. Then
 // the name also gets a number.
 const (
-	socketEnd   = ".checkpoint"
-	socketsLock = ".lock" // no socket has this name: an escaped lock name never begins with a dot
-	maxSockets  = 1000
+	socketSuffix = ".checkpoint"
+	socketsLock  = ".lock" // no socket has this name: an escaped lock name never begins with a dot
+	maxSockets   = 1000
 	// maxSocketName keeps the path within sockaddr_un (unix(7)).
 	maxSocketName = 64
 )
@@ -99,8 +99,8 @@ func socketName(locks string) string {
 	return name
 }
 
-// otherPatience is how long the previous lockersh with this lock may take to end.
-const otherPatience = 5 * time.Second
+// predecessorTimeout is how long the previous lockersh with this lock may take to end.
+const predecessorTimeout = 5 * time.Second
 
 // pollInterval is the pause between two checks whether that lockersh has ended.
 const pollInterval = 50 * time.Millisecond
@@ -136,16 +136,16 @@ func listen(dir, locks string, maxPaths int) (l *net.UnixListener, err error) {
 	// Only one lockersh at a time may look for a free path and remove abandoned sockets. So
 	// lockersh locks a file that other users cannot open. It does not lock the directory
 	// itself: every user who can read the directory could lock it too, and block lockersh.
-	all, err := os.OpenFile(filepath.Join(dir, socketsLock), os.O_RDWR|os.O_CREATE, 0o600)
+	lockFile, err := os.OpenFile(filepath.Join(dir, socketsLock), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	defer all.Close()
-	if err := unix.Flock(int(all.Fd()), unix.LOCK_EX); err != nil {
-		return nil, fmt.Errorf("lock %s: %w", all.Name(), err)
+	defer lockFile.Close()
+	if err := unix.Flock(int(lockFile.Fd()), unix.LOCK_EX); err != nil {
+		return nil, fmt.Errorf("lock %s: %w", lockFile.Name(), err)
 	}
 	for n := range maxPaths {
-		path := filepath.Join(dir, socketName(locks)+socketEnd)
+		path := filepath.Join(dir, socketName(locks)+socketSuffix)
 		if n > 0 {
 			path += "." + strconv.Itoa(n+1)
 		}

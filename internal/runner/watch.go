@@ -56,10 +56,10 @@ const (
 // to show soon if the command cannot be saved.
 const firstCheckpoint = 10 * time.Second
 
-// restoreTime is how long a checkpoint waits while a cr_restart in the command is still
+// restoreTimeout is how long a checkpoint waits while a cr_restart in the command is still
 // restoring a job. If checkpoint.Checkpoint returns any other error, the runner does not call
 // it again, because that would freeze the command again.
-const restoreTime = 10 * time.Second
+const restoreTimeout = 10 * time.Second
 
 // watch makes checkpoints until the command has ended.
 func (r *runner) watch() {
@@ -276,8 +276,8 @@ func (r *runner) checkpoint(ctx context.Context, o checkpoint.Order, asked bool)
 		}
 	}
 	report, err := checkpoint.Checkpoint(ctx, o)
-	for until := time.Now().Add(restoreTime); errors.Is(err, checkpoint.ErrRestoring) && ctx.Err() == nil && time.Now().Before(until); {
-		time.Sleep(restoreTime / 100)
+	for until := time.Now().Add(restoreTimeout); errors.Is(err, checkpoint.ErrRestoring) && ctx.Err() == nil && time.Now().Before(until); {
+		time.Sleep(restoreTimeout / 100)
 		report, err = checkpoint.Checkpoint(ctx, o)
 	}
 	if err == nil && (r.Verbose || r.series == nil) {

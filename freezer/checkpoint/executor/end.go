@@ -140,10 +140,10 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 // is still stopped. If the job runs, reportIfRunning tells the table. The table notices by
 // itself that a job has ended.
 func (x *Executor) reportIfRunning(ctx context.Context, locks Locks, h Hold) bool {
-	switch there, run := jobState(h.PID, h.Start); {
-	case !there:
+	switch exists, running := jobState(h.PID, h.Start); {
+	case !exists:
 		return true
-	case !run:
+	case !running:
 		return false
 	}
 	if err := locks.Runs(ctx, h.Fence, h.PID); err != nil && ctx.Err() == nil {
@@ -188,7 +188,7 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 // jobState reports whether a process exists, and whether it runs. A process runs if it is not
 // stopped. The process may be a stage, the helper that restores a job and is its parent. A
 // stage counts as running only if it has children, and they run too.
-func jobState(pid int, start uint64) (there, run bool) {
+func jobState(pid int, start uint64) (exists, running bool) {
 	if now, err := startOf(pid); err != nil || start != 0 && now != start {
 		return false, false
 	}

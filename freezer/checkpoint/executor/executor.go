@@ -111,7 +111,7 @@ func New(records string, log func(text string, args ...any)) *Executor {
 	}
 	x := &Executor{records: records, log: log}
 	if records != "" {
-		x.oldRecords = leftRecords(records)
+		x.oldRecords = listRecords(records)
 	}
 	x.ctx, x.stop = context.WithCancel(context.Background())
 	return x

@@ -208,7 +208,7 @@ func TestErrorAdvisesCheckpointableOption(t *testing.T) {
 		{checkpointable, refused, "use cr_checkpoint"},
 		{os.Getpid(), refused, "use cr_checkpoint"},
 	} {
-		if err := advised(tt.err, tt.pid); !strings.Contains(err.Error(), tt.want) {
+		if err := explainConnection(tt.err, tt.pid); !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v for process %d: got %v, want %q", tt.err, tt.pid, err, tt.want)
 		}
 	}

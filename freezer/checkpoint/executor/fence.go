@@ -14,7 +14,7 @@ import (
 
 // fenceFile returns the fence file that a process's environment names, or "" if it names none.
 func fenceFile(pid int) (path string, err error) {
-	text, err := readText(pid, "environ")
+	text, err := readProcFile(pid, "environ")
 	if err != nil {
 		return "", fmt.Errorf("read the environment of process %d: %w", pid, err)
 	}

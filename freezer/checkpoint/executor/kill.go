@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// stopTime is how long it may take to stop the processes of a job before they are killed.
-const stopTime = time.Second
+// stopTimeout is how long it may take to stop the processes of a job before they are killed.
+const stopTimeout = time.Second
 
 // maxTree is the largest number of processes of a job that we look at.
 const maxTree = 1 << 16
@@ -47,7 +47,7 @@ func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 		}
 	}
 	// Stop all descendants first, so that none of them starts a new process.
-	for until := time.Now().Add(stopTime); time.Now().Before(until) && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+	for until := time.Now().Add(stopTimeout); time.Now().Before(until) && ctx.Err() == nil; time.Sleep(time.Millisecond) {
 		more, err := v.stopBelow()
 		if err != nil {
 			return err

@@ -78,7 +78,7 @@ func parentMain() int {
 		}
 		decided <- err
 	}()
-	job, fence, err := restore(ctx, s)
+	job, fencePath, err := restore(ctx, s)
 	if err != nil {
 		_ = out.Encode(restored{Failed: err.Error()})
 		return 1
@@ -89,8 +89,8 @@ func parentMain() int {
 		_, _ = job.Wait()
 		return 1
 	}
-	if v.Fence != 0 && fence != "" {
-		err = fencefile.Tell(fence, v.Fence)
+	if v.Fence != 0 && fencePath != "" {
+		err = fencefile.Tell(fencePath, v.Fence)
 	}
 	if err == nil { // if the new fence could not be written, the job must not run with its old one
 		err = job.Continue()
@@ -120,7 +120,7 @@ func parentMain() int {
 
 // restore restarts a job, and leaves it stopped. It also returns the file where the job looks
 // for its fence, see placeFenceOf.
-func restore(ctx context.Context, s RestartSpec) (job *checkpoint.Job, fence string, err error) {
+func restore(ctx context.Context, s RestartSpec) (job *checkpoint.Job, fencePath string, err error) {
 	m, err := inspect(s.File)
 	if err != nil {
 		return nil, "", err
@@ -140,12 +140,12 @@ func restore(ctx context.Context, s RestartSpec) (job *checkpoint.Job, fence str
 		return nil, "", err
 	}
 	if err = job.Mark(checkpoint.OmitMaybe); err == nil {
-		fence, err = placeFenceOf(job, s.NewPIDs)
+		fencePath, err = placeFenceOf(job, s.NewPIDs)
 	}
 	if err != nil {
 		job.Kill()
 	}
-	return job, fence, err
+	return job, fencePath, err
 }
 
 // makeTerminal makes a pseudo-terminal our controlling one, for a job that was checkpointed

@@ -563,7 +563,7 @@ func TestRecoverRemovesFilesOfAKilledCheckpoint(t *testing.T) {
 	if _, err := os.Stat(used); err != nil || left() != 1 {
 		t.Errorf("got %d private directories after Recover, want only the one in use (%v)", left(), err)
 	}
-	if again := leftRecords(records); len(again) != 0 {
+	if again := listRecords(records); len(again) != 0 {
 		t.Errorf("got the records %q after Recover, want none", again)
 	}
 }

@@ -90,7 +90,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		if now, err := startOf(pid); err != nil || now != start { // the other nodes may have taken long to prepare
 			return "", fmt.Errorf("process %d has ended", pid)
 		}
-		forget, err := x.note(order, filepath.Dir(s.File))
+		forget, err := x.record(order, filepath.Dir(s.File))
 		if err != nil {
 			return "", err
 		}
@@ -107,20 +107,20 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		if !s.Suspend {
 			r, err := checkpoint.Checkpoint(ctx, o)
 			if err != nil {
-				return "", advised(err, pid)
+				return "", explainConnection(err, pid)
 			}
 			return describe(r, o.Signal), nil
 		}
 		o.Suspended = true
-		a := &suspension{order: order, locks: locks, hold: hold, file: s.File}
+		sus := &suspension{order: order, locks: locks, hold: hold, file: s.File}
 		o.Safe = func(m *checkpoint.Manifest) error {
-			a.manifest = m
-			return x.suspend(ctx, a)
+			sus.manifest = m
+			return x.suspend(ctx, sus)
 		}
 		r, err := checkpoint.Checkpoint(ctx, o)
 		switch {
-		case !a.kept:
-			return "", advised(err, pid)
+		case !sus.kept:
+			return "", explainConnection(err, pid)
 		case err != nil:
 			// CRIU was to end the job, but has failed. A possible reason is that the lock's
 			// holder, such as lockersh, learned of the suspension and ended the job first.
@@ -129,7 +129,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		ended := make(chan struct{})
 		x.work.Go(func() {
 			defer close(ended)
-			x.endJob(x.ctx, a)
+			x.endJob(x.ctx, sus)
 		})
 		text := fmt.Sprintf("; %s is suspended, with fence %d", strings.Join(hold.Locks, " "), hold.Fence)
 		select {
@@ -139,16 +139,16 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 			return "", fmt.Errorf("the job is in %s%s; the job was killed, but it is unknown whether it has ended", s.File, text)
 		}
 		if r == nil {
-			return countProcesses(len(a.manifest.Processes)) + text + advice(a.manifest), nil
+			return countProcesses(len(sus.manifest.Processes)) + text + advice(sus.manifest), nil
 		}
-		return size(r) + text + advice(a.manifest), nil
+		return describeSize(r) + text + advice(sus.manifest), nil
 	}, nil
 }
 
-// advised adds advice to the error for a job that cannot be saved because of a connection. The
+// explainConnection adds advice to the error for a job that cannot be saved because of a connection. The
 // command of a lockersh inherits a connection from lockersh, unless lockersh-checkpoint runs
 // between the two.
-func advised(err error, pid int) error {
+func explainConnection(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
 	}
@@ -160,7 +160,7 @@ func advised(err error, pid int) error {
 
 // describe returns a text about a finished checkpoint, for the user.
 func describe(r *checkpoint.Report, sig syscall.Signal) string {
-	text := size(r)
+	text := describeSize(r)
 	switch sig {
 	case syscall.SIGKILL:
 		text += ", ended"
@@ -179,7 +179,7 @@ func advice(m *checkpoint.Manifest) string {
 	return ""
 }
 
-func size(r *checkpoint.Report) string {
+func describeSize(r *checkpoint.Report) string {
 	return fmt.Sprintf("%s, %.1f MB", countProcesses(len(r.Manifest.Processes)), float64(r.Size)/1e6)
 }
 
@@ -282,23 +282,23 @@ func lockershAbove(pid int) (all []int) {
 
 // nameOf returns argv[0] of a process.
 func nameOf(pid int) string {
-	text, _ := readText(pid, "cmdline")
+	text, _ := readProcFile(pid, "cmdline")
 	name, _, _ := strings.Cut(string(text), "\x00")
 	return name
 }
 
-// maxText is the largest size of arguments and environment that execve(2) accepts, in bytes. A
+// maxProcFile is the largest size of arguments and environment that execve(2) accepts, in bytes. A
 // process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
-const maxText = 6 << 20
+const maxProcFile = 6 << 20
 
-// readText reads the arguments or the environment of a process.
-func readText(pid int, which string) ([]byte, error) {
+// readProcFile reads the arguments or the environment of a process.
+func readProcFile(pid int, which string) ([]byte, error) {
 	f, err := os.Open("/proc/" + strconv.Itoa(pid) + "/" + which)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxText))
+	return io.ReadAll(io.LimitReader(f, maxProcFile))
 }
 
 // children returns the children of a process. Each thread has a list of the children that it

@@ -9,12 +9,12 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
 
-// statusEnd is the suffix of the file that gets a restarted job's exit status.
-const statusEnd = ".status"
+// statusSuffix is the suffix of the file that gets a restarted job's exit status.
+const statusSuffix = ".status"
 
-// forgetStatus removes the exit status file of an earlier run of the job.
-func forgetStatus(file string) error {
-	err := os.Remove(file + statusEnd)
+// removeStatus removes the exit status file of an earlier run of the job.
+func removeStatus(file string) error {
+	err := os.Remove(file + statusSuffix)
 	if err == nil || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -28,5 +28,5 @@ func writeStatus(file string, status syscall.WaitStatus) error {
 	if status.Signaled() {
 		code = 128 + int(status.Signal())
 	}
-	return atomicfile.Write(file+statusEnd, fmt.Appendln(nil, code), 0o644)
+	return atomicfile.Write(file+statusSuffix, fmt.Appendln(nil, code), 0o644)
 }

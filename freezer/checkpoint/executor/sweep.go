@@ -17,9 +17,9 @@ import (
 // stays there. So each order records the directory in which it works, and the next executor
 // removes the copy. The record is a file named by the order's number.
 
-// note makes a record that an order works in a directory. The function forget removes the
+// record makes a record that an order works in a directory. The function forget removes the
 // record.
-func (x *Executor) note(order uint64, dir string) (forget func(), err error) {
+func (x *Executor) record(order uint64, dir string) (forget func(), err error) {
 	if x.records == "" {
 		return func() {}, nil
 	}
@@ -33,8 +33,8 @@ func (x *Executor) note(order uint64, dir string) (forget func(), err error) {
 	return func() { _ = os.Remove(path) }, nil
 }
 
-// leftRecords returns the paths of the records that earlier executors left.
-func leftRecords(records string) (paths []string) {
+// listRecords returns the paths of the records that earlier executors left.
+func listRecords(records string) (paths []string) {
 	entries, _ := os.ReadDir(records) // there may be none
 	for _, e := range entries {
 		if _, err := strconv.ParseUint(e.Name(), 10, 64); err == nil {

@@ -37,7 +37,7 @@ const (
 	// Dir is the directory of all fence files.
 	Dir = "/run/lockersh"
 
-	end = ".fence"
+	suffix = ".fence"
 )
 
 // Escape turns a lock's name into a part of a file name. Every byte except ASCII letters,
@@ -56,11 +56,11 @@ func Escape(lock string) string {
 }
 
 // Path returns the path of a lock's fence file.
-func Path(lock string) string { return filepath.Join(Dir, Escape(lock)+end) }
+func Path(lock string) string { return filepath.Join(Dir, Escape(lock)+suffix) }
 
 // Is reports whether a path looks like a result of [Path].
 func Is(path string) bool {
-	return filepath.Dir(path) == Dir && filepath.Clean(path) == path && strings.HasSuffix(path, end)
+	return filepath.Dir(path) == Dir && filepath.Clean(path) == path && strings.HasSuffix(path, suffix)
 }
 
 func text(fence uint64) []byte { return fmt.Appendf(nil, "%20d\n", fence) }
@@ -114,9 +114,9 @@ func Tell(path string, fence uint64) error {
 }
 
 const (
-	// patience is how long a job may keep its file locked.
-	patience = 10 * time.Second
-	pause    = time.Millisecond
+	// lockTimeout is how long a job may keep its file locked.
+	lockTimeout  = 10 * time.Second
+	pollInterval = time.Millisecond
 )
 
 // Hold waits until the job has unlocked its file, and then locks the file itself. So the job
@@ -131,7 +131,7 @@ func Hold(ctx context.Context, path string) (release func(), err error) {
 		return nil, cmp.Or(err, fmt.Errorf("%s is not a regular file", path))
 	}
 	release = sync.OnceFunc(func() { _ = f.Close() })
-	for until := time.Now().Add(patience); ; {
+	for until := time.Now().Add(lockTimeout); ; {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
 		case err == nil:
@@ -141,11 +141,11 @@ func Hold(ctx context.Context, path string) (release func(), err error) {
 		case ctx.Err() != nil:
 			err = context.Cause(ctx)
 		case time.Now().After(until):
-			err = fmt.Errorf("a job cannot be checkpointed while it has locked its fence file: %s was locked for %v", path, patience)
+			err = fmt.Errorf("a job cannot be checkpointed while it has locked its fence file: %s was locked for %v", path, lockTimeout)
 		default:
 			select {
 			case <-ctx.Done():
-			case <-time.After(pause):
+			case <-time.After(pollInterval):
 			}
 			continue
 		}

@@ -43,8 +43,8 @@ func Checkpoint(ctx context.Context, path string, mode Mode) (restored bool, err
 	return o.Restored, err
 }
 
-// answerTime is how long the server may take for its first answer.
-const answerTime = time.Minute
+// answerTimeout is how long the server may take for its first answer.
+const answerTimeout = time.Minute
 
 // Ask does what [Checkpoint] does, and also returns a word that is different for each restart.
 func Ask(ctx context.Context, path string, mode Mode) (o Outcome, err error) {
@@ -77,7 +77,7 @@ func Ask(ctx context.Context, path string, mode Mode) (o Outcome, err error) {
 
 // send sends the request, waits until the server has accepted it, and closes the connection.
 func (r request) send(ctx context.Context, socket string) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	if err != nil {
@@ -85,13 +85,13 @@ func (r request) send(ctx context.Context, socket string) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	_, sent := io.WriteString(conn, r.line()) // this may fail if the server refuses us before it reads the request
+	_, writeErr := io.WriteString(conn, r.line()) // this may fail if the server refuses us before it reads the request
 	line, err := readLine(lineReader(conn))
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("read the server's answer: %w", err), sent)
+		return errors.Join(fmt.Errorf("read the server's answer: %w", err), writeErr)
 	}
 	_, err = parseAnswer(line)
 	return err

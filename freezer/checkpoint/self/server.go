@@ -49,9 +49,9 @@ type Event struct {
 // maxCallers is the largest number of callers that are served at a time. Others wait.
 const maxCallers = 16
 
-// refusalTime is the timeout for sending a refusal. It is short, because the line fits into
+// refusalTimeout is the timeout for sending a refusal. It is short, because the line fits into
 // the socket's buffer.
-const refusalTime = time.Second
+const refusalTimeout = time.Second
 
 const defaultPatience = 10 * time.Second
 
@@ -87,7 +87,7 @@ func Serve(ctx context.Context, l *net.UnixListener, o Options) error {
 	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
 	work, cancel := context.WithCancel(ctx)
 	defer cancel()
-	places := make(chan struct{}, maxCallers)
+	slots := make(chan struct{}, maxCallers)
 	for {
 		conn, err := l.AcceptUnix()
 		if ctx.Err() != nil {
@@ -103,13 +103,13 @@ func Serve(ctx context.Context, l *net.UnixListener, o Options) error {
 			return fmt.Errorf("accept a request for a checkpoint: %w", err)
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-ctx.Done():
 			_ = conn.Close()
 			return nil
 		}
 		callers.Go(func() {
-			defer func() { <-places }()
+			defer func() { <-slots }()
 			e := s.answer(work, conn)
 			if s.Done != nil {
 				s.doneMu.Lock()
@@ -141,7 +141,7 @@ func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 	}
 	if err != nil {
 		e.Err = err
-		_ = conn.SetDeadline(time.Now().Add(refusalTime)) // the first deadline may have passed
+		_ = conn.SetDeadline(time.Now().Add(refusalTimeout)) // the first deadline may have passed
 		_, _ = io.WriteString(conn, refusal(err))
 		return e
 	}
@@ -157,8 +157,8 @@ func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 	if r.exit && err == nil {
 		return e // the caller was killed, as it asked
 	}
-	if told := c.tell(line); told != nil && !errors.Is(told, os.ErrNotExist) && !errors.Is(told, syscall.EPIPE) && !errors.Is(told, syscall.ESRCH) {
-		e.Err = errors.Join(e.Err, fmt.Errorf("tell process %d: %w", c.pid, told))
+	if tellErr := c.tell(line); tellErr != nil && !errors.Is(tellErr, os.ErrNotExist) && !errors.Is(tellErr, syscall.EPIPE) && !errors.Is(tellErr, syscall.ESRCH) {
+		e.Err = errors.Join(e.Err, fmt.Errorf("tell process %d: %w", c.pid, tellErr))
 	}
 	return e
 }

@@ -53,14 +53,14 @@ func Catches(pid int, sig syscall.Signal) (bool, error) {
 	if sig < 1 || caught>>(sig-1)&1 == 0 {
 		return false, nil
 	}
-	if caught&realTime != realTime {
+	if caught&realTimeMask != realTimeMask {
 		return true, nil
 	}
 	return hasMark(dir + "/fd")
 }
 
-// realTime has the bits of the signals 35 to 64.
-const realTime = ^uint64(1<<34 - 1)
+// realTimeMask has the bits of the signals 35 to 64.
+const realTimeMask = ^uint64(1<<34 - 1)
 
 // Forward looks in a process tree for the eldest process that catches a signal ([Catches]). It
 // sends the signal to the process that it has found, and returns the pid of that process. If

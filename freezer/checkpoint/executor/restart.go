@@ -99,10 +99,10 @@ func findSuspended(ctx context.Context, m *checkpoint.Manifest, s RestartSpec, l
 
 // restart restores the job, resumes its hold, and lets it run.
 func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *checkpoint.Manifest, hold *Hold, locks Locks) (string, error) {
-	if err := forgetStatus(s.File); err != nil {
+	if err := removeStatus(s.File); err != nil {
 		return "", err
 	}
-	forget, err := x.note(order, filepath.Dir(s.File))
+	forget, err := x.record(order, filepath.Dir(s.File))
 	if err != nil {
 		return "", err
 	}
@@ -116,7 +116,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	fail := func(err error) (string, error) {
 		detach()
 		_ = p.socket.Close()
-		e := p.killLeft(x.ctx, m)
+		e := p.killLeftovers(x.ctx, m)
 		checkpoint.Sweep(filepath.Dir(s.File)) // the images that a killed parent has left
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -155,7 +155,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	if hold != nil {
 		text += fmt.Sprintf("; %s is held, with fence %d", strings.Join(hold.Locks, " "), v.Fence)
 	}
-	return text + "; the job's exit status will be in " + s.File + statusEnd, nil
+	return text + "; the job's exit status will be in " + s.File + statusSuffix, nil
 }
 
 // resume gets the job its lock. If ctx ends first, it is not known whether the job has its
@@ -231,10 +231,10 @@ func (p *parent) ask(question, answer any) error {
 	return p.answers.Decode(answer)
 }
 
-// killLeft waits for the end of a parent whose job must not run. Then it kills all processes
+// killLeftovers waits for the end of a parent whose job must not run. Then it kills all processes
 // that are left in the parent's session. If the parent was killed, these are CRIU and the
 // stopped job. The job is killed before CRIU, because the end of CRIU would let the job run.
-func (p *parent) killLeft(ctx context.Context, m *checkpoint.Manifest) error {
+func (p *parent) killLeftovers(ctx context.Context, m *checkpoint.Manifest) error {
 	session := p.cmd.Process.Pid // cannot be reused before we have reaped the parent
 	defer func() { _ = p.cmd.Wait() }()
 	for {
@@ -273,7 +273,7 @@ func (x *Executor) follow(p *parent, order uint64, file string) {
 		return
 	}
 	if e.Failed != "" {
-		x.log("the exit status of a restarted job could not be written", "order", order, "file", file+statusEnd, "error", e.Failed)
+		x.log("the exit status of a restarted job could not be written", "order", order, "file", file+statusSuffix, "error", e.Failed)
 	}
 	status := syscall.WaitStatus(e.Status)
 	if status.Signaled() {
