@@ -24,8 +24,8 @@ Usage: cr_checkpoint [OPTION]... ID
 Saves a process and its descendants in a file. cr_restart starts them again from it.
 The processes are frozen only while their memory is copied. Then they run on, and the
 file is written. With an option that sends a signal other than SIGCONT, they stay frozen
-until the file is on disk. If the checkpoint fails, or is killed, they run on, and there is no
-file.
+until the file is on disk. If the checkpoint fails, or is killed, they run on, and there
+is no new file.
 
 Examples:
   cr_checkpoint 4711                               to context.4711
@@ -45,8 +45,8 @@ must be such a tree, or it is refused.
 
 --self saves the job that runs this cr_checkpoint. The server at the socket
 $LOCKERD_CHECKPOINT_SOCKET makes the checkpoint, so this needs no root rights.
-cr_checkpoint is saved with the job, so it runs on in each restarted copy of the job. There
-it ends with status 10. With --self, only --exit and --quiet can be used.
+cr_checkpoint itself is saved with the job. In each restarted copy of the job, it exits
+with status 10. With --self, only --exit and --quiet can be used.
 
 Environment:
   LOCKERD_CRIU  path of the program criu (default: from scripts/install-criu, or in PATH)
@@ -90,8 +90,8 @@ type options struct {
 	refused        error // error for an option that only BLCR supports
 }
 
-// numbered is the value of --backup without a name: the old file becomes FILE.~1~, FILE.~2~
-// and so on.
+// numbered is the value that --backup gets if it has no NAME. The old file then becomes
+// FILE.~1~, FILE.~2~ and so on.
 const numbered = "*.~N~"
 
 func flags(o *options) *pflag.FlagSet {

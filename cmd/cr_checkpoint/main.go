@@ -78,8 +78,8 @@ func run(args []string) int {
 // checkpoint.
 const exitRestored = 10
 
-// checkpointSelf asks the job's server to checkpoint the job that this process belongs to. A
-// signal ends this process as usual: the server, not this process, makes the checkpoint.
+// checkpointSelf asks the job's server to checkpoint the job that this process belongs to. It
+// catches no signals: the server makes the checkpoint, so this process has nothing to clean up.
 func (o *options) checkpointSelf() int {
 	restored, err := self.Checkpoint(context.Background(), o.file, self.Mode(o.exit))
 	if restored {

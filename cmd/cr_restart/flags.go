@@ -49,7 +49,8 @@ not wait for the job.
 
 Environment:
   LOCKERD_CRIU  path of the program criu (default: from scripts/install-criu, or in PATH)
-  TMPDIR        directory for unpacking the file, if its own directory has no space
+  TMPDIR        where the file is unpacked with --fd, or if the directory of FILE is full
+                or read-only
 
 Exit status: that of the eldest process. If the restart failed, it is the number of the
 error (errno(3)):
@@ -151,8 +152,8 @@ func flags(o *options) *pflag.FlagSet {
 	return fs
 }
 
-// parse reads a command line. If parse returns an error, --quiet and the hooks for invalid
-// arguments are still set, wherever they stand on the command line.
+// parse reads a command line. Even if it returns an error, --quiet and the hooks for invalid
+// arguments are set, wherever they are on the command line.
 func parse(args []string) (*options, error) {
 	o := &options{fd: -1, omit: checkpoint.OmitMaybe, failure: map[checkpoint.Class]string{}, keepPIDs: true}
 	fs := flags(o)

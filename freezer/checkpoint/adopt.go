@@ -25,7 +25,7 @@ const outsideID = 1
 //
 // A session is also kept if its leader and its terminal are in the checkpoint, because such a
 // leader cannot join another session. This rule does not apply to the eldest process's session,
-// because CRIU replaces that session's terminal by ours.
+// because CRIU replaces that session's terminal with ours.
 func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 	root := m.process(m.Root)
 	terminals := filepath.Join(dir, "tty-info.img")
@@ -39,7 +39,7 @@ func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 			kept[t.GetSid()] = true
 		}
 	}
-	// adopt changes the session and the group of a process if they are to be ours.
+	// adopt sets the ids to outsideID if the process is to join CRIU's session or group.
 	adopt := func(sid, pgid *uint32) (changed bool) {
 		if kept[*sid] {
 			return false
@@ -48,8 +48,9 @@ func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 		// process's session, and the leader was not checkpointed. A helper (see stage.go) then
 		// takes the leader's pid and runs CRIU, so CRIU's session has the old id.
 		joins := !keepSession || int(*sid) == root.Session && m.process(root.Session) == nil
-		// A process that keeps its own session cannot join our group: a group lies within one
-		// session.
+		// A process joins CRIU's group in two cases. Without keepGroup, it does so if it joins the
+		// session too, because a group lies within one session. It also does so if it was in the
+		// eldest process's group, and that group's leader was not checkpointed.
 		if !keepGroup && joins || int(*pgid) == root.Group && m.process(root.Group) == nil {
 			*pgid, changed = outsideID, true
 		}
@@ -74,8 +75,8 @@ func (m *Manifest) process(pid int) *Process {
 }
 
 // missingLeader is a session or group leader that is not in the checkpoint. A restart starts a
-// process with its pid. That process is a descendant of ours, and an ancestor of the eldest
-// process.
+// stand-in with the leader's pid (see stage). The stand-in is a descendant of ours, and an ancestor
+// of the eldest process.
 type missingLeader struct {
 	PID     int
 	Session bool // it led a session, and not only a process group
@@ -119,7 +120,8 @@ func (m *Manifest) waitFree(ctx context.Context, leaders []missingLeader) error 
 	}
 }
 
-// findIDInUseError looks for a pid, group id or session id that a restart needs and that is in use.
+// findIDInUse returns a pid, group id or session id that a restart needs and that is in use,
+// together with an error that says so. If all ids are free, the error is nil.
 func (m *Manifest) findIDInUse(leaders []missingLeader) (id int, err error) {
 	busy := func(what string) (int, error) { return id, inUseError(what, id) }
 	sessions := make(map[int]bool) // a session keeps its id after its leader has ended
@@ -154,7 +156,7 @@ func (m *Manifest) findIDInUse(leaders []missingLeader) (id int, err error) {
 // ErrInUse says that a pid, group id or session id that a restart needs is in use.
 var ErrInUse = errors.New("is in use")
 
-// findIDInUseError returns an error that names the process that uses the id, if it can be found.
+// inUseError returns an error that names the process that uses the id, if it can be found.
 func inUseError(what string, id int) *Error {
 	e := fail(Temp, syscall.EBUSY, "the %s number %d %w", what, id, ErrInUse)
 	if name := nameOf(id); name != "" { // this also finds threads
@@ -174,6 +176,7 @@ func nameOf(pid int) string {
 	return strings.TrimSuffix(string(text), "\n")
 }
 
+// exists reports whether the process id exists or, if id is negative, the process group -id.
 func exists(id int) bool { return syscall.Kill(id, 0) != syscall.ESRCH }
 
 // onlyEnded reports whether all processes that use the id, as their pid, group or session,

@@ -19,8 +19,8 @@ var tempDirs = []string{"/tmp", "/var/tmp", "/dev/shm"}
 // risks lists things that a restart may lack, for [Manifest.Advice]. The list is made during
 // the checkpoint, and is not stored in the file.
 type risks struct {
-	tmpdirs []string // see tmpdirs
-	local   []string // see localFiles
+	tmpdirs []string // the values of TMPDIR in the job; see the function tmpdirs
+	local   []string // files that other hosts lack; see localFiles
 	pipes   []int    // descriptors whose pipes a restart breaks
 }
 
@@ -96,9 +96,10 @@ func tmpdirs(members []process) (dirs []string) {
 	return dirs
 }
 
-// localFiles returns the files that the job writes on a disk of this host, if the checkpoint's
-// directory is not on such a disk. Files that the job only reads are left out, because most of
-// them are programs and libraries that every host has.
+// localFiles returns the files that the job writes on a disk of this host. It returns nil if dir,
+// the checkpoint's directory, is on such a disk too: the job is then unlikely to move. Files that
+// the job only reads are left out, because most of them are programs and libraries that every host
+// has.
 func localFiles(files []File, dir string, local func(path string) bool) (paths []string) {
 	if local(dir) {
 		return nil

@@ -11,17 +11,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Asker is a process that asked for its own checkpoint. It waits for the answer at its own
-// pipe (pipe(2)). A checkpoint cannot contain a connection to an outside process, but it can
-// contain this pipe. Every restarted copy of the process has its own copy of the pipe.
+// Asker is a process that asked for its own checkpoint. It reads the answer from a pipe of which it
+// has both ends (pipe(2)). A checkpoint cannot contain a connection to an outside process, but it
+// can contain this pipe. Every restarted copy of the process has its own copy of the pipe.
 type Asker struct {
 	PID  int `json:"pid"`
 	Pipe int `json:"pipe"` // the descriptor of either end
 }
 
-// The lines that the program reads from the pipe. The line Running says that the program
-// continues after its checkpoint, and was not restarted. The line Restored says that the
-// program was restarted. This line also contains a word, which is different at each restart.
+// The lines that an [Asker] reads from its pipe. Running says that the asker continues after its
+// checkpoint. Restored says that the asker was restarted from the file; %s is a random word that
+// differs for each restart.
 const (
 	Running  = "running\n"
 	Restored = "restored %s\n"

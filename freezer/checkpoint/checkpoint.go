@@ -22,7 +22,7 @@ type TCP string
 
 const (
 	TCPRefuse  TCP = ""        // the checkpoint fails if a process has an open TCP connection
-	TCPRestore TCP = "restore" // connections are restored, if the host has the same address and the peer still has the connections
+	TCPRestore TCP = "restore" // connections are restored, if the host has the same address and the peer has kept them
 	TCPClose   TCP = "close"   // they are closed in the restarted process
 )
 
@@ -31,8 +31,8 @@ type Order struct {
 	Target Target
 	File   string    // the file to write; if it exists, it is replaced in one step
 	Writer io.Writer // the destination, if File is empty
-	// With Exclusive, an existing File is an error. Backup is the name under which an existing
-	// File is kept.
+	// With Exclusive, an existing File is an error. If Backup is set, an existing File is kept
+	// under that name.
 	Exclusive bool
 	Backup    string
 	// Signal is sent to all processes when the file is on the disk. If Signal is 0 or SIGCONT,
@@ -50,18 +50,18 @@ type Order struct {
 	// makes up to six attempts of DefaultTimeout each.
 	Timeout time.Duration
 	// Copied, if not nil, is called when CRIU has written the images. The file is not on the
-	// disk yet. If Signal is 0 or SIGCONT, the processes already run again.
+	// disk yet. If Signal is 0 or SIGCONT, the processes are running again.
 	Copied func()
-	Locks  []Lock
+	Locks  []Lock // recorded in the manifest
 	// Reconnect allows processes whose standard streams are pipes from or to processes that
 	// are not saved. The restart has to give them new streams (Plan.Streams).
 	Reconnect bool
 	// Suspended says that the cluster keeps the processes' locks while the processes exist
 	// only in File.
 	Suspended bool
-	// User is the owner of the new file; nil means root. If User is set, all processes must
-	// belong to this user, and the file is written with this user's rights. In that case the
-	// images are in Scratch, and the unfinished file is File with ".part" after its name.
+	// User is the owner of the new file; nil means root. If User is set, all processes must belong
+	// to this user, and the file is written with this user's rights. The images are then in
+	// Scratch, and the unfinished file is named File + ".part".
 	User *User
 	// Scratch is a directory with room for the processes' memory. Users other than root must
 	// not be able to rename or remove root's files in it. "" means os.TempDir. Scratch is not
@@ -79,7 +79,7 @@ type Report struct {
 	Manifest *Manifest
 	Size     int64         // of the file, in bytes
 	Pause    time.Duration // how long the processes were frozen; 0 if they stayed frozen until the file was on the disk
-	Warnings []string      // of CRIU
+	Warnings []string      // from CRIU's log
 }
 
 // DefaultTimeout is how long one attempt to stop all processes may take.
@@ -106,11 +106,10 @@ func (o *Order) check() error {
 // keepsFrozen reports whether the processes stay frozen until the file is on the disk.
 func (o *Order) keepsFrozen() bool { return o.Signal != 0 && o.Signal != syscall.SIGCONT }
 
-// Checkpoint writes a context file. After an error, or if ctx ends, the processes run on and
-// there is no new file. There are three exceptions, in which the file is already complete and
-// stays: an error when the directory is synced, an error from Safe, and an error when the
-// signal is sent. In the last case, the signal may also have ended or stopped some of the
-// processes.
+// Checkpoint writes a context file. After an error, or if ctx ends, the processes run on and there
+// is no new file. Three errors come after the file is complete, and leave it in place: a failed
+// sync of its directory, an error from Safe, and a failure to send the signal. In the last case,
+// the signal may have ended or stopped some of the processes.
 func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 	if err := o.check(); err != nil {
 		return nil, err
@@ -159,10 +158,11 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 	})
 }
 
-// explainFull turns an error about a full disk or quota into one that names the directory and
-// says what to do. It does so only for the images and for File. If File is set and User is nil,
-// an error without a path counts as one of those. Other errors, such as those from Writer, stay
-// unchanged. The parameter in is the parent of the private directory.
+// explainFull rewrites ENOSPC and EDQUOT into an error that names the full directory and says what
+// to do. It does so only if the failed write was to the images or to File; errors from Writer, for
+// example, stay unchanged. If File is set and User is nil, every write goes to File's file system,
+// so an error without a path is rewritten too. parent is the directory that contains the private
+// directory.
 func (o *Order) explainFull(err error, parent string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
@@ -173,11 +173,12 @@ func (o *Order) explainFull(err error, parent string) error {
 	named := errors.As(err, &path)
 	inPrivateDir := named && (strings.HasPrefix(path.Path, privateDirPrefix()) || strings.HasPrefix(path.Path, filepath.Join(parent, strings.TrimSuffix(privateDirPattern, "*"))))
 	switch {
-	case o.File != "" && o.User == nil && (inPrivateDir || !named || path.Path == o.File): // images and file share one file system
+	case o.File != "" && o.User == nil && (inPrivateDir || !named || path.Path == o.File):
+		// The images and the file share one file system.
 		more = " (twice as much as the processes have in memory), or write to another file system"
 	case named && path.Path == o.File:
 		dir = filepath.Dir(o.File)
-	case !inPrivateDir && e.Log == nil:
+	case !inPrivateDir && e.Log == nil: // neither our write to the private directory, nor CRIU's
 		return err
 	case o.Writer != nil && o.Scratch == "":
 		more = ", or name another directory in TMPDIR"
@@ -239,7 +240,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	log := readLog(private.path(dumpLog))
 	if errors.Is(err, errCRIU) {
 		criuEnded = true
-		if len(log.errors) == 0 { // CRIU may have failed before it could log
+		if len(log.errors) == 0 { // a full disk may have kept CRIU from logging
 			if err := private.checkWritable(); err != nil {
 				return nil, err
 			}
@@ -256,7 +257,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if r.Manifest, err = describe(private.images(), members); err != nil {
 		return nil, err
 	}
-	if o.keepsFrozen() { // the job ran between the first check and the freeze
+	if o.keepsFrozen() { // check again: the job ran between checkPipes and the freeze
 		if pipes, err = recheckPipes(r.Manifest, o.Reconnect, pipes); err != nil {
 			return nil, err
 		}
@@ -344,9 +345,9 @@ func catches(pid int, sig syscall.Signal) bool {
 	return err == nil && mask>>(sig-1)&1 == 1
 }
 
-// signalAll sends a signal to all processes of a manifest. It skips a pid that another process
-// has now. If the signal is SIGTERM, processes that catch it are killed instead. Programs such
-// as sort and make would otherwise remove their temporary files, which a restart needs.
+// signalAll sends a signal to all processes of a manifest. It skips pids that have been reused. If
+// the signal is SIGTERM, processes that catch it are killed instead. Programs such as sort and make
+// would otherwise remove their temporary files, which a restart needs.
 func signalAll(m *Manifest, sig syscall.Signal) {
 	for _, p := range m.Processes {
 		fd, err := unix.PidfdOpen(p.PID, 0)
@@ -365,7 +366,7 @@ func signalAll(m *Manifest, sig syscall.Signal) {
 	}
 }
 
-// save writes the file and brings it to the disk.
+// save writes the context file to Writer or File. File is synced, unless NoSync is set.
 func (o *Order) save(ctx context.Context, m *Manifest, private *privateDir) (size int64, err error) {
 	if err := m.sumParts(private.images()); err != nil {
 		return 0, err
@@ -464,7 +465,8 @@ func (o *Order) checkBackup() error {
 	if err != nil {
 		return classify(err, "look at the directory of the file")
 	}
-	if os.SameFile(fileDir, backupDir) && filepath.Base(o.Backup) == filepath.Base(o.File) { // because of symbolic links, two paths may mean the same directory
+	// Because of symbolic links, two paths may name the same directory.
+	if os.SameFile(fileDir, backupDir) && filepath.Base(o.Backup) == filepath.Base(o.File) {
 		return fail(Args, syscall.EINVAL, "%s cannot be its own backup", o.File)
 	}
 	if file.Sys().(*syscall.Stat_t).Dev != backupDir.Sys().(*syscall.Stat_t).Dev {
@@ -504,8 +506,8 @@ func (o *Order) publish(private *privateDir) error {
 	return dir.Sync()
 }
 
-// keepBackup gives a file a second name (a hard link). The first name stays until the new file
-// replaces it. An older file with the second name is replaced in one step.
+// keepBackup makes name a hard link to file, so that file exists until the new checkpoint replaces
+// it. If name exists, it is replaced atomically.
 func keepBackup(file, name string, private *privateDir) error {
 	err := os.Link(file, private.path("old"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -520,8 +522,8 @@ func keepBackup(file, name string, private *privateDir) error {
 	return nil
 }
 
-// countingWriter counts the written bytes, fails when ctx ends, and makes the kernel start writing to
-// the disk early.
+// countingWriter counts the written bytes, and fails when ctx ends. If flush is set, it starts the
+// writeback of that file every flushEvery bytes, so that the final fsync has less to do.
 type countingWriter struct {
 	ctx     context.Context
 	w       io.Writer
@@ -539,7 +541,8 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
 	c.n += int64(n)
 	if c.flush != nil && c.n-c.flushed >= flushEvery {
-		_ = unix.SyncFileRange(int(c.flush.Fd()), c.flushed, c.n-c.flushed, unix.SYNC_FILE_RANGE_WRITE) // fsync reports errors later
+		// An error here is reported again by the final fsync.
+		_ = unix.SyncFileRange(int(c.flush.Fd()), c.flushed, c.n-c.flushed, unix.SYNC_FILE_RANGE_WRITE)
 		c.flushed = c.n
 	}
 	return n, err

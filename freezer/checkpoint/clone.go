@@ -31,7 +31,7 @@ func startAs(l missingLeader, name string, env []string) (pid int, err error) {
 		return 0, err
 	}
 	tid := int32(l.PID)
-	// The structure holds pointers as numbers, which the garbage collector does not see.
+	// cloneArgs has the address of tid as an integer, which the garbage collector does not see.
 	var pin runtime.Pinner
 	defer pin.Unpin()
 	pin.Pin(&tid)

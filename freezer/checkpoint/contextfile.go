@@ -21,8 +21,8 @@ const (
 	blockSize  = 512 // of tar
 )
 
-// sumParts fills in the parts of a manifest. The images were written just now, so they are
-// mostly read from the page cache.
+// sumParts fills in m.Parts with the size and checksum of each image in dir. The images were
+// written just now, so they are mostly read from the page cache.
 func (m *Manifest) sumParts(dir string) error {
 	names, err := imageNames(dir)
 	if err != nil {
@@ -98,13 +98,13 @@ func writeTar(w io.Writer, m *Manifest, dir string) error {
 }
 
 // header returns the tar header of a member. Every field has a fixed value or one from the
-// manifest, because contextReader.compare compares all bytes of the header.
+// manifest, because contextReader.checkHeader compares all bytes of the header.
 func (m *Manifest) header(name string, size int64) *tar.Header {
 	return &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: m.Created.Truncate(time.Second), Format: tar.FormatGNU}
 }
 
-// blockReader reads a tar archive. It fails if the padding after a member is not zero. It keeps the
-// last block, which after [tar.Reader.Next] is the header.
+// blockReader is the input of a [tar.Reader]. It fails if the padding after a member is not zero.
+// It also remembers the last block that was read, which after [tar.Reader.Next] is the raw header.
 type blockReader struct {
 	r    io.Reader
 	pad  int64 // how many zeros come next
@@ -185,8 +185,9 @@ func (c *contextReader) readManifest() error {
 	return c.checkHeader(header, manifestName, h.Size)
 }
 
-// checkHeader fails unless the header is exactly the one that we would have written. Tar can write
-// the same header in several ways, and its checksum is weak.
+// checkHeader fails unless a raw header is byte for byte what writeTar writes. Comparing the parsed
+// fields would miss damage: tar can encode the same fields in several ways, and its checksum is
+// weak.
 func (c *contextReader) checkHeader(written []byte, name string, size int64) error {
 	var ours bytes.Buffer
 	if err := tar.NewWriter(&ours).WriteHeader(c.manifest.header(name, size)); err != nil {
@@ -298,8 +299,8 @@ func readError(err error) error {
 	return nil
 }
 
-// Inspect reads the manifest of a context file. If the parameter all is set, Inspect also
-// checks every other member against the manifest.
+// Inspect reads the manifest of a context file. If all is true, Inspect also checks every other
+// member against the manifest.
 func Inspect(r io.Reader, all bool) (*Manifest, error) {
 	c, err := openContext(r)
 	if err != nil {

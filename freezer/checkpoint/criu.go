@@ -20,13 +20,13 @@ const CRIUVariable = "LOCKERD_CRIU"
 // this directory to scripts/install-criu.
 const SystemPrefix = "/usr/local/lib/lockerd/criu"
 
-// The oldest CRIU that can dump a socket on kernels since 6.17.
+// The minimum version of CRIU. Older ones cannot dump a socket on Linux 6.17 and later.
 const (
 	minMajor = 4
 	minMinor = 2
 )
 
-// CRIU is an installed program criu.
+// CRIU is an installed criu executable.
 type CRIU struct {
 	Path    string
 	Version string
@@ -68,7 +68,7 @@ func Find(ctx context.Context) (*CRIU, error) {
 // queryTimeout is the timeout for asking CRIU for its version or for a feature.
 const queryTimeout = 20 * time.Second
 
-// checkVersion asks a program for its version.
+// checkVersion runs path with --version, and fails unless it is a CRIU that is new enough.
 func checkVersion(ctx context.Context, path string) (*CRIU, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err

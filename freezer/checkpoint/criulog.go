@@ -21,8 +21,8 @@ type criuLog struct {
 	errors, warnings []string
 }
 
-// outputSuffix is the suffix for a second file beside the log. This second file has the output
-// that CRIU prints before it opens its log.
+// outputSuffix, added to the log's name, names the file that gets CRIU's standard output and error.
+// CRIU prints its messages there until it has opened its log.
 const outputSuffix = ".stderr"
 
 func outputFile(log string) (*os.File, error) {
@@ -44,7 +44,8 @@ func (l *criuLog) scan(log io.Reader) {
 	for lines := bufio.NewScanner(log); lines.Scan(); {
 		m := logLine.FindStringSubmatch(lines.Text())
 		switch {
-		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"): // harmless: if CRIU may not raise this limit, it logs that and goes on
+		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"):
+			// If CRIU may not raise that limit, it logs a harmless message and goes on.
 		case m[1] == "Error" && len(l.errors) < maxLog:
 			l.errors = append(l.errors, m[2])
 		case m[1] == "Warn" && len(l.warnings) < maxLog:
@@ -53,17 +54,16 @@ func (l *criuLog) scan(log io.Reader) {
 	}
 }
 
-// logRule is what a line of CRIU's log means.
+// logRule maps a line of CRIU's log to a class, an errno and an explanation.
 type logRule struct {
 	has         []string // the line contains all of these
 	class       Class
 	errno       syscall.Errno
-	explanation string // our explanation; "" keeps CRIU's words
+	explanation string // our explanation; if "", the function explain makes one
 }
 
-// Each error of the log, from the first, is compared with all verdicts in this order. The first
-// match counts, because later lines are mostly consequences. CRIU's exit status does not help:
-// it is 1 for every error.
+// The first error line that matches a rule decides, because later lines are mostly consequences.
+// The rules are tried in this order. CRIU's exit status does not help: it is 1 for every error.
 var logRules = []logRule{
 	{[]string{"Can't fork for", "File exists"}, Temp, syscall.EBUSY, ""},
 	{[]string{"Pid", "already exist"}, Temp, syscall.EBUSY, ""},

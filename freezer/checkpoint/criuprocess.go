@@ -15,14 +15,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// criuScript runs CRIU and reports its exit status. The requester is the process that called
-// startCRIU. Descriptor 3 is a pipe whose other end only the requester has. When the requester
-// closes that end, or ends, the script removes the private directory, even if nobody read the
-// status. Descriptor 4 is a pipe for the status, 5 is the lock file of the private directory,
-// and 6 is the directory itself.
+// criuScript runs CRIU and reports its exit status to the requester, the process that called
+// startCRIU. It then waits until the requester has closed criuProcess.keepAlive or has ended,
+// and removes the private directory. The script's descriptors are:
 //
-// The script ignores SIGXFSZ. So CRIU is not killed when it reaches its file size limit. Its
-// write fails instead, and CRIU cleans up. See abort.
+//	3  the read end of the keepAlive pipe
+//	4  the pipe for CRIU's exit status
+//	5  the lock file of the private directory
+//	6  the private directory
+//
+// The script ignores SIGXFSZ, and CRIU inherits that. So when abort lowers CRIU's file size limit,
+// CRIU is not killed: its write fails, and it cleans up.
 const criuScript = `dir=$1
 shift
 trap '' XFSZ
@@ -50,7 +53,7 @@ exec flock verdict test -e go
 // dumpLog is the name of CRIU's log in the private directory.
 const dumpLog = "dump.log"
 
-// criuProcess is a run of CRIU's dump, under a shell that outlives us.
+// criuProcess is a running "criu dump". Its parent is a shell (criuScript) that can outlive us.
 type criuProcess struct {
 	cmd       *exec.Cmd
 	private   *privateDir
@@ -98,7 +101,7 @@ func startCRIU(private *privateDir, criu string, args []string, keepFrozen bool)
 	if err := k.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start CRIU: %w", err)
 	}
-	go func() { k.finished <- k.result() }() // runs until CRIU has ended; if necessary, the method end kills CRIU
+	go func() { k.finished <- k.result() }() // until CRIU has ended, which criuProcess.end ensures
 	return k, nil
 }
 
@@ -192,8 +195,8 @@ func (k *criuProcess) release() error {
 }
 
 // end lets the processes run on, if they are still frozen, and waits for CRIU and the shell. If
-// the parameter early is set, it first makes CRIU give up. Afterwards the private directory is
-// gone, and no process writes there any more.
+// early is true, it first makes CRIU give up. Afterwards the private directory is gone, and no
+// process writes there any more.
 func (k *criuProcess) end(early bool) {
 	closeAll(k.verdict, k.keepAlive)
 	if early {
@@ -205,8 +208,8 @@ func (k *criuProcess) end(early bool) {
 	if !k.shellExited() {
 		k.abort()
 	}
-	// CRIU tries some kernel features in a stopped child. If CRIU is killed during such a
-	// test, the child stays. So kill all processes that are left in the group.
+	// CRIU probes some kernel features in a stopped child. If CRIU is killed during such a probe,
+	// the child stays behind in the group.
 	k.killGroup()
 	_ = k.cmd.Wait()
 	closeAll(k.status, k.frozen)
@@ -229,8 +232,8 @@ func (k *criuProcess) killGroup() {
 	k.eachInGroup(killTimeout, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
 }
 
-// shellExited waits for the end of the shell without reaping it. It reports whether the shell exited
-// by itself, and was not killed.
+// shellExited waits for the end of the shell without reaping it. It returns false if the shell was
+// killed.
 func (k *criuProcess) shellExited() bool {
 	var info unix.Siginfo
 	for {
@@ -255,9 +258,9 @@ const (
 	killTimeout = 10 * time.Second
 )
 
-// eachInGroup calls the function do for every living process in the shell's group. It repeats
-// this until all of them and the shell have ended, or the timeout has passed. It leaves out
-// the shell itself, because the shell must wait for CRIU.
+// eachInGroup calls do for every living process in the shell's process group. It repeats this until
+// all of them and the shell have ended, or the timeout has passed. It leaves out the shell itself,
+// because the shell must wait for CRIU.
 func (k *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
 	shell := k.cmd.Process.Pid
 	repeat(timeout, func(all table) (done bool) {
@@ -278,7 +281,7 @@ func (k *criuProcess) withPidfd(pid int, do func(pid, pidfd int)) {
 		return
 	}
 	defer unix.Close(fd)
-	if p, err := readProcess(pid); err == nil && p.group == k.cmd.Process.Pid { // the pid still means a process of the group
+	if p, err := readProcess(pid); err == nil && p.group == k.cmd.Process.Pid { // the pid may have been reused
 		do(pid, fd)
 	}
 }

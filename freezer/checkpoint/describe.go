@@ -25,9 +25,9 @@ const (
 	taskStopped = 3
 )
 
-// describe makes a manifest from the images in a directory. It leaves the field Parts empty;
-// sumParts fills it in later. The parameter before has the processes that were found before
-// the checkpoint. It is needed for their start times, which the images lack.
+// describe makes a manifest from the images in dir. It leaves Parts empty, for sumParts. before
+// lists the job's processes as they were before the checkpoint. It supplies their start times,
+// which the images lack.
 func describe(dir string, before []process) (*Manifest, error) {
 	m := &Manifest{Format: Format, ID: rand.Text(), Created: time.Now().Truncate(time.Millisecond)}
 	m.describeHost()
@@ -56,7 +56,7 @@ func (m *Manifest) describeProcesses(dir string, before []process) error {
 		i := slices.IndexFunc(before, func(b process) bool { return b.pid == p.PID })
 		if i >= 0 {
 			p.Start = before[i].start
-		} else if now, err := readProcess(p.PID); err == nil { // it was started meanwhile
+		} else if now, err := readProcess(p.PID); err == nil { // the process is newer than the list
 			p.Start = now.start
 		}
 		cores, err := readImage[*criucore.CoreEntry](filepath.Join(dir, fmt.Sprintf("core-%d.img", p.PID)))
@@ -73,7 +73,7 @@ func (m *Manifest) describeProcesses(dir string, before []process) error {
 	return nil
 }
 
-// describeTerminals lists the terminals whose other end is not in the images.
+// describeTerminals lists the terminals whose master side is not in the images.
 func (m *Manifest) describeTerminals(dir string) error {
 	files, err := readFiles(dir)
 	if err != nil {
@@ -160,8 +160,8 @@ func readPause(dir string) (pause time.Duration) {
 	return pause
 }
 
-// imageNames lists the names of the image files in a directory. A restart needs only these files
-// of CRIU.
+// imageNames lists the image files in a directory. A restart needs no other file that CRIU has
+// written there.
 func imageNames(dir string) (names []string, err error) {
 	all, err := os.ReadDir(dir)
 	if err != nil {

@@ -46,7 +46,8 @@ func (e *Error) prefix(text string) *Error {
 	return e
 }
 
-// classify turns a system error into an [Error] with the class for its errno.
+// classify turns a system error into an [Error] with the class for its errno, and with doing
+// before its text. If err is nil or already wraps an Error, it is returned unchanged.
 func classify(err error, doing string) error {
 	if e := (*Error)(nil); err == nil || errors.As(err, &e) {
 		return err
@@ -75,7 +76,7 @@ var (
 	ErrDamaged = errors.New("the context file is damaged")
 )
 
-// NewError is for commands that find wrong arguments before they call this package.
+// NewError returns an [Error]. Commands use it for their own errors, such as wrong arguments.
 func NewError(class Class, errno syscall.Errno, err error) *Error {
 	return &Error{Class: class, Errno: errno, err: err}
 }

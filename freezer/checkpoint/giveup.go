@@ -10,9 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A restart that is given up must not let the restored processes run. CRIU traces the processes
-// until the last moment. They would start to run when CRIU ends. So they are killed first, and
-// CRIU after them.
+// A cancelled restart must not let the restored processes run. CRIU traces them until it exits, and
+// they start to run when it does. So they are killed first, and CRIU after them.
 
 // temporaryPIDs returns the pids of the processes that live only while CRIU restores the job.
 // CRIU starts one for each zombie (restore_one_zombie in its cr-restore.c), and one for each
@@ -40,9 +39,9 @@ func (m *Manifest) temporaryPIDs() (pids []int) {
 // created returns the pids of all processes that CRIU may create for the job.
 func (o *restoreOrder) created() []int { return slices.Concat(o.PIDs, o.Temporary) }
 
-// msgGiveUp kills CRIU and all processes that it has restored or started. One of them may be a
-// child in which CRIU tries kernel features. If only CRIU were killed, that child would stay,
-// stopped or asleep.
+// giveUp kills the restored processes, CRIU's other descendants, and then CRIU. The other
+// descendants include a child in which CRIU probes kernel features. That child would otherwise stay
+// behind, stopped or asleep.
 func (o *restoreOrder) giveUp(criu *os.Process) error {
 	o.kill()
 	if criu.Signal(syscall.SIGSTOP) == nil {
@@ -59,7 +58,7 @@ func (o *restoreOrder) killBelow(criu int) {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
 		}
-		// If CRIU was stopped before this round, no new child can appear.
+		// Finish once the table shows CRIU stopped or ended: it cannot have started a child since.
 		return all[criu].state == 'T' || !all[criu].lives()
 	})
 }
@@ -89,8 +88,9 @@ func adoptOrphans() (stop func()) {
 	return func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, uintptr(was), 0, 0, 0) }
 }
 
-// kill kills those processes of the job that descend from us, until none of them lives. A
-// process whose parent was killed meanwhile becomes our child, and so is found.
+// kill kills the job's processes that descend from us, and repeats until none of them lives. It
+// makes this process a subreaper, and leaves it so. Otherwise killing a parent would move its
+// children out of our tree.
 func (o *restoreOrder) kill() {
 	adoptOrphans()
 	repeat(killTimeout, func(all table) (done bool) {
@@ -108,8 +108,8 @@ func (o *restoreOrder) kill() {
 // repeatInterval is the pause between two rounds of repeat.
 const repeatInterval = time.Millisecond
 
-// repeat calls the function round with the current process table. It does so again and again,
-// until round returns true, the timeout has passed, or the table cannot be read.
+// repeat calls round with a fresh process table, until round returns true, the timeout has passed,
+// or the table cannot be read.
 func repeat(timeout time.Duration, round func(table) (done bool)) {
 	for until := time.Now().Add(timeout); time.Now().Before(until); time.Sleep(repeatInterval) {
 		if all, err := readTable(); err != nil || round(all) {

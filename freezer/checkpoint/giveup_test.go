@@ -185,7 +185,7 @@ func cancelRestartsWhileItLives(t *testing.T, j *job, pid int) {
 			for ctx.Err() == nil && !exists(pid) {
 				runtime.Gosched()
 			}
-			// The stop keeps the process from exiting before the cancellation takes effect.
+			// SIGSTOP keeps the process from exiting before the cancellation takes effect.
 			p, _ := readProcess(pid)
 			stopped := p.lives() && syscall.Kill(pid, syscall.SIGSTOP) == nil
 			cancel()

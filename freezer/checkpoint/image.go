@@ -10,8 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// image is an image file of CRIU. It begins with numbers that tell its kind. Then come
-// messages, each after its length. See include/magic.h and images/*.proto of CRIU.
+// image is an image file of CRIU. It begins with two 32-bit magic numbers that tell its kind.
+// Protobuf messages follow, each with a 32-bit length before it. See include/magic.h and
+// images/*.proto of CRIU.
 type image struct {
 	magic   []byte
 	entries [][]byte

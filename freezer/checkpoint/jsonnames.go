@@ -7,7 +7,7 @@ import (
 	"github.com/lockerd/lockerd/internal/jsonname"
 )
 
-// MarshalJSON writes the names in the form of package jsonname.
+// MarshalJSON encodes Name and Owner with package jsonname, because they need not be UTF-8.
 func (l Lock) MarshalJSON() ([]byte, error) {
 	type fields Lock // without this method
 	l.Name, l.Owner = jsonname.Encode(l.Name), jsonname.Encode(l.Owner)
@@ -24,7 +24,7 @@ func (l *Lock) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// MarshalJSON writes the paths in the form of package jsonname.
+// MarshalJSON encodes the paths with package jsonname, because they need not be UTF-8.
 func (o restoreOrder) MarshalJSON() ([]byte, error) {
 	type fields restoreOrder // without this method
 	return json.Marshal(fields(o.convert(jsonname.Encode)))

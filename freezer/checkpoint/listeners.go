@@ -9,17 +9,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The states of sockets that receive from anyone: TCP_LISTEN for TCP, and TCP_CLOSE for UDP
+// The states of server sockets: TCP_LISTEN for TCP, and TCP_CLOSE for UDP
 // without a peer (the kernel's include/net/tcp_states.h).
 const (
 	tcpListen = 10
 	tcpClose  = 7
 )
 
-// checkPortsFree returns an error if another process already receives at a port that the job needs.
-// CRIU does not notice such a conflict, because it sets SO_REUSEPORT while it restores a
-// socket. Without this check, a second copy of a server could share the port with the first,
-// and take half of its clients.
+// checkPortsFree returns an error if another process is bound to a port at which the job listens.
+// CRIU does not notice such a conflict, because it sets SO_REUSEPORT while it restores a socket.
+// Without this check, a second copy of a server could share the port with the first, and take half
+// of its clients. Sockets on which the job itself has set SO_REUSEPORT are skipped.
 func checkPortsFree(images string) error {
 	files, err := readFiles(images)
 	if err != nil {
@@ -53,7 +53,7 @@ func tryBind(s *sk_inet.InetSkEntry) error {
 		return err
 	}
 	defer unix.Close(fd)
-	// TCP connections that have just ended do not matter: see SO_REUSEADDR in socket(7).
+	// Connections in TIME_WAIT are no conflict: see SO_REUSEADDR in socket(7).
 	if s.GetProto() == unix.IPPROTO_TCP || s.GetOpts().GetReuseaddr() {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 			return err

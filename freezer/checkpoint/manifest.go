@@ -27,7 +27,7 @@ type Manifest struct {
 	Host      string     `json:"host"`
 	Boot      string     `json:"boot"` // the kernel's boot id (random(4))
 	Kernel    string     `json:"kernel"`
-	Machine   string     `json:"machine"` // as uname(2) has it
+	Machine   string     `json:"machine"` // the hardware type, from uname(2)
 	Features  []string   `json:"cpu_features"`
 	CRIU      string     `json:"criu"`
 	Target    string     `json:"target"`
@@ -52,14 +52,14 @@ type Process struct {
 	Group   int    `json:"group"`
 	Session int    `json:"session"`
 	Start   uint64 `json:"start"`             // clock ticks since boot; 0 if the process ended before this was read
-	Threads []int  `json:"threads,omitempty"` // without the first one
+	Threads []int  `json:"threads,omitempty"` // thread ids, except PID itself
 	Command string `json:"command"`
 	Stopped bool   `json:"stopped,omitempty"`
 	Ended   bool   `json:"ended,omitempty"` // a zombie: its parent has not reaped it yet
 }
 
-// Terminal is a terminal that a process had open, but whose other end is not in the
-// checkpoint. A restart replaces it by the terminal of the process that restarts the job.
+// Terminal is a terminal that a process had open, but whose master side is not in the
+// checkpoint. A restart replaces it with the terminal of the process that restarts the job.
 type Terminal struct {
 	Session int `json:"session"` // the session that has it as its controlling terminal; 0 if none
 	Group   int `json:"group"`   // the foreground process group
@@ -74,8 +74,8 @@ type File struct {
 	Written  bool      `json:"written,omitempty"` // open for writing
 }
 
-// Lock is a lock of the cluster that the job held. This package records such locks: the caller
-// of Checkpoint names them, and the caller of Restart finds them in the manifest.
+// Lock is a lock of the cluster that the job held. This package only records it: the caller of
+// Checkpoint passes it in Order.Locks, and the caller of Restart finds it in the manifest.
 type Lock struct {
 	Name  string `json:"name"`
 	Owner string `json:"owner,omitempty"`

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Omit says whether later checkpoints leave out the process that restarted a job. That process
-// stays as the job's parent.
+// Omit says whether later checkpoints leave out the process that restarted a job, such as
+// cr_restart. That process waits for the job, so a user may well name it as a checkpoint's target.
 type Omit string
 
 const (
@@ -22,8 +22,8 @@ const (
 	OmitNever  Omit = "never"
 )
 
-// markPattern is the name of a file in memory. A process that has restarted a job keeps this
-// file open. /proc shows the name as long as that process lives.
+// markPattern is the name of the mark: a memfd (memfd_create(2)) that a process keeps open after it
+// has restarted a job. Other processes can read the name in /proc/PID/fd.
 const markPattern = "cr_restart omit=%s job=%d"
 
 // Mark tells later checkpoints whether to leave out this process, which waits for the job.
@@ -36,7 +36,7 @@ func (j *Job) Mark(omit Omit) error {
 	return nil
 }
 
-// restoringMark is the name of the file in memory that a process has open during a restart.
+// restoringMark is the name of a memfd that a process has open during a restart.
 const restoringMark = "cr_restart restoring"
 
 // markRestoring marks this process, so that no checkpoint saves it during a restart. If the mark
@@ -46,7 +46,8 @@ func markRestoring() (done func()) {
 	return func() { _ = unix.Close(fd) }
 }
 
-// isRestoring reports whether a process restores a job, or is about to.
+// isRestoring reports whether a process is restoring a job. A cr_restart counts as restoring
+// from its start until it calls [Job.Mark].
 func isRestoring(pid int) bool {
 	if slices.ContainsFunc(fdLinks(pid), func(l string) bool { return strings.HasPrefix(l, "/memfd:"+restoringMark) }) {
 		return true
@@ -70,7 +71,7 @@ func fdLinks(pid int) (list []string) {
 	return list
 }
 
-// readMark reads the mark of a process.
+// readMark reads the mark that a process has made with [Job.Mark].
 func readMark(pid int) (omit Omit, job int, ok bool) {
 	for _, link := range fdLinks(pid) {
 		text, isMark := strings.CutPrefix(link, "/memfd:cr_restart ")
@@ -88,9 +89,10 @@ func readMark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save. Normally it returns its argument root. If root
-// waits for a restarted job, and is marked to be left out (see [Job.Mark]), rootToSave returns
-// the job's eldest process. It fails if any other process to save is marked with OmitAlways.
+// rootToSave returns the eldest process to save, which is normally root. If root is the parent of a
+// restarted job, and is marked to be left out (see [Job.Mark]), rootToSave returns the job's eldest
+// process. It fails if a process of the tree is still restoring a job, or if a process below root
+// is marked with OmitAlways.
 func rootToSave(all table, root int) (int, error) {
 	for pid, p := range all {
 		if pid != os.Getpid() && p.lives() && all.descends(pid, root) && isRestoring(pid) {

@@ -13,12 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The
-// job would see a false end of its input, or die of SIGPIPE. So such a job is refused before
-// any of its processes is ended, unless the restart is to give it new streams. Above
-// descriptor 2, programs also inherit pipes that they never use, for example from a CI system.
-// There, only pipes that probably carry the job's data are refused (see outerPipe.carriesData).
-// [Manifest.Advice] names the others.
+// A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The job
+// would see a false end of its input, or die of SIGPIPE. So such a job is refused before any of its
+// processes is ended. There are two exceptions.
+//
+// With Order.Reconnect, the standard streams may be such pipes, because the restart replaces them.
+//
+// Above descriptor 2, programs often inherit pipes that they never use, for example from a CI
+// system. A pipe there is refused only if it probably carries the job's data (see
+// outerPipe.carriesData). [Manifest.Advice] names the others.
 
 // pipeEnd is one end of a pipe or FIFO, which is identified by its inode.
 type pipeEnd struct {
@@ -79,18 +82,20 @@ func (p *outerPipe) isStandard() bool { return p.fd < len(streamNames) }
 // carryOver keeps what an earlier check has found out about the same end.
 func (p *outerPipe) carryOver(earlier *outerPipe) {
 	p.accepted = true
-	if len(p.peers) == 0 { // they have ended, but a restart breaks the pipe all the same
+	if len(p.peers) == 0 { // the peers have ended, but a restart breaks the pipe all the same
 		p.peers = earlier.peers
 	}
-	// While a shell runs "cmd >&2", its error output is at descriptor 1 too, and its standard
-	// output is at 10 or above. Neither pipe has become another stream.
+	// A temporary redirection must not change which stream a pipe is. While a shell runs "cmd >&2",
+	// the pipe of its error output is also at descriptor 1, and the pipe of its standard output is
+	// at 10 or above. Both keep their earlier descriptor.
 	if earlier.isStandard() && (!p.isStandard() || p.fd < earlier.fd) {
 		p.fd = earlier.fd
 	}
 }
 
-// findOuterPipes returns the members' pipes from or to other processes, ordered by descriptor.
-// These include the pipes of an earlier check that the members still have open.
+// findOuterPipes returns the pipes between the job's processes (members) and other processes,
+// ordered by descriptor. A pipe that an earlier check found is included as long as a member has it
+// open, even if its outside processes have ended.
 func findOuterPipes(all table, members []process, earlier []*outerPipe) (found []*outerPipe) {
 	inside := make(map[int]bool, len(members))
 	used := make(map[pipeEnd]*outerPipe)
@@ -142,7 +147,7 @@ func isLockersh(pid int) bool {
 
 // carriesData guesses whether the job needs a pipe that is not one of its standard streams.
 func (p *outerPipe) carriesData(all table) bool {
-	if p.both { // as with make's jobserver; the job gets neither an end of input nor SIGPIPE
+	if p.both { // as with make's jobserver; with both ends, the job cannot get EOF or SIGPIPE
 		return false
 	}
 	if p.write {
@@ -150,8 +155,9 @@ func (p *outerPipe) carriesData(all table) bool {
 		// the job is the only writer of a FIFO, it has probably opened the FIFO on purpose.
 		return p.isNamed() && len(p.sharers) == 0
 	}
-	// If a writer has a descendant outside the job that only reads the pipe, the pipe is meant
-	// for that descendant. The runner of a CI system controls its worker in this way.
+	// The job reads the pipe. If an outside descendant of a writer reads it too, and does not write
+	// it, the data is probably meant for that descendant. The runner of a CI system controls its
+	// worker in this way.
 	for _, reader := range p.sharers {
 		if !slices.Contains(p.peers, reader) && slices.ContainsFunc(p.peers, func(writer int) bool { return all.descends(reader, writer) }) {
 			return false
@@ -160,8 +166,8 @@ func (p *outerPipe) carriesData(all table) bool {
 	return true
 }
 
-// isNamed reports whether the pipe is a FIFO, and the job still has it open. The job runs, so
-// it may have used the descriptor for another file since the scan.
+// isNamed reports whether the pipe is a FIFO that the job still has open. The job is running, so it
+// may have reused the descriptor since findOuterPipes saw it.
 func (p *outerPipe) isNamed() bool {
 	path := fmt.Sprintf("/proc/%d/fd/%d", p.pid, p.fd)
 	link, err := os.Readlink(path)
@@ -220,8 +226,8 @@ func recheckPipes(m *Manifest, reconnect bool, earlier []*outerPipe) ([]*outerPi
 	return checkPipes(all, members, reconnect, earlier)
 }
 
-// splitPipes divides the result of checkPipes. A restart has to replace the standard streams,
-// and it breaks the pipes at the other descriptors.
+// splitPipes divides the result of checkPipes into the standard streams, which a restart replaces,
+// and the other descriptors, whose pipes a restart breaks.
 func splitPipes(pipes []*outerPipe) (replaced []Stream, broken []int) {
 	for _, p := range pipes {
 		if p.isStandard() {
@@ -233,7 +239,8 @@ func splitPipes(pipes []*outerPipe) (replaced []Stream, broken []int) {
 	return replaced, slices.Compact(broken)
 }
 
-// ErrPipe says what to do with a job that has a pipe from or to another process.
+// ErrPipe is wrapped by the error for a standard stream that is a pipe to an outside process,
+// if Order.Reconnect is not set. Its text is the advice at the end of that error.
 var ErrPipe = errors.New("use a file instead, as with >>LOG 2>&1")
 
 // streamNames are the names of the descriptors 0, 1 and 2 in messages.

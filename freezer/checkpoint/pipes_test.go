@@ -114,7 +114,7 @@ func wrappedCRIU(t *testing.T, j *job, commands string) *CRIU {
 }
 
 // A job runs until CRIU freezes it, and may connect to an outside process at the last moment.
-// Such a job must not get the signal either.
+// Such a job is refused too, and must not get the order's signal.
 func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
@@ -137,7 +137,7 @@ func TestPipeOpenedJustBeforeTheFreezeIsRefused(t *testing.T) {
 
 // The job and the outside processes still run after the first check of pipes. A shell may begin
 // a redirection, or a batch system may end a reader. The job must be saved all the same, and
-// each pipe must remain the stream that it was.
+// each pipe must be recorded as the stream that it was at the first check.
 func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
@@ -195,7 +195,8 @@ func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 }
 
 // Above descriptor 2, a pipe is refused if it probably carries the job's data. The other pipes
-// to outside processes are only named. In each script, the command job is the whole job.
+// to outside processes are only reported. In each script, only the process of the shell
+// function job (or of the command below wrapped) is checked.
 func TestPipesAtOtherDescriptors(t *testing.T) {
 	t.Parallel()
 	const prelude = `mkfifo f; job() { exec sh -c 'echo $$; exec sleep 1000'; }; ` +

@@ -98,10 +98,10 @@ const probePipe = 3
 // probeInterval is how often a probe checks whether its parent has ended.
 const probeInterval = 200 * time.Millisecond
 
-// execProbe executes the probe without the descriptors that we have inherited. They may be on
-// mounts that CRIU cannot find. The probe would then fail, although the host is fine. The Go
-// runtime has opened its own descriptors by now, and still needs them. So nothing is closed
-// yet: all descriptors are marked close-on-exec, and exec closes them together.
+// execProbe executes this program again, as the probe, without inherited descriptors. Their files
+// may be on mounts that CRIU cannot find, and Preflight would fail on a host that is fine. Closing
+// the descriptors here would also close those of the Go runtime. So they are only marked
+// close-on-exec.
 func execProbe() int {
 	if unix.CloseRange(probePipe+1, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		_ = unix.Exec("/proc/self/exe", []string{probeAlone}, os.Environ())
@@ -113,7 +113,7 @@ func execProbe() int {
 // at a port, and sends the port's number to its parent. It runs until it is killed, or until
 // its parent has ended.
 func probeMain() int {
-	parent := os.Getppid() // the same one after the restart
+	parent := os.Getppid() // the restart gives the probe the same parent
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
 	if err == nil {
 		err = unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})

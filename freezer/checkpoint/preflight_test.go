@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestProbeThatIsLateIsGivenUp(t *testing.T) {
+func TestStartProbeFailsAtItsDeadline(t *testing.T) {
 	cmd, _, err := startProbe(time.Now())
 	if err == nil {
 		_ = cmd.Process.Kill()

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// privateDir is a directory for CRIU's images and for the unfinished context file. Each
-// process that may need the directory keeps the lock file in it locked (flock(2)). If the lock
-// file is not locked, killed processes have left the directory behind.
+// privateDir is a directory for CRIU's images and for the unfinished context file. Every process
+// that uses the directory keeps its lock file locked (flock(2)). So an unlocked lock file means
+// that killed processes have left the directory behind.
 //
 // The private directory may be in another user's directory. That user can rename the private
 // directory and put something else in its place: a program that CRIU would run, or a link to a
@@ -33,9 +33,8 @@ const (
 	privateDirLock    = "lock"
 )
 
-// newPrivateDir makes a private directory inside another directory. The parameter in is the
-// path of that outer directory. newPrivateDir also removes the private directories that killed
-// processes left behind there.
+// newPrivateDir makes a private directory in parent. It also removes the private directories that
+// killed processes have left there.
 func newPrivateDir(parent string) (*privateDir, error) {
 	parent, err := filepath.Abs(parent) // because CRIU changes its working directory
 	if err != nil {
@@ -51,7 +50,9 @@ func newPrivateDir(parent string) (*privateDir, error) {
 			sweep(parent, d.owner)
 			return d, nil
 		}
-		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EAGAIN) { // these two errors mean that another process removed the directory before it was locked
+		// ENOENT and EAGAIN mean that another process's sweep got to the directory before we
+		// had locked it. Try again.
+		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EAGAIN) {
 			return nil, err
 		}
 	}
@@ -103,7 +104,7 @@ func (d *privateDir) fill() (err error) {
 	return os.Mkdir(d.images(), 0o700)
 }
 
-// open opens the directory that has the name d.dir now.
+// open opens d.dir, and sets d.handle and d.prefix.
 func (d *privateDir) open() (err error) {
 	if d.handle, err = os.OpenFile(d.dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0); err == nil {
 		d.prefix = fmt.Sprint(privateDirPrefix(), d.handle.Fd())
@@ -111,8 +112,8 @@ func (d *privateDir) open() (err error) {
 	return err
 }
 
-// privateDirPrefix is the beginning of the path by which we, and CRIU, use a private directory.
-// If this process ends, the path is gone, and CRIU gives up.
+// privateDirPrefix, followed by a descriptor number, is the path by which we and CRIU reach a
+// private directory. If this process ends, the path is gone, and CRIU gives up.
 func privateDirPrefix() string { return fmt.Sprintf("/proc/%d/fd/", os.Getpid()) }
 
 func (d *privateDir) path(name string) string { return filepath.Join(d.prefix, name) }
@@ -125,7 +126,7 @@ func hasRoom(dir string, size uint64) bool {
 	return unix.Statfs(dir, &st) == nil && st.Bavail*uint64(st.Bsize) >= size
 }
 
-// checkWritable returns an error if nothing more can be written to the directory.
+// checkWritable writes one block to the directory, to find out whether the disk is full.
 func (d *privateDir) checkWritable() error {
 	return os.WriteFile(d.path("room"), make([]byte, 4096), 0o600)
 }

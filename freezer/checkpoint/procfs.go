@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// process has what we need from proc_pid_stat(5).
+// process has the fields of proc_pid_stat(5) that this package needs.
 type process struct {
 	pid, parent, group, session int
 	state                       byte
@@ -75,7 +75,7 @@ func (t table) descends(pid, ancestor int) bool {
 	return false
 }
 
-// statusField reads a field of proc_pid_status(5); empty if it is not there.
+// statusField returns a field of proc_pid_status(5), or "" if it cannot be read.
 func statusField(pid int, field string) string {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
 	if err != nil {

@@ -14,9 +14,8 @@ import (
 // BLCR.
 const MaxRelocations = 16
 
-// Relocation makes a restarted job use other paths for its files and directories. Old is a
-// canonical path. It stands for the file or directory of that name, and for everything below
-// it.
+// Relocation makes a restarted job use New in place of Old, for that file or directory and for
+// everything below it. Old is an absolute path without ., .. or //.
 type Relocation struct{ Old, New string }
 
 // ParseRelocation reads OLDPATH=NEWPATH, where \= and \\ stand for = and \.
@@ -77,7 +76,7 @@ func resolveNewPaths(all []Relocation) ([]Relocation, error) {
 	return out, nil
 }
 
-// anyMount makes CRIU find the mount by the path.
+// anyMount, as a file's mount id, makes CRIU find the mount from the file's path.
 const anyMount = -1
 
 // editFiles applies the relocations to the file names in the images. It also removes the sizes

@@ -21,10 +21,10 @@ import (
 type Plan struct {
 	File   string
 	Reader io.Reader // instead of File
-	// Trusted says that the file is to be restarted even if others could have written it.
+	// Trusted allows a file that other users could have written (see [Trust]).
 	Trusted bool
-	// Suspended says that the caller gives the job its suspended locks back. If it is false,
-	// Restart refuses a file for which the cluster keeps locks (see [ErrSuspended]).
+	// Suspended allows a file whose locks the cluster keeps (Manifest.Suspended). The caller is
+	// then responsible for these locks. Without it, Restart returns [ErrSuspended] for such a file.
 	Suspended   bool
 	Relocations []Relocation
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
@@ -34,9 +34,9 @@ type Plan struct {
 	// join ours. If our session began outside of our pid namespace (getsid(2) returns 0),
 	// processes that join it cannot be checkpointed again.
 	KeepGroups, KeepSessions bool
-	// Signal is sent to all processes before they run on. There are three special values. 0
-	// sends nothing. SIGSTOP leaves all processes stopped. SIGCONT is sent when the processes
-	// already run, and continues those that were stopped when checkpointed.
+	// Signal is sent to all processes before they run on. There are three special values. 0 sends
+	// nothing. SIGSTOP leaves all processes stopped. SIGCONT is sent after the processes have
+	// started to run, and wakes those that were stopped at the checkpoint.
 	Signal syscall.Signal
 	// OurTime leaves the job in our time namespace, so that CRIU can checkpoint this process
 	// and the job together. The job then has the monotonic clock of this host. That clock
@@ -51,7 +51,7 @@ type Plan struct {
 // Job is a restarted job.
 type Job struct {
 	Manifest *Manifest
-	Warnings []string // of CRIU
+	Warnings []string // from CRIU's log
 	order    *restoreOrder
 	root     *os.Process // the job's eldest process; nil if there is a stage
 	mark     *os.File    // see [Job.Mark]
@@ -71,10 +71,10 @@ func (p *Plan) check() error {
 	return nil
 }
 
-// Restart starts the processes of a context file. After an error, or if ctx ends before
-// Restart returns, no process of the job runs any more. Some may have run for a moment before
-// that, but not if Plan.Signal is SIGSTOP. During the call and after it, orphaned descendants
-// of this process may become its children.
+// Restart starts the processes of a context file. After an error, or if ctx ends before Restart
+// returns, no process of the job is left running. Some may have run for a moment, unless
+// Plan.Signal is SIGSTOP. Restart makes this process a subreaper, and a failed restart may leave it
+// one: orphaned descendants then become its children.
 func Restart(ctx context.Context, p Plan) (*Job, error) {
 	if err := p.check(); err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	return j, nil
 }
 
-// withFileName adds the name of the file to an error that the file itself causes.
+// withFileName adds the file's name to an error of class Perm, which the file's content causes.
 func (p *Plan) withFileName(err error) error {
 	if e := (*Error)(nil); p.File != "" && errors.As(err, &e) && e.Class == Perm {
 		return e.prefix(p.File)
@@ -149,8 +149,8 @@ func (p *Plan) withFileName(err error) error {
 	return err
 }
 
-// ErrSuspended says that locks are kept for the file. After a plain restart the job would run
-// without them.
+// ErrSuspended says that the cluster keeps locks for the job in this file. A plain restart would
+// run the job without them.
 var ErrSuspended = errors.New("is kept for this job")
 
 func (m *Manifest) checkSuspended(allowed bool) error {
@@ -164,7 +164,7 @@ func (m *Manifest) checkSuspended(allowed bool) error {
 	return fail(Env, syscall.ENOLCK, "the lock %s %w: use lockctl restart, which gives the job its lock back", strings.Join(names, " "), ErrSuspended)
 }
 
-// open opens the file.
+// open opens p.File, and checks it as [Trust] does unless p.Trusted is set.
 func (p *Plan) open() (f *os.File, err error) {
 	if p.Trusted {
 		f, err = os.Open(p.File)
@@ -179,7 +179,7 @@ func (p *Plan) open() (f *os.File, err error) {
 	return f, err
 }
 
-// start starts the job from images that were compared with the manifest.
+// start starts the job from the unpacked and verified images.
 func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 	m := j.Manifest
 	if err := m.checkHost(); err != nil {
@@ -253,13 +253,13 @@ func (p *Plan) openTerminal(m *Manifest) (*os.File, error) {
 
 // restoreOrder tells the process that runs CRIU what to restore, and how.
 type restoreOrder struct {
-	Namespace bool
+	Namespace bool // the stage is the first process of new pid and mount namespaces
 	Leaders   []missingLeader
 	CRIU      string
 	Args      []string
 	Log       string
 	Root      int
-	PIDs      []int // of the processes that lived when checkpointed
+	PIDs      []int // of the saved processes, except zombies
 	Stopped   []int // those of PIDs that were stopped when checkpointed
 	Temporary []int // see Manifest.temporaryPIDs
 	Signal    syscall.Signal
@@ -341,7 +341,8 @@ func (o *restoreOrder) restore(ctx context.Context, input *os.File) error {
 	return nil
 }
 
-// deliver sends the signal of the plan.
+// deliver sends Plan.Signal. If the processes were restored stopped only to get that signal,
+// it then lets them run.
 func (o *restoreOrder) deliver() {
 	if o.Signal == 0 || o.Signal == syscall.SIGSTOP { // with SIGSTOP, CRIU itself has left the processes stopped
 		return
@@ -358,7 +359,7 @@ func (o *restoreOrder) send(sig syscall.Signal) {
 	}
 }
 
-// resume lets those processes run that were not stopped when checkpointed.
+// resume sends SIGCONT to the processes, except those that were stopped at the checkpoint.
 func (o *restoreOrder) resume() {
 	for _, pid := range o.PIDs {
 		if !slices.Contains(o.Stopped, pid) {

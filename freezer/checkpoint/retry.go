@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// CRIU cannot stop a process that sleeps in the kernel, for example while it waits for a slow
-// disk. CRIU can also reach its timeout because it waits for that disk itself: the timeout is
-// an alarm(2), in collect_pstree of its seize.c. Both causes usually pass, so we try again.
+// CRIU cannot stop a process that sleeps in the kernel, for example while it waits for a slow disk.
+// CRIU can also time out because CRIU itself waits for that disk: the timeout is an alarm(2), in
+// collect_pstree of its seize.c. Both causes are usually temporary, so we try again.
 //
 // Several attempts are better than one long one. The sleeping process may need another process
 // of the job, which CRIU has already stopped. That process can run only between the attempts.
@@ -22,7 +22,7 @@ const (
 // retry calls attempt, and calls it again if the processes did not stop in time. An order with
 // a Timeout gets only one attempt.
 func (o *Order) retry(ctx context.Context, attempt func() (*Report, error)) (*Report, error) {
-	first, _ := readProcess(o.Target.id) // a group or session need not have a leader
+	first, _ := readProcess(o.Target.id) // zero if the target is a group or session without a leader
 	for n := 1; ; n++ {
 		r, err := attempt()
 		if !didNotStop(err) || o.Timeout != 0 || n == stopAttempts {

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// StageName is the name of the process that restores a job and is its parent.
+// StageName is argv[0] of a stage: a helper process between the caller of [Restart] and the job.
 const StageName = "checkpoint-stage"
 
 // Names of the other helper processes. Each helper runs the same executable as the program that
@@ -48,14 +48,14 @@ func AtStage() {
 	}
 }
 
-// stage is the first helper process between us and the job's eldest process. With a new pid
-// namespace, it is the first process there. For each missing leader (see missingLeader), one
-// more helper follows, which has the leader's pid. These helpers are called stages too. The
-// last stage restores the job.
+// stage is our handle on a chain of helper processes, the stages, between us and the job's eldest
+// process. We start the first stage. With Plan.NewPIDs, it is the first process of the new pid
+// namespace. One more stage follows for each missingLeader, with that leader's pid. The last stage
+// restores the job, and talks to us through the socket.
 type stage struct {
 	cmd     *exec.Cmd
 	socket  *os.File
-	mu      sync.Mutex // of writes to the socket
+	mu      sync.Mutex // guards writes to the socket
 	answers *json.Decoder
 }
 
@@ -69,8 +69,8 @@ type stageReport struct {
 	Status *syscall.WaitStatus // how the job has ended
 }
 
-// startStage returns when the job is restored. With the signal SIGSTOP, the job is then still
-// stopped.
+// startStage starts the first stage, and returns when the job is restored. If o.Signal is SIGSTOP,
+// the job is still stopped then.
 func startStage(ctx context.Context, o *restoreOrder, input *os.File) (s *stage, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -131,7 +131,7 @@ func (s *stage) wait() (status syscall.WaitStatus, err error) {
 	return *r.Status, nil
 }
 
-// msgGiveUp tells the stage to end the job, whether it is already restored or not.
+// giveUp tells the stage to end the job, whether it is already restored or not.
 func (s *stage) giveUp() { _ = s.signal(msgGiveUp) }
 
 func (s *stage) signal(sig syscall.Signal) error {
@@ -223,10 +223,10 @@ func (o *restoreOrder) restoreInStage(in *json.Decoder) error {
 	return err
 }
 
-// Messages to a stage, instead of a signal's number.
+// A message to a stage is a signal number, or one of these commands.
 const (
 	msgResume syscall.Signal = -1 // let the processes run
-	msgGiveUp syscall.Signal = -2 // end them, and do not go on with restoring them
+	msgGiveUp syscall.Signal = -2 // kill them, even in the middle of the restore
 )
 
 // orderVariable is the environment variable in which a stage passes the order to the next

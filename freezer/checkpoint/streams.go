@@ -18,17 +18,17 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A stream that was a pipe to another process is replaced in two steps. First, the images are
-// changed: a regular file, with a name that we choose, replaces the pipe. Then CRIU is told to
-// use one of our descriptors for the file of that name (criu(8), --inherit-fd). CRIU neither
-// opens such a file nor changes its position. If the images still had a pipe, CRIU would open
-// it again.
+// A restart replaces a standard stream that was a pipe to an outside process, in two steps. First,
+// it edits the images so that the pipe becomes a regular file with an invented name. Then it tells
+// CRIU to use one of our descriptors for that file (criu(8), --inherit-fd). The first step is
+// needed because CRIU would reopen an inherited pipe. With an inherited regular file, CRIU uses the
+// descriptor as it is, and keeps its position.
 
 // Stream is a standard stream of the job that was a pipe or FIFO from or to a process which
 // was not saved.
 type Stream struct {
 	FD   int    `json:"fd"`   // 0, 1 or 2
-	Pipe uint32 `json:"pipe"` // its number in the images: the lower half of the inode
+	Pipe uint32 `json:"pipe"` // its id in the images: the low 32 bits of the inode number
 }
 
 // ErrStreams says that a job needs a new standard stream, because the old one was a pipe.
@@ -93,7 +93,8 @@ func replacePipe(dir string, s Stream) error {
 	if err != nil {
 		return err
 	}
-	paths := make(map[uint32]*regfile.RegFileEntry) // by id; a FIFO's path is in a separate entry, whose id is the FIFO's RegfId
+	// A FIFO's path and flags are in a separate entry, whose id is the FIFO's RegfId.
+	paths := make(map[uint32]*regfile.RegFileEntry) // by id
 	for _, e := range files {
 		paths[e.GetId()] = e.GetReg()
 	}
@@ -174,9 +175,9 @@ func pipeData(data []byte, pipe uint32) ([]byte, error) {
 	return nil, nil
 }
 
-// startInput starts a process that writes into a new pipe: first the data that was not read
-// yet, and then our own input. It is a process of its own so that the job's input does not end
-// early if we are killed.
+// startInput returns the read end of a new pipe, for the job's standard input. A helper process
+// feeds the pipe: first with unread, then from input. Unlike a goroutine, the helper keeps feeding
+// the job if we are killed.
 func startInput(images string, unread []byte, input *os.File) (*os.File, error) {
 	f, err := os.CreateTemp(images, "unread-*")
 	if err != nil {

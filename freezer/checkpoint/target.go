@@ -41,7 +41,8 @@ func Session(sid int) Target { return Target{scopeSession, sid} }
 
 func (t Target) String() string { return fmt.Sprintf("%s %d", t.scope, t.id) }
 
-// resolve returns the eldest process of a target, and all processes of the target.
+// resolve returns the eldest process of a target, and all its processes. It fails if they
+// cannot be checkpointed.
 func (t Target) resolve(all table) (root int, members []process, err error) {
 	if t.scope == "" || t.id <= 1 {
 		return 0, nil, fail(Args, syscall.EINVAL, "%d is not the id of a process, group or session that can be checkpointed: ids begin at 2", t.id)
@@ -95,10 +96,9 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 	return root, members, nil
 }
 
-// namespaces lists the namespaces that a process has to share with us, or with the eldest
-// process. Without this check, CRIU would save some processes of other namespaces, with the
-// pids that they have there. The restart would then fail if these pids were in use in our
-// namespace.
+// namespaces lists the namespaces that each process must share with us, or with the eldest process.
+// In some cases CRIU would save a process of another namespace, but the restart would fail. For
+// example, CRIU records the pids of the other pid namespace, and these may be in use in ours.
 var namespaces = []struct {
 	name   string
 	eldest bool   // compare with the eldest process, and not with us
@@ -110,7 +110,7 @@ var namespaces = []struct {
 }
 
 // wrongNamespace describes the wrong namespace that a process is in. It returns "" if there is
-// none, or if we may not look.
+// none, or if /proc does not tell.
 func wrongNamespace(pid, eldest int) string {
 	for _, ns := range namespaces {
 		with := os.Getpid()
@@ -158,8 +158,9 @@ func (t Target) eldest(all table, belongs func(process) bool) (root int, err err
 	return root, nil
 }
 
-// frozenCgroup finds the cgroup by which a process is frozen, or returns "". CRIU has to know
-// this cgroup, or it waits in vain for the frozen process.
+// frozenCgroup returns the directory of the frozen cgroup that contains a process, directly or in a
+// descendant, or "" if there is none. CRIU has to know this cgroup, or it waits in vain for the
+// process to stop.
 func frozenCgroup(pid int) (dir string, err error) {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrUntrusted says that a user other than root and our own could have written a context file.
-// A restart would run, as root, whatever that user wants.
+// ErrUntrusted says that a context file could have been written by a user who is neither root nor
+// the current user. A restart would run that user's code as root.
 var ErrUntrusted = errors.New("another user could have written it")
 
 func untrusted(path, format string, args ...any) error {
@@ -24,11 +24,11 @@ func untrusted(path, format string, args ...any) error {
 // maxLinks is the largest number of symbolic links in a path, as in path_resolution(7).
 const maxLinks = 40
 
-// Trust returns [ErrUntrusted] if a user other than root and our own can write, replace or
-// rename the file at a path. Each directory and symbolic link on the way, and the file itself,
-// must belong to root or our user. Group and others must not be able to write to the
-// directories or the file. A sticky directory is an exception: others may write to it, because
-// they can replace or rename only their own files there.
+// Trust returns [ErrUntrusted] if anybody but root and the current user can write, replace or
+// rename the file at path. Each directory and symbolic link on the way, and the file itself, must
+// belong to one of these two. Group and others must not be able to write to the directories or the
+// file. A sticky directory is an exception: others may write to it, because they can replace or
+// rename only their own files there.
 func Trust(path string) error {
 	fd, _, err := walkTrusted(path)
 	if err == nil {
@@ -48,7 +48,7 @@ func openTrusted(path string) (*os.File, error) {
 	case unix.S_IFREG:
 	case unix.S_IFDIR:
 		return nil, &os.PathError{Op: "read", Path: path, Err: unix.EISDIR}
-	default: // to open a FIFO or a device may block, or have side effects
+	default: // opening a FIFO or a device may block, or have side effects
 		return nil, fail(Args, syscall.EINVAL, "%s is not a regular file: open it, and pass its descriptor instead", path)
 	}
 	fd, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", pathFD), unix.O_RDONLY|unix.O_CLOEXEC, 0)
@@ -84,8 +84,9 @@ func trustFile(path string, st *unix.Stat_t) error {
 
 func ownedByUs(st *unix.Stat_t) bool { return st.Uid == 0 || int(st.Uid) == os.Geteuid() }
 
-// walkTrusted follows a path, and returns an O_PATH descriptor of the file at its end, and the
-// status of that file (stat(2)). After an error there is no descriptor.
+// walkTrusted resolves path one name at a time, and checks each step as [Trust] describes. It
+// returns an O_PATH descriptor of the file, and its status (stat(2)). After an error there is no
+// descriptor.
 func walkTrusted(path string) (fd int, st unix.Stat_t, err error) {
 	fd = -1
 	defer func() {
@@ -93,7 +94,7 @@ func walkTrusted(path string) (fd int, st unix.Stat_t, err error) {
 			_ = unix.Close(fd)
 		}
 	}()
-	absolute := path // not filepath.Abs, for which a/../b is b even if a is a link
+	absolute := path // filepath.Abs would shorten a/../b to b, even if a is a link
 	if !filepath.IsAbs(path) {
 		here, err := os.Getwd()
 		if err != nil {

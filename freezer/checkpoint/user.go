@@ -81,8 +81,8 @@ func (u *User) checkMayRead(dir string, m *Manifest) error {
 func (u *User) do(f func() error) error {
 	result := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // and never unlock: no other goroutine gets this thread
-		// When a thread changes its user, the kernel hides the memory of the whole program
+		runtime.LockOSThread() // never unlocked, so no other goroutine runs with these rights
+		// When a thread changes its user, the kernel makes the whole process non-dumpable
 		// (PR_SET_DUMPABLE). So we restore the old setting afterwards.
 		dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 		if err == nil {
@@ -135,8 +135,8 @@ type userFile struct {
 	name string
 }
 
-// create makes the file for path. It replaces an unfinished file that a killed process has
-// left: such a file is not locked.
+// create creates and locks the unfinished file for path. If that file exists and is not locked, a
+// killed process has left it, and create replaces it.
 func (u *User) create(path string) (f *userFile, err error) {
 	f = &userFile{user: u, name: filepath.Base(path)}
 	err = u.do(func() error {
@@ -154,7 +154,8 @@ func (u *User) create(path string) (f *userFile, err error) {
 					return nil
 				}
 				_ = unix.Close(fd)
-				if err == unix.EWOULDBLOCK || err == unix.ENOENT { // another checkpoint has locked the new file first, to replace it
+				if err == unix.EWOULDBLOCK || err == unix.ENOENT {
+					// Another checkpoint took our new file for a leftover, and is replacing it.
 					continue
 				}
 				return &os.PathError{Op: "lock", Path: path + partSuffix, Err: err}
@@ -204,8 +205,7 @@ func (f *userFile) lock(fd int) error {
 
 func (f *userFile) part() string { return f.name + partSuffix }
 
-// publish gives the file its final name. If sync is set, it brings the file and its name to
-// the disk.
+// publish gives the file its final name. If sync is true, it syncs the file and its directory.
 func (f *userFile) publish(sync bool) error {
 	return f.user.do(func() error {
 		if sync {

@@ -18,11 +18,12 @@ import (
 const (
 	// Program is the file that is executed. It is installed beside lockersh.
 	Program = "lockersh-checkpoint"
-	// Name is the name of the program's process (argv[0]). The first argument is a [Job] in
-	// JSON, the others are the command. Without a command, the program only checks whether a
-	// command could be saved. If so, it prints the Job with the field Ended filled in, and
-	// lockersh passes this Job back when it runs the command. Otherwise the program prints the
-	// reason.
+	// Name is argv[0] of Program when lockersh starts it. The first argument is a [Job] in JSON,
+	// and the others are the command.
+	//
+	// Without a command, the program only checks whether checkpoints work. If they do, it prints
+	// the Job with Ended filled in, and lockersh passes this Job back when it runs the command. If
+	// not, the program prints the reason to its standard error.
 	Name = "lockersh-batch"
 )
 
@@ -31,7 +32,7 @@ const (
 // between C libraries. If several arrive, the highest one counts.
 const (
 	Save       = syscall.Signal(40) // save the command, and let it run on
-	SaveAndEnd = syscall.Signal(41)
+	SaveAndEnd = syscall.Signal(41) // save the command, and end it if that succeeds
 	Drain      = syscall.Signal(42) // save the command if possible, and end it in any case
 )
 
@@ -44,18 +45,19 @@ const (
 	ExitTempFail    = 75
 )
 
-// Job says how a command is to be saved.
+// Job says how a command is to be saved. Without Dir, checkpoints are made only on request, by
+// default in the working directory.
 type Job struct {
 	Lock     string        `json:"lock"`            // the lock's name in messages
 	Name     string        `json:"name"`            // the lock's name in file names, see FileName
-	Dir      string        `json:"dir,omitempty"`   // directory of the checkpoint files; if empty, they are made only on request, by default in the working directory
+	Dir      string        `json:"dir,omitempty"`   // of the checkpoint files; "" without --checkpoint
 	Every    time.Duration `json:"every,omitempty"` // time from one checkpoint to the next, in ns
 	Compress bool          `json:"zstd,omitempty"`
-	Wait     time.Duration `json:"wait"`            // a command that handles Save or SaveAndEnd has this long to ask for its checkpoint, in ns
+	Wait     time.Duration `json:"wait"`            // timeout for a signalled command's request, in ns
 	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
 	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
 	Verbose  bool          `json:"verbose,omitempty"`
-	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a pid namespace
+	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
 }
 
 // maxName is how many bytes the lock's name may take in a file name. A whole file name can have

@@ -11,9 +11,10 @@ import (
 	"github.com/lockerd/lockerd/internal/batch"
 )
 
-// check looks for reasons why a command could not be saved or restored. It runs before lockersh
-// waits for the lock. If check finds no such reason, it prints the Job with the field Ended
-// filled in. Lockersh passes this Job on when it runs the command.
+// check tests whether checkpoints can be saved and restored here. It runs before lockersh waits for
+// the lock. On success it prints the Job with Ended filled in. lockersh passes this Job back when
+// it runs the command, so that begin can tell whether the job has ended on another host in the
+// meantime.
 func check(b batch.Job) int {
 	code, err := preflight(&b)
 	if err == nil {

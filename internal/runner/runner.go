@@ -4,16 +4,19 @@
 // checkpoints, and ends in the same way as the command. The file of a checkpoint is called a
 // context.
 //
-// The runner is a separate process, so that no context is restored or written after the lease
-// has ended. The guard ([job.Guard]) kills all descendants of lockersh, including the runner,
-// even if lockersh itself no longer runs. On a host that was asleep, the guard may act too
-// late. For this case the names of the contexts include the fence; see [series].
+// The runner is a separate process, so that no context is restored or written after the lease has
+// ended: lockersh's guard ([job.Guard]) kills all descendants of lockersh, including the runner,
+// even if lockersh itself no longer runs. On a host that was asleep, the guard may act too late.
+// For that case, the names of the contexts include the fence; see [series].
 //
-// The command gets a session of its own. CRIU refuses a process whose session leader is outside
-// its pid namespace, and it cannot restore a terminal on another host. The command does not
-// inherit the lock's anchor, a connection that CRIU could not restore. Without an anchor, the
-// lock ends with its lease, or when lockersh releases it. If the command is killed, the runner
-// kills the command's remaining processes too. Otherwise they would run on without the lock.
+// The command gets a session of its own, without a terminal, for two reasons. CRIU refuses a
+// process whose session leader is outside its pid namespace, and it cannot restore a terminal on
+// another host.
+//
+// The command does not inherit the lock's anchor, the connection that normally keeps the lock held
+// until the command's last descendant has ended. CRIU could not restore that connection. So if the
+// command is killed, the runner kills the command's remaining processes too. Otherwise they would
+// run on without the lock.
 package runner
 
 import (
@@ -38,7 +41,7 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// runner is a runner process. [Run] begins the command, watches it until it has ended, and ends
+// runner is a runner process. [Run] starts the command, watches it until it has ended, and ends
 // in the same way. While the command runs, the runner is a state machine: see [state].
 type runner struct {
 	batch.Job
@@ -61,8 +64,8 @@ type runner struct {
 
 	requests       chan *commandRequest // the command's own requests
 	waitingRequest *commandRequest      // a request that waits for the end of the current checkpoint
-	nextSignal     syscall.Signal       // the signal that asks for the next checkpoint; 0 if there is none
-	nextTime       <-chan time.Time     // when it is time for a checkpoint
+	nextSignal     syscall.Signal       // a signal that came in the state saving, and waits; 0 if none
+	nextTime       <-chan time.Time     // fires when the next regular checkpoint is due
 	overdue        bool                 // nextTime has fired in the state saving
 
 	toldToEnd bool   // the command got a signal that should end it
@@ -75,7 +78,7 @@ func (r *runner) say(format string, args ...any) {
 	fmt.Fprintln(os.Stderr, "lockersh: "+r.Lock+": "+strings.ReplaceAll(text, "\n", "; "))
 }
 
-// Run is main of a runner: see [batch.Name] for the arguments.
+// Run is the main function of a runner. See [batch.Name] for the arguments.
 func Run(args []string) int {
 	// The kernel kills the command when the thread that started or restored it ends.
 	runtime.LockOSThread()
@@ -106,8 +109,8 @@ func (r *runner) run() (code int, err error) {
 		}
 	}
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
-	// for real-time signals with a short delay. The three checkpoint signals are real-time signals,
-	// but they need their handlers immediately. So the loop below installs these handlers.
+	// for real-time signals in the background. That is too late for the three checkpoint signals,
+	// so the loop installs their handlers at once.
 	r.signals = job.NotifyBut(batch.Save, batch.SaveAndEnd, batch.Drain)
 	for _, s := range []os.Signal{batch.Save, batch.SaveAndEnd, batch.Drain} {
 		if !signal.Ignored(s) {
@@ -196,7 +199,7 @@ func (r *runner) removeFenceFile() { _ = os.Remove(fencefile.Path(r.Lock)) }
 // that they are not used again. If all are damaged, or there are none, it restores nothing and
 // returns no error.
 func (r *runner) restore(contexts []contextID) (code int, err error) {
-	var first error // why the newest cannot be restored
+	var first error // why the newest undamaged context cannot be restored
 	for _, id := range contexts {
 		restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 			File: r.series.path(id, contextSuffix), Trusted: r.Trust, KeepGroups: true, KeepSessions: true, CRIU: r.criu,
@@ -245,11 +248,11 @@ func (r *runner) start() (code int, err error) {
 func (r *runner) end() int {
 	if r.series != nil {
 		r.removeFenceFile()
-		if r.state == ended && !r.toldToEnd && r.status.Exited() { // by itself
+		if r.state == ended && !r.toldToEnd && r.status.Exited() { // the command has finished its work
 			if err := r.series.finish(r.status.ExitStatus()); err != nil {
 				r.say("%v", err)
 			}
-			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may be far away
+			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may not come for a long time
 		} else if r.haveSaved {
 			r.say("the last checkpoint is kept in %s; the next run of the command continues from it", r.Dir)
 		}

@@ -29,7 +29,7 @@ type series struct {
 	dir, name string
 	fence     uint64 // of our hold
 	number    uint64 // of the last context
-	takenOver bool   // the contexts have our fence already
+	takenOver bool   // an earlier runner of the same hold has already called takeOver
 }
 
 // contextID identifies a context of a job.
@@ -49,8 +49,8 @@ func (s *series) path(id contextID, suffix string) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%s.%d.%d%s", s.name, id.fence, id.number, suffix))
 }
 
-// list finds the contexts whose file names have the given end, contextSuffix or damagedSuffix. It
-// returns the newest first.
+// list returns the contexts whose file names end in suffix, contextSuffix or damagedSuffix, newest
+// first.
 func (s *series) list(suffix string) (ids []contextID, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -73,7 +73,8 @@ func (s *series) parse(file, suffix string) (id contextID, ok bool) {
 	return id, err == nil && filepath.Base(s.path(id, suffix)) == file
 }
 
-// takeOver renames the contexts to our fence, and returns them, newest first.
+// takeOver renames the newest contexts to our fence, and returns them, newest first. It removes
+// the others: those beyond keptContexts, and those of the finished run that done describes.
 func (s *series) takeOver(done ending) (ours []contextID, err error) {
 	all, err := s.list(contextSuffix)
 	if err != nil {
@@ -107,7 +108,8 @@ func (s *series) next() string {
 	return s.path(contextID{s.fence, s.number}, contextSuffix)
 }
 
-// setAside renames a damaged context, so that it is not used again.
+// setAside renames a damaged context, so that it is not used again. It returns the file's
+// path, which is the old one if the rename fails.
 func (s *series) setAside(id contextID) (name string) {
 	name = s.path(id, damagedSuffix)
 	if os.Rename(s.path(id, contextSuffix), name) != nil {
@@ -124,7 +126,7 @@ func (s *series) prune() {
 	}
 }
 
-// ending describes how a job has ended by itself.
+// ending is the content of NAME.done: how a job has ended by itself.
 type ending struct {
 	Fence  uint64    `json:"fence"` // of the hold that it ended in
 	Status int       `json:"status"`

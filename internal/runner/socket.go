@@ -40,8 +40,7 @@ func (r *runner) listen() (l *net.UnixListener, err error) {
 	return l, os.Setenv(self.SocketVariable, l.Addr().String())
 }
 
-// serve passes the command's requests on to the method watch. It does so until the function
-// stop is called.
+// serve passes the command's requests on to runner.watch, until stop is called.
 func (r *runner) serve(l *net.UnixListener) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	o := self.Options{
@@ -108,9 +107,9 @@ const pollInterval = 50 * time.Millisecond
 // listenAlone opens the socket for a command with --checkpoint. If another lockersh listens at
 // the path, listenAlone waits for it to end, and fails when patience has run out.
 //
-// The lock of such a command is exclusive. So a lockersh that keeps listening must have a lock
-// of the same name in another cluster. If both went on, they would write their fences to the
-// same file.
+// The lock of such a command is exclusive, and we hold it. So a lockersh that keeps listening must
+// hold a lock of the same name in another cluster. If both continued, they would write their fences
+// to the same fence file.
 func listenAlone(dir, lock string, patience time.Duration) (*net.UnixListener, error) {
 	for until := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		l, err := listen(dir, lock, 1)

@@ -56,9 +56,9 @@ const (
 // to show soon if the command cannot be saved.
 const firstCheckpoint = 10 * time.Second
 
-// restoreTimeout is how long a checkpoint waits while a cr_restart in the command is still
-// restoring a job. If checkpoint.Checkpoint returns any other error, the runner does not call
-// it again, because that would freeze the command again.
+// restoreTimeout is how long the runner retries a checkpoint while a cr_restart in the command is
+// still restoring a job (checkpoint.ErrRestoring). Other errors are not retried, because each retry
+// would freeze the command again.
 const restoreTimeout = 10 * time.Second
 
 // watch makes checkpoints until the command has ended.
@@ -113,8 +113,8 @@ func tellsToEnd(s os.Signal) bool {
 // lost, the runner gets SIGTERM. But the command may exit before the runner has read that
 // signal. Such a command has not finished its work, and its checkpoints must stay.
 func (r *runner) noteLateSignals() {
-	// signal.Stop waits until all signals that have arrived are in their channels
-	// (signalWaitUntilIdle in os/signal).
+	// Flush pending signals into r.signals. signal.Stop, on any channel, waits until all signals
+	// that have arrived are in their channels (signalWaitUntilIdle in os/signal).
 	unused := make(chan os.Signal, 1)
 	signal.Notify(unused, syscall.SIGURG)
 	signal.Stop(unused)
@@ -132,12 +132,12 @@ func (r *runner) schedule(after time.Duration) {
 
 func (r *runner) handleSignal(s syscall.Signal) {
 	switch {
-	case s == batch.Drain && (r.why == s || r.nextSignal == s): // the sender does not want to wait any longer
+	case s == batch.Drain && (r.why == s || r.nextSignal == s): // a second Drain: stop waiting for the checkpoint
 		if r.state == asking && r.why == s {
 			r.say("no checkpoint: a second signal came before the command asked for it")
 			r.backToRunning()
 		} else if r.state == saving {
-			r.why = s // the current checkpoint may have begun for a reason other than batch.Drain
+			r.why = s // so that backToRunning ends the command, whatever began this checkpoint
 			r.cancel()
 		}
 	case s >= batch.Save && s <= batch.Drain:
@@ -164,8 +164,9 @@ func (r *runner) handleSignal(s syscall.Signal) {
 	}
 }
 
-// postponeSaving gives the command a whole interval to clean up and exit. A command that goes on
-// instead still needs its checkpoints.
+// postponeSaving restarts the interval between checkpoints after SIGINT, so that the command has
+// time to clean up and exit. It does not end the checkpoints, because the command may survive the
+// signal.
 func (r *runner) postponeSaving() {
 	r.overdue = false
 	r.schedule(r.Every)
@@ -190,7 +191,7 @@ func (r *runner) checkpointFor(why syscall.Signal) {
 	switch {
 	case r.state == saving:
 		r.nextSignal = max(r.nextSignal, why)
-	case r.state == running || r.why < why: // in the state asking, a signal counts only if it asks for more than the last one did
+	case r.state == running || r.why < why: // or asking, and the new signal asks for more
 		r.ask(why)
 	}
 }
@@ -324,8 +325,8 @@ func (r *runner) finished(a attempt) {
 	}
 }
 
-// backToRunning goes back to running, and begins the next checkpoint if one was asked for. If
-// batch.Drain did not save the command, backToRunning tells the command to end.
+// backToRunning enters the state running, and begins the next checkpoint if one is pending. If
+// batch.Drain did not save the command, backToRunning sends the command SIGTERM.
 func (r *runner) backToRunning() {
 	if r.why == batch.Drain {
 		r.say("the command gets SIGTERM, without a checkpoint")

@@ -3,15 +3,16 @@
 //
 // # A checkpoint
 //
-// A checkpoint order names a process, or the lock that the process holds. To suspend the lock,
-// the executor stops the job, writes the file, has the cluster's lock table suspend the lock,
-// and then ends the job. So a lock is suspended only if the file is complete. If the table
-// refuses, the job runs on, and the file is removed. If the table does not answer before the
-// order ends, the job runs on, and the file stays. If a late answer says that the lock is
-// suspended, the executor ends the job.
+// A checkpoint order names a process, or the lock that the process holds. It may also ask to
+// suspend the lock: the cluster's lock table (the table) then keeps the hold for the file. For such
+// an order, the executor freezes the job, writes the file, asks the table to suspend the lock, and
+// then ends the job. So a lock is suspended only if the file is complete. If the table refuses, the
+// job runs on, and the file is removed. If the table does not answer before the order ends, the job
+// runs on, and the file stays. If a late answer says that the lock is suspended, the executor ends
+// the job.
 //
 // When all processes of the job have ended, the executor tells the table. Only then can
-// another process get the lock. If this program is killed after the lock is suspended, but
+// a restart get the lock. If this program is killed after the lock is suspended, but
 // before the job has ended, the job runs on, and its lock stays suspended. The next start of
 // this program then ends the job ([Executor.Recover]).
 //
@@ -25,18 +26,17 @@
 //
 // # A restart
 //
-// The job is restored, but stays stopped. Then the executor asks the table to give the lock to
-// the job's eldest process. The request names the fence of the suspended hold, and the id of
-// the file. The job runs only if the lock is granted. So if two nodes restart one file, only
-// one of the two jobs runs. When the job runs, the executor tells the table. A job that is
-// still stopped is killed if the order ends, or if this program is killed. If a job ends before
-// the table is told that it runs, the table suspends the hold again, and keeps it for the file.
-// If this program is killed after it has let the job run, but before it has told the table, its
-// next start tells the table.
+// The job is restored, but stays stopped. Then the executor asks the table to give the lock to the
+// job's eldest process. The request names the fence of the suspended hold, and the id of the file.
+// The job runs only if the lock is granted. So if two nodes restart one file, only one of the two
+// jobs runs. A job that is still stopped is killed if the order ends, or if this program is killed.
+//
+// Once the job runs, the executor tells the table. If the job ends before that, the table suspends
+// the hold again, and keeps it for the file. If this program is killed after it has let the job
+// run, but before it has told the table, its next start tells the table.
 //
 // The job's parent is a separate process of this program, in its own session ([AtParent]). It
-// outlives the process that started it. The hold does not depend on this parent: the hold ends
-// when the job ends. If the parent is killed before the job may run, the executor kills all
-// processes in the parent's session. CRIU and the stopped job would otherwise stay in that
-// session.
+// outlives the executor. The hold does not depend on this parent: the hold ends when the job ends.
+// If the parent is killed while the job is still stopped, the executor kills all processes in the
+// parent's session. CRIU and the stopped job would otherwise stay behind.
 package executor

@@ -26,8 +26,9 @@ type suspension struct {
 }
 
 // suspend asks the table to suspend the lock, and to keep it for the job's file. The job is
-// stopped, and its file is complete.
+// frozen, and its file is complete.
 func (x *Executor) suspend(ctx context.Context, s *suspension) error {
+	// Check again for a second hold: the job may have taken one since the order was prepared.
 	pids := lockershAbove(s.manifest.Root)
 	for _, p := range s.manifest.Processes {
 		pids = append(pids, p.PID)
@@ -98,9 +99,9 @@ func checkOnlyHold(holds []Hold, hold *Hold) error {
 	return nil
 }
 
-// Recover finishes the work of an earlier executor that was ended. It ends jobs that still run
-// although their locks are suspended. It tells the table about restarted jobs that run. It
-// removes the copies of jobs' memory that killed executors have left on the disk.
+// Recover finishes the work that an earlier executor left undone. It ends jobs that still run
+// although their locks are suspended. It tells the table about restarted jobs that run. It removes
+// the copies of jobs' memory that killed executors have left on the disk.
 func (x *Executor) Recover(ctx context.Context, locks Locks) {
 	x.work.Go(x.sweep)
 	holds, err := locks.Holds(ctx, "")
@@ -124,9 +125,9 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 			resumed = append(resumed, h)
 		}
 	}
-	// Wait until each restarted job runs or has ended. Most do so at once. But a job may stay
-	// stopped for a moment after the earlier executor told the job's parent (see AtParent) to
-	// let it run.
+	// Wait until each restarted job runs or has ended. A job may still be stopped for a moment: the
+	// earlier executor may have told the job's parent (see AtParent) to let it run just before it
+	// ended.
 	for len(resumed) > 0 && ctx.Err() == nil {
 		resumed = slices.DeleteFunc(resumed, func(h Hold) bool { return x.reportIfRunning(ctx, locks, h) })
 		select {
@@ -185,9 +186,10 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 	return locks.Ended(ctx, h)
 }
 
-// jobState reports whether a process exists, and whether it runs. A process runs if it is not
-// stopped. The process may be a stage, the helper that restores a job and is its parent. A
-// stage counts as running only if it has children, and they run too.
+// jobState reports whether a process exists, and whether it is running, that is, not stopped. If
+// start is not 0, a process with another start time does not count. The process may be a stage, the
+// helper that restores a job and is its parent. A stage counts as running only if it has children,
+// and they are running too.
 func jobState(pid int, start uint64) (exists, running bool) {
 	if now, err := startOf(pid); err != nil || start != 0 && now != start {
 		return false, false

@@ -27,7 +27,7 @@ type CheckpointSpec struct {
 	PID  int    `json:"pid,omitempty"`  // with all its descendants
 	Lock string `json:"lock,omitempty"` // saves the job that holds this lock; the lock must have one holder
 	File string `json:"file"`
-	// After says what becomes of the processes: "run", the default, "stop" or "kill".
+	// After says what becomes of the processes: "run" (the default), "stop" or "kill".
 	After string `json:"after,omitempty"`
 	// Suspend asks the table to suspend the lock, and to keep it for the job. The job is then
 	// killed.
@@ -64,7 +64,7 @@ type Hold struct {
 	Context   string // the file with its job, if it is suspended
 	ContextID string // the id of that file
 	Job       uint64 // the fence that the hold had when its job was saved
-	Ended     bool   // the job is known to have ended
+	Ended     bool   // the job of the suspended hold is known to have ended
 	Resumed   bool   // given to a restored process that is not known to run yet
 }
 
@@ -76,14 +76,14 @@ type Locks interface {
 	// Suspend tells the table to keep a hold for a job that is saved in a file. The call may
 	// be repeated.
 	Suspend(ctx context.Context, fence uint64, file, id string) error
-	// Ended tells the table that the job of a suspended hold has ended. Resume refuses the
-	// hold until then. h must come from Holds, unless the caller is the one that suspended
-	// the hold.
+	// Ended tells the table that the job of a suspended hold has ended. Resume refuses the hold
+	// until then. h normally comes from Holds. If the same order has suspended the hold, its Fence,
+	// Context and ContextID are enough.
 	Ended(ctx context.Context, h Hold) error
 	// Resume gives a suspended hold to a restored process of this host. id identifies the file
 	// from which the process was restored. Resume returns the new fence.
 	Resume(ctx context.Context, fence uint64, id string, pid int) (uint64, error)
-	// Runs tells the table that the restored process may run now. If the process ends before
+	// Runs tells the table that the restored process now runs. If the process ends before
 	// this call, the hold is suspended again.
 	Runs(ctx context.Context, fence uint64, pid int) error
 	// Refused reports whether an error of these methods means that the table refused. Other
@@ -93,7 +93,7 @@ type Locks interface {
 
 // Executor carries out orders.
 type Executor struct {
-	records    string   // directory for records of unfinished work, see Executor.note
+	records    string   // directory for records of unfinished work, see Executor.record
 	oldRecords []string // records that earlier executors left
 	log        func(text string, args ...any)
 	work       sync.WaitGroup
@@ -101,10 +101,10 @@ type Executor struct {
 	stop       context.CancelFunc
 }
 
-// New returns an Executor. The Executor writes records of its unfinished work, for the next
-// executor. The first argument is the directory for these records, which is created when it is
-// needed. If that path is "", the Executor keeps no records. The second argument is a function
-// that logs the messages that no caller waits for. Its args alternate between names and values.
+// New returns an Executor. It records its unfinished work in the directory records, for the next
+// executor. The directory is created when it is needed; with "", no records are kept. log, which
+// may be nil, gets the messages of background work, with args that alternate between names and
+// values.
 func New(records string, log func(text string, args ...any)) *Executor {
 	if log == nil {
 		log = func(string, ...any) {}
@@ -203,7 +203,7 @@ func (p *Prepared) Thaw() error {
 // Done is closed by Thaw.
 func (p *Prepared) Done() <-chan struct{} { return p.done }
 
-// Err is nil.
+// Err always returns nil.
 func (p *Prepared) Err() error { return nil }
 
 // Cause returns why the order ended: Thaw was called.

@@ -81,7 +81,7 @@ func TestPrepareRefusesInvalidOrders(t *testing.T) {
 	if err := os.WriteFile(there, []byte("no context"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	pipe := filepath.Join(dir, "pipe") // to open it would block, because there is no writer
+	pipe := filepath.Join(dir, "pipe") // opening it would block, because there is no writer
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -26,9 +26,9 @@ func fenceFile(pid int) (path string, err error) {
 	return path, nil
 }
 
-// lockFenceFile waits until the job has unlocked its fence file, and then locks the file
-// itself. So the job cannot lock the file until the function release is called. If the job has
-// no such file, lockFenceFile does nothing.
+// lockFenceFile waits until the job has unlocked its fence file, and then locks the file until
+// release is called. A job locks that file while it must not be saved (see package fencefile). If
+// the job has no fence file, lockFenceFile does nothing.
 func lockFenceFile(ctx context.Context, pid int) (release func(), err error) {
 	path, err := fenceFile(pid)
 	if err != nil || path == "" {
@@ -61,7 +61,8 @@ func placeFences(m *checkpoint.Manifest) error {
 // file of one of the job's locks. newPIDs says that the job is in a new pid namespace.
 func placeFenceOf(job *checkpoint.Job, newPIDs bool) (path string, err error) {
 	pid := job.PID()
-	if newPIDs { // the pid belongs to a helper process (see checkpoint.Job.PID), whose only child is the job's eldest process
+	if newPIDs {
+		// pid is a stage (see checkpoint.Job.PID), whose only child is the job's eldest process.
 		all, err := children(pid)
 		if err != nil || len(all) == 0 {
 			return "", errors.Join(errors.New("cannot find the job's eldest process"), err)

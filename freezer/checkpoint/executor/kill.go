@@ -16,7 +16,8 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// stopTimeout is how long it may take to stop the processes of a job before they are killed.
+// stopTimeout is how long killJob waits for a job's processes to stop. After that, it kills the
+// processes that it has found.
 const stopTimeout = time.Second
 
 // maxTree is the largest number of processes of a job that we look at.
@@ -34,7 +35,7 @@ type victim struct {
 }
 
 // killJob kills the processes of a manifest, and all processes that they have started since. It
-// waits for their end. It skips a pid that another process has now.
+// waits for their end. It skips pids that have been reused.
 func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 	v := victims{known: make(map[int]bool)}
 	defer v.close()
@@ -92,10 +93,9 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 	return nil
 }
 
-// leftInSession looks at the living processes that are in a session, or descend from a process
-// in it. If any of them belong to the job, it returns only these. Otherwise it returns them
-// all. This lets the caller kill the job first, and CRIU in a later round. If CRIU ended first,
-// the job would start to run.
+// leftInSession returns the next processes to kill, out of those that are in a session or descend
+// from a process in it. It returns the job's processes as long as any of them lives, and only then
+// the others, such as CRIU. If CRIU ended first, the job would start to run.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {

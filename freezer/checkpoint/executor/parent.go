@@ -29,7 +29,7 @@ const parentSocket = 3
 // answer uses only Failed.
 type restored struct {
 	Failed string
-	PID    int    // of the job's eldest process, or of the helper process above it if there is one: see checkpoint.Job.PID
+	PID    int    // of the job's eldest process, or of the stage above it: see checkpoint.Job.PID
 	ID     string // of the file that it was restored from
 }
 
@@ -101,7 +101,7 @@ func parentMain() int {
 		return 1
 	}
 	_ = out.Encode(restored{}) // if the executor has ended, Recover finds the job running
-	go func() {                // as long as we live
+	go func() {                // until this process exits
 		for sig := range signals {
 			_ = job.Signal(sig.(syscall.Signal))
 		}
@@ -118,8 +118,8 @@ func parentMain() int {
 	return 0
 }
 
-// restore restarts a job, and leaves it stopped. It also returns the file where the job looks
-// for its fence, see placeFenceOf.
+// restore restarts a job, and leaves it stopped. It also returns the path of the job's fence file,
+// or "" (see placeFenceOf).
 func restore(ctx context.Context, s RestartSpec) (job *checkpoint.Job, fencePath string, err error) {
 	m, err := inspect(s.File)
 	if err != nil {
@@ -148,8 +148,8 @@ func restore(ctx context.Context, s RestartSpec) (job *checkpoint.Job, fencePath
 	return job, fencePath, err
 }
 
-// makeTerminal makes a pseudo-terminal our controlling one, for a job that was checkpointed
-// with a terminal. The job's output to this terminal is discarded.
+// makeTerminal creates a pseudo-terminal and makes it our controlling terminal, for a job that was
+// checkpointed with a terminal. The job's output to this terminal is discarded.
 func makeTerminal() error {
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -175,7 +175,7 @@ func makeTerminal() error {
 	}
 	go func() {
 		_, _ = io.Copy(io.Discard, master)
-		runtime.KeepAlive(tty) // until now, the garbage collector must not close it
+		runtime.KeepAlive(tty) // or the garbage collector would close the terminal
 	}()
 	return nil
 }

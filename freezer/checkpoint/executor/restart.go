@@ -62,7 +62,8 @@ func inspect(path string) (*checkpoint.Manifest, error) {
 	return m, nil
 }
 
-// findSuspended returns the suspended hold of a job. It is nil if the job had no lock.
+// findSuspended returns the suspended hold of a job, or nil if the job had no lock. It fails if
+// the table does not keep the hold for this file, or if the saved job may still be running.
 func findSuspended(ctx context.Context, m *checkpoint.Manifest, s RestartSpec, locks Locks) (*Hold, error) {
 	if len(m.Locks) == 0 {
 		if s.Lock != "" {
@@ -158,9 +159,10 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	return text + "; the job's exit status will be in " + s.File + statusSuffix, nil
 }
 
-// resume gets the job its lock. If ctx ends first, it is not known whether the job has its
-// lock. The caller must then kill the job before it runs. If the job did get the lock, the table
-// suspends the hold again when the killed job has ended, and keeps it for the job's file.
+// resume asks the table to give the suspended hold to the restored job, and returns the new fence.
+// If ctx ends first, it is unknown whether the job has its lock, and the caller must kill the job
+// before it runs. If the job did get the lock, the table suspends the hold again when the killed
+// job has ended, and keeps it for the job's file.
 func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job restored) (uint64, error) {
 	type answer struct {
 		fence uint64
@@ -198,7 +200,7 @@ func (x *Executor) confirm(ctx context.Context, order uint64, locks Locks, fence
 	}
 }
 
-// parent is the process that is the job's parent.
+// parent is our handle on the job's parent process, which runs parentMain.
 type parent struct {
 	cmd     *exec.Cmd
 	socket  *os.File
@@ -258,8 +260,8 @@ func (p *parent) killLeftovers(ctx context.Context, m *checkpoint.Manifest) erro
 	return nil
 }
 
-// follow waits for the end of the job and logs it. The caller of restart does not wait for
-// that.
+// follow waits for the end of the job and logs it. It runs in the background, after the order has
+// ended.
 func (x *Executor) follow(p *parent, order uint64, file string) {
 	stop := context.AfterFunc(x.ctx, func() { _ = p.socket.Close() })
 	defer stop()

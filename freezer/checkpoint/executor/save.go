@@ -46,7 +46,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		if s.After == "stop" {
 			return nil, errors.New("a job whose lock is suspended is killed, and cannot be stopped instead")
 		}
-		// The file must be new: an existing one may hold the job of another suspended lock.
+		// The file must be new: an existing one may contain the job of another suspended lock.
 		o.Signal, o.Exclusive = syscall.SIGKILL, true
 	}
 	if st, err := os.Stat(filepath.Dir(s.File)); err != nil || !st.IsDir() {
@@ -102,7 +102,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		defer release()
 		o := o
 		if o.Signal == 0 {
-			o.Copied = release
+			o.Copied = release // the job runs on, so it need not wait until the file is written
 		}
 		if !s.Suspend {
 			r, err := checkpoint.Checkpoint(ctx, o)
@@ -145,9 +145,9 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	}, nil
 }
 
-// explainConnection adds advice to the error for a job that cannot be saved because of a connection. The
-// command of a lockersh inherits a connection from lockersh, unless lockersh-checkpoint runs
-// between the two.
+// explainConnection adds advice to the error for a job that cannot be saved because of a
+// connection. A common cause is the connection that a command inherits from lockersh. With
+// --checkpointable, lockersh-checkpoint is the command's parent, and there is no such connection.
 func explainConnection(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
@@ -291,7 +291,7 @@ func nameOf(pid int) string {
 // process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
 const maxProcFile = 6 << 20
 
-// readProcFile reads the arguments or the environment of a process.
+// readProcFile reads a process's file "cmdline" or "environ" in /proc.
 func readProcFile(pid int, which string) ([]byte, error) {
 	f, err := os.Open("/proc/" + strconv.Itoa(pid) + "/" + which)
 	if err != nil {
@@ -324,7 +324,7 @@ func children(pid int) (all []int, err error) {
 	return all, nil
 }
 
-// tree returns a process, even if it has ended, and all its descendants that can be found.
+// tree returns pid, even if that process has ended, and all its descendants that can be found.
 func tree(pid int) []int {
 	all, _ := checkpoint.Processes(pid)
 	return append(all, pid)

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/jsonname"
 )
 
-// MarshalJSON writes the names in the form of package jsonname.
+// MarshalJSON encodes names and paths with package jsonname, because they need not be UTF-8.
 func (s CheckpointSpec) MarshalJSON() ([]byte, error) {
 	type fields CheckpointSpec // without this method
 	return json.Marshal(fields(s.convert(jsonname.Encode)))
@@ -28,7 +28,7 @@ func (s CheckpointSpec) convert(name func(string) string) CheckpointSpec {
 	return s
 }
 
-// MarshalJSON writes the names in the form of package jsonname.
+// MarshalJSON encodes names and paths with package jsonname, because they need not be UTF-8.
 func (s RestartSpec) MarshalJSON() ([]byte, error) {
 	type fields RestartSpec // without this method
 	return json.Marshal(fields(s.convert(jsonname.Encode)))

@@ -17,8 +17,7 @@ import (
 // stays there. So each order records the directory in which it works, and the next executor
 // removes the copy. The record is a file named by the order's number.
 
-// record makes a record that an order works in a directory. The function forget removes the
-// record.
+// record notes that an order works in dir. Calling forget removes the record.
 func (x *Executor) record(order uint64, dir string) (forget func(), err error) {
 	if x.records == "" {
 		return func() {}, nil

@@ -6,10 +6,10 @@
 // that hosts share. On such a disk, a job that has outlived its hold would find the fence of
 // the next hold, written by another host.
 //
-// A job also locks this file (flock(2)) while it must not be checkpointed. The job locks the
-// file, checks the fence and which steps are already done, does the next step, and unlocks the
-// file. If a checkpoint were made between the check and the step, the restored job would repeat
-// the step, with a fence that is no longer its own.
+// A job also locks this file (flock(2)) while it must not be checkpointed. For each step of its
+// work, the job locks the file, reads the fence, checks that the step is not done yet, does the
+// step, and unlocks the file. If a checkpoint were made between the check and the step, the
+// restored job would repeat the step, with an outdated fence.
 //
 // The file always has the same size. If the size had changed, CRIU would not restore a process
 // that had the file open for reading.
@@ -87,8 +87,8 @@ func Place(path string) error {
 	return Replace(path, 0)
 }
 
-// Replace puts a new file with the fence in the place of the old one. A process that has the
-// old file open does not see the new fence. Every user may read the file.
+// Replace atomically replaces the fence file with a new file that contains fence. A process that
+// has the old file open does not see the new fence. Every user may read the file.
 func Replace(path string, fence uint64) error {
 	err := MakeDir(filepath.Dir(path))
 	if err == nil {
@@ -100,7 +100,8 @@ func Replace(path string, fence uint64) error {
 	return nil
 }
 
-// Tell writes a fence into the existing file, which a stopped job may have open.
+// Tell overwrites the fence in the existing file, so that a restored job that has the file
+// open sees the new fence.
 func Tell(path string, fence uint64) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err == nil {
@@ -114,15 +115,16 @@ func Tell(path string, fence uint64) error {
 }
 
 const (
-	// lockTimeout is how long a job may keep its file locked.
+	// lockTimeout is how long Hold waits for a job to unlock its file.
 	lockTimeout  = 10 * time.Second
 	pollInterval = time.Millisecond
 )
 
-// Hold waits until the job has unlocked its file, and then locks the file itself. So the job
-// cannot lock the file until the function release is called.
+// Hold waits until the job has unlocked its file, and then locks the file until release is called.
+// It fails if the file stays locked for 10 seconds.
 func Hold(ctx context.Context, path string) (release func(), err error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0) // the path may name something else, such as a FIFO
+	// The path may name something else, such as a FIFO.
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}

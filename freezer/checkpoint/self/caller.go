@@ -32,7 +32,7 @@ type caller struct {
 	pipe  uint64 // the inode of the pipe for the answer
 }
 
-// soPeerPIDFD is SO_PEERPIDFD of the kernel since 6.5.
+// soPeerPIDFD is the socket option SO_PEERPIDFD, which Linux has since 6.5.
 const soPeerPIDFD = 77
 
 // identify finds out which process is connected, and whether it may ask for a checkpoint.
@@ -50,7 +50,7 @@ func (c *caller) identify(root func(int) int) error {
 			return
 		}
 		if c.pid, c.uid = int(cred.Pid), int(cred.Uid); c.pid <= 0 {
-			return // the caller is in another pid namespace: older kernels cannot open its pidfd
+			return // the caller is in another pid namespace, and is refused below
 		}
 		if groups, inner = peerGroups(int(fd)); inner != nil {
 			return
@@ -109,9 +109,8 @@ func (c *caller) findJob(root func(int) int) (err error) {
 	if c.user == nil {
 		return nil
 	}
-	// All processes of the job are checked later, in the images that CRIU has written of them.
-	// But if the eldest process belongs to another user, the job is refused here, before CRIU
-	// stops it.
+	// Checkpoint checks the owner of every process later, in CRIU's images. This early check of the
+	// eldest process keeps a user from having another user's job frozen at all.
 	if uid, err := ownerOf(c.root); err != nil || uid != c.uid {
 		return fmt.Errorf("user %d may not checkpoint process %d: %w", c.uid, c.root, syscall.EPERM)
 	}
@@ -219,7 +218,7 @@ func (c *caller) checkWaiting() error {
 	return nil
 }
 
-// tell writes into the pipe.
+// tell writes a line into the caller's pipe, if the caller still waits for it.
 func (c *caller) tell(line string) error {
 	if err := c.checkWaiting(); err != nil {
 		return err

@@ -34,10 +34,10 @@ type Outcome struct {
 var ErrNoServer = errors.New("no server makes checkpoints for this program: " + SocketVariable +
 	" is not set (lockersh --checkpointable sets it)")
 
-// Checkpoint asks the server to checkpoint the job of this process. After a restart from the
-// file it returns again, with restored set. After an error, which may be an [*Error], the
-// program runs on. But if the error is that ctx has ended, the server may still make the
-// checkpoint. With Exit, it then kills the job.
+// Checkpoint asks the server to checkpoint the job of this process. After a restart from the file,
+// the call returns again, with restored true. After an error, which may be an [*Error], the program
+// runs on. If the error is that ctx has ended, the server may still make the checkpoint, and with
+// Exit kill the job.
 func Checkpoint(ctx context.Context, path string, mode Mode) (restored bool, err error) {
 	o, err := Ask(ctx, path, mode)
 	return o.Restored, err
@@ -98,7 +98,7 @@ func (r request) send(ctx context.Context, socket string) error {
 }
 
 // await waits for the answer in the pipe. The pipe must stay open until the answer comes: see
-// the package's protocol.
+// "Protocol" in the package documentation.
 func await(ctx context.Context, read, write *os.File) (Outcome, error) {
 	type answer struct {
 		o   Outcome
@@ -127,7 +127,7 @@ func lineReader(r io.Reader) *bufio.Reader {
 	return bufio.NewReaderSize(io.LimitReader(r, maxLine), 256)
 }
 
-// readLine reads a line, and returns it without its end.
+// readLine reads a line, and returns it without the newline.
 func readLine(r *bufio.Reader) (string, error) {
 	line, err := r.ReadString('\n')
 	if err == io.EOF {

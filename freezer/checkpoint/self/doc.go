@@ -28,16 +28,16 @@
 //	                                           opens /proc/PID/fd/PIPE:
 //	                                      <-   "running\n", "restored WORD\n", or "failed ERRNO TEXT\n"
 //
-// PIPE is a descriptor number, in decimal. It belongs to the process that made the connection,
-// and means either end of the pipe. PATH is absolute, the rest of the line, and at most
-// [MaxPath] bytes long. If the request has the word "exit", all processes of the job are
-// killed when the file is safe. The program keeps both ends of the pipe open until it has read
-// an answer. The program may stop waiting, because a killed server never answers. It must still
-// keep the pipe open, because a slow server may answer later. Otherwise the program could open
-// another pipe with the same descriptor number, and the late answer would go there.
+// PIPE is the decimal descriptor number of either end of the pipe, in the process that made the
+// connection. PATH is the rest of the line: an absolute path of at most [MaxPath] bytes. If the
+// request has the word "exit", all processes of the job are killed when the file is safe.
 //
-// The process that restarts the program writes "restored". The file contains nothing of the
-// server, and a restart does not need the server.
+// The program must keep both ends of the pipe open until it has read an answer. It may stop
+// waiting, because a killed server never answers. Even then it must keep the pipe open. Otherwise a
+// new pipe could get the same descriptor number, and with it the late answer of a slow server.
+//
+// The line "restored" is written by the process that restarts the program. The file does not
+// contain the server, and a restart does not need it.
 //
 // # Permissions
 //
@@ -55,7 +55,6 @@
 // # Invariants
 //
 // The server drops a caller that does not send its request and close the connection within
-// [Options.Patience]. A server makes one checkpoint at a time. It opens no file and writes into
-// no pipe for a caller outside the job. The same holds for a caller that is neither root nor the
-// owner of the job's eldest process.
+// [Options.Patience]. A server makes one checkpoint at a time. It opens files and writes into pipes
+// only for a caller that belongs to the job, and is root or the owner of the job's eldest process.
 package self

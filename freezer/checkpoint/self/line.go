@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 )
 
-// MaxPath is the largest length of a path in bytes: PATH_MAX, without the 0 at the end.
+// MaxPath is the largest length of a path in bytes: PATH_MAX, without the terminating NUL.
 const MaxPath = 4095
 
 // maxLine is an upper bound for the length of a line of the protocol.
@@ -46,7 +46,7 @@ func (r request) check() error {
 
 var errRequest = fmt.Errorf(`not "ckpt [exit] PIPE PATH": %w`, syscall.EINVAL)
 
-// parseRequest reads a line without its end.
+// parseRequest parses a request line, given without its newline.
 func parseRequest(line string) (r request, err error) {
 	rest, ok := strings.CutPrefix(line, "ckpt ")
 	if !ok {
@@ -86,7 +86,7 @@ func refusal(err error) string {
 
 // Error says why the server has made no checkpoint. The program runs on.
 type Error struct {
-	Errno syscall.Errno // as cr_checkpoint(1) has it
+	Errno syscall.Errno // the exit status of cr_checkpoint(1) for the same error
 	Text  string
 }
 
@@ -97,7 +97,7 @@ func (e *Error) Is(target error) bool { return target == e.Errno }
 
 var errAnswer = errors.New("the server's answer does not follow the protocol")
 
-// parseAnswer reads a line without its end.
+// parseAnswer parses a line from the server, given without its newline.
 func parseAnswer(line string) (o Outcome, err error) {
 	word, rest, _ := strings.Cut(line, " ")
 	switch word {

@@ -135,7 +135,7 @@ func asks(args []string) {
 }
 
 // connects has the arguments LINE... It sends the lines to the server, and keeps the
-// connection open. In a line, PIPE stands for the descriptor of a pipe that connects has made.
+// connection open. In a line, PIPE stands for the descriptor of a pipe of this process.
 func connects(lines []string) {
 	conn, err := net.Dial("unix", os.Getenv(SocketVariable))
 	if err != nil {

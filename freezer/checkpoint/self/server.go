@@ -28,8 +28,8 @@ type Options struct {
 	// Checkpoint, if not nil, is called in place of [checkpoint.Checkpoint]. It may change the
 	// order, for example its file or its signal.
 	Checkpoint func(context.Context, Event, checkpoint.Order) (*checkpoint.Report, error)
-	// Patience is how long a caller may take to say what it wants, and to close the
-	// connection; 0 is 10 s.
+	// Patience is how long a caller may take to send its request and close the connection. 0 means
+	// 10 s.
 	Patience time.Duration
 	// Done, if not nil, is called after each request, from one goroutine at a time.
 	Done func(Event)
@@ -40,7 +40,7 @@ type Event struct {
 	PID    int    // the process that asked
 	UID    int    // its user
 	Root   int    // the job's eldest process; 0 if the caller was refused before its request was read
-	Path   string // "" if the caller sent no valid request
+	Path   string // as requested, even if invalid; "" if no request could be parsed
 	Mode   Mode
 	Report *checkpoint.Report // nil with an error
 	Err    error
@@ -71,7 +71,7 @@ func Listen(path string) (*net.UnixListener, error) {
 // server answers requests.
 type server struct {
 	Options
-	busy   chan struct{} // full while a checkpoint is made
+	busy   chan struct{} // a semaphore: one checkpoint at a time
 	doneMu sync.Mutex    // held while Done is called
 }
 

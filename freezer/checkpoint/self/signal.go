@@ -20,8 +20,8 @@ const (
 	SIGCKPTEXIT = batch.SaveAndEnd // the program ends afterwards
 )
 
-// markName is the name of a file in memory. A Go program that handles the signals keeps this
-// file open, as a mark for [Catches]. The file is checkpointed with the program.
+// markName is the name of a memfd (memfd_create(2)). A Go program that handles the signals keeps it
+// open, as a mark for [Catches]. The memfd is checkpointed with the program.
 const markName = "lockerd looks at SIGCKPT"
 
 // Notify passes [SIGCKPT] and [SIGCKPTEXIT] on to the channel c (see [signal.Notify]). It also
@@ -62,9 +62,8 @@ func Catches(pid int, sig syscall.Signal) (bool, error) {
 // realTimeMask has the bits of the signals 35 to 64.
 const realTimeMask = ^uint64(1<<34 - 1)
 
-// Forward looks in a process tree for the eldest process that catches a signal ([Catches]). It
-// sends the signal to the process that it has found, and returns the pid of that process. If
-// no process catches the signal, Forward returns 0.
+// Forward sends sig to one process of root's tree that catches it ([Catches]): the one nearest to
+// root. It returns that process's pid, or 0 if no process catches the signal.
 func Forward(root int, sig syscall.Signal) (pid int, err error) {
 	all, err := checkpoint.Processes(root)
 	if err != nil {
@@ -78,11 +77,11 @@ func Forward(root int, sig syscall.Signal) (pid int, err error) {
 	return 0, nil
 }
 
-// forward reports whether it has sent the signal to the process. It is no error if the process
-// has ended.
+// forward sends sig to a process if the process catches it, and reports whether it did. A process
+// that has ended is no error.
 func forward(pid int, sig syscall.Signal) (sent bool, err error) {
-	// Open the pidfd first. It always means the same process. If that process ends, and
-	// Catches reads about a new process with the same pid, the signal goes nowhere.
+	// Open the pidfd before the check. If the process then ends and its pid is reused, the signal
+	// cannot reach the new process.
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return false, nil
