@@ -89,10 +89,10 @@ func readMark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save, which is normally root. If root is the parent of a
-// restarted job, and is marked to be left out (see [Job.Mark]), rootToSave returns the job's eldest
-// process. It fails if a process of the tree is still restoring a job, or if a process below root
-// is marked with OmitAlways.
+// rootToSave returns the eldest process to save, which is normally root. If root has restarted a
+// job, and is marked to be left out (see [Job.Mark]), rootToSave returns the job's eldest process.
+// That also leaves out any stages between the two. It fails if a process of the tree is still
+// restoring a job, or if a process to save below root is marked with OmitAlways.
 func rootToSave(all table, root int) (int, error) {
 	for pid, p := range all {
 		if pid != os.Getpid() && p.lives() && all.descends(pid, root) && isRestoring(pid) {
@@ -100,7 +100,7 @@ func rootToSave(all table, root int) (int, error) {
 		}
 	}
 	eldest := root
-	if omit, job, ok := readMark(eldest); ok && omit != OmitNever && all[job].parent == eldest {
+	if omit, job, ok := readMark(eldest); ok && omit != OmitNever && all.descends(job, eldest) {
 		root = job
 	}
 	for pid := range all {

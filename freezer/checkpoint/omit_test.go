@@ -52,3 +52,17 @@ func TestOmitAlwaysIsCheckedInARestartedJob(t *testing.T) {
 		}
 	}
 }
+
+// With --restore-sid or --restore-pgid, stages can stand between cr_restart and its job. A
+// checkpoint leaves them out together with cr_restart.
+func TestOmitLeavesOutTheStagesToo(t *testing.T) {
+	const stage, leader, job = 1 << 30, 1<<30 + 1, 1<<30 + 2 // no process has these pids
+	restarter := startMarked(t, OmitMaybe, job)
+	all := table{}
+	for pid, parent := range map[int]int{restarter: 1, stage: restarter, leader: stage, job: leader} {
+		all[pid] = process{pid: pid, parent: parent}
+	}
+	if root, err := rootToSave(all, restarter); root != job || err != nil {
+		t.Errorf("got the process %d, error %v; want the job, %d", root, err, job)
+	}
+}
