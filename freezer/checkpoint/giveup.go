@@ -89,8 +89,8 @@ func adoptOrphans() (stop func()) {
 }
 
 // kill kills the job's processes that descend from us, and repeats until none of them lives. It
-// makes this process a subreaper, and leaves it so. Otherwise killing a parent would move its
-// children out of our tree.
+// first makes this process a subreaper. Otherwise killing a parent would move its children out of
+// our tree.
 func (o *restoreOrder) kill() {
 	adoptOrphans()
 	repeat(killTimeout, func(all table) (done bool) {

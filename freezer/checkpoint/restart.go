@@ -73,8 +73,10 @@ func (p *Plan) check() error {
 
 // Restart starts the processes of a context file. After an error, or if ctx ends before Restart
 // returns, no process of the job is left running. Some may have run for a moment, unless
-// Plan.Signal is SIGSTOP. Restart makes this process a subreaper, and a failed restart may leave it
-// one: orphaned descendants then become its children.
+// Plan.Signal is SIGSTOP.
+//
+// Restart may make this process a subreaper while CRIU runs, so orphaned descendants may become its
+// children. Concurrent calls can leave that setting on.
 func Restart(ctx context.Context, p Plan) (*Job, error) {
 	if err := p.check(); err != nil {
 		return nil, err
