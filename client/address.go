@@ -90,9 +90,9 @@ func fromKubernetes(port string) string {
 	return port
 }
 
-// checkHost returns an error if h cannot be a host. It refuses a text that has only digits:
-// this is a port that is out of range, or a port without a host before it. Other texts are
-// refused if they have characters that no host name has, such as quotes.
+// checkHost returns an error if h cannot be a host. It refuses characters that no host name has,
+// such as quotes. It also refuses a number, which can only be a port that is out of range
+// ("a:99999") or that has no host before it.
 func checkHost(h string) error {
 	if h != "" && strings.Trim(h, "0123456789") == "" {
 		return fmt.Errorf("%q is neither a host nor a port from 1 to 65535", h)
@@ -106,7 +106,8 @@ func checkHost(h string) error {
 // SplitHosts splits a list in the form of IPCLOCKER_HOST: hosts separated by colons, commas or
 // blanks. A number after a host and a colon is the port of that host. An IPv6 address needs
 // brackets if a colon separates it from another host or from its port. If the list contains the
-// path of a UNIX socket, only colons separate hosts.
+// path of a UNIX socket, only colons separate hosts. For example, "a:b:1752" is the hosts "a" and
+// "b:1752".
 func SplitHosts(list string) []string {
 	if strings.Contains(list, "/") {
 		return splitColons(strings.TrimSpace(list))
@@ -118,6 +119,7 @@ func SplitHosts(list string) []string {
 	return hosts
 }
 
+// splitColons does the work of SplitHosts for a list that is separated only by colons.
 func splitColons(list string) []string {
 	if a, err := netip.ParseAddr(list); err == nil && a.Is6() {
 		return []string{"[" + list + "]"}

@@ -10,17 +10,18 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// ErrElsewhere is returned by Anchor when the server cannot watch the process that owns the
-// lock. Usually the server runs on another host.
+// ErrElsewhere is returned by Anchor and CheckAnchor when the server cannot watch the process that
+// owns the lock. Usually the server runs on another host.
 var ErrElsewhere = errors.New("the lock server runs on another host")
 
-// Anchor ties the lock to the returned connection, in addition to the process that owns the
-// lock. Other processes can inherit the connection. With Options.Autounlock, the lock then
-// lasts until the owning process has ended and every copy of the connection's descriptor is
-// closed. There is nothing to read or write on the connection. Anchor works only with a node
-// on the same host, and otherwise returns [ErrElsewhere]. Over TCP with Options.TLS, it returns
-// [ErrUnsupported]. If the node's process ends, the anchor ends too. The lock then depends on
-// the owning process alone again.
+// Anchor returns an anchor: a connection to the node that keeps the lock held while it is open.
+// Child processes can inherit it. With Options.Autounlock, the lock then lasts until the owning
+// process has ended and every copy of the connection's descriptor is closed. There is nothing to
+// read or write on the connection.
+//
+// Anchor works only with a node on the same host, and otherwise returns [ErrElsewhere]. Over TCP
+// with Options.TLS, it returns [ErrUnsupported]. If the node's process ends, the anchor ends too.
+// The lock then depends on the owning process alone again.
 func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	h := l.current.Load()
 	if h == nil {
@@ -40,9 +41,9 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 	return c.file()
 }
 
-// CheckAnchor returns [ErrElsewhere] if the server could not anchor the hold with this fence.
-// To find out, it adds an anchor and removes it at once. The Locker need not have taken the hold:
-// see [Locker.HeldFences].
+// CheckAnchor tests whether the hold with this fence can have an anchor (see [Locker.Anchor]). It
+// opens an anchor and closes it at once. It returns [ErrElsewhere] if the server cannot watch the
+// owning process. Another Locker may have taken the hold: see [Locker.HeldFences].
 func (l *Locker) CheckAnchor(ctx context.Context, fence uint64) error {
 	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
@@ -74,10 +75,10 @@ func (l *Locker) askAnchor(ctx context.Context, c *conn, fence uint64) error {
 	}
 }
 
-// file returns a copy of the socket's descriptor. Anchor closes c afterwards, and the anchor
-// survives that only if closing sends nothing. So this method refuses a standard tls.Conn
-// (Options.TLS), whose Close sends close_notify. It accepts a keys.Conn, which also uses TLS but
-// sends nothing when it is closed.
+// file returns a copy of the socket's descriptor. Anchor closes c afterwards, and the copy stays
+// connected only if that Close sends nothing to the server. So this method refuses a standard
+// tls.Conn (Options.TLS), whose Close sends close_notify. It accepts a keys.Conn, which also uses
+// TLS but sends nothing when it is closed.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {

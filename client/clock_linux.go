@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bootTime returns the time since boot, including the time that the machine slept. The servers
-// count a lease during that time too.
+// bootTime returns the time since boot, including the time that the machine slept. A lease keeps
+// running on the servers while this machine sleeps.
 func bootTime() time.Duration {
 	var ts unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) != nil {

@@ -21,10 +21,10 @@ const (
 	writeTime = 5 * time.Second
 )
 
-// serverProbe is the idle time after which the kernel probes the server's host. The probes are
-// needed because neither side sends anything while the client waits in a queue. The client leaves
-// a host that has been silent for [transport.ServerSilence]. Probing after a third of that time
-// allows for some lost packets.
+// serverProbe is the idle time after which the kernel sends a TCP keepalive probe to the server.
+// The probes are needed because neither side sends anything while the client waits in a queue. The
+// client moves to another server when the host has been silent for [transport.ServerSilence].
+// Probing after a third of that time allows for some lost packets.
 const serverProbe = transport.ServerSilence / 3
 
 // conn is a connection to one server. Its reader goroutine ends when close is called or the
@@ -42,11 +42,12 @@ type conn struct {
 	unansweredRenewals int
 	release            func()      // called by close; may be nil
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
-	patience           *time.Timer // limits the wait for an answer; see the method wait
-	out                []byte      // the last request
+	patience           *time.Timer // limits the wait for an answer; see wait
+	out                []byte      // buffer for encoding requests
 }
 
-// dial opens a connection. To take, renew or release a hold, use connect instead.
+// dial opens an unshared connection. To take, renew or release a hold, use connect instead, which
+// limits the number of connections by sharing one (see share.go).
 func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	nc, err := dialNet(ctx, at, o)
 	if err != nil {
@@ -129,8 +130,8 @@ func (r *countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// wait returns a timer that fires after d. The connection has only one timer, so only one wait
-// at a time can use it.
+// wait returns a timer that fires after d. Each call reuses the same timer, and so cancels the
+// previous timeout.
 func (c *conn) wait(d time.Duration) *time.Timer {
 	if c.patience == nil {
 		c.patience = time.NewTimer(d)
@@ -213,7 +214,8 @@ func (c *conn) handshake(ctx context.Context) error {
 }
 
 // require returns ErrUnsupported unless the server has all the features. An older server does not
-// answer FEATURES, so require also sends VERSION, which every server answers.
+// answer FEATURES, so require sends VERSION after it. Every server answers VERSION, and that answer
+// marks the end of the exchange.
 func (c *conn) require(ctx context.Context, features ...string) error {
 	question := "proto 2\nVERSION\n\n"
 	if len(features) > 0 {

@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
-// loaded caches the credentials that this process has read. They are indexed by the paths of their
-// files. Lockers with the same files use the same certificate, so that they can share connections.
+// loaded caches the credentials that this process has read, by the paths of their files. Lockers
+// with the same files use the same certificate, so that they can share connections.
 var loaded = struct {
 	sync.Mutex
 	of map[keys.Files]*keys.Credentials

@@ -15,10 +15,10 @@
 //   - The connection drops while the lock is held: the hold stays. The Locker reconnects and
 //     asks for the hold by its fence. If the hold has ended, Lost says so.
 //   - The answer to Unlock is lost: the client sends the release again. Releasing twice is
-//     harmless, because a release names the fence of its hold. If the hold is over by then,
-//     the servers say what ended it. If its owner released it, Unlock succeeds. Otherwise
-//     Unlock returns [ErrLost]. The servers remember the cause for a while. After that, or if
-//     they were restarted meanwhile, Unlock returns [ErrUncertain].
+//     harmless, because a release names the fence of its hold. If the hold has already ended,
+//     the servers say why. If the cause is a release by the owner, such as the first one, Unlock
+//     succeeds. For any other cause, it returns [ErrLost]. The servers forget the cause after a
+//     while, and when they restart. Unlock then returns [ErrUncertain].
 //
 // Invariant: the client reports a lock as held only after it has read a server's answer that
 // says so. It relies on a lease only while the lease certainly lasts. The client measures the
@@ -26,8 +26,8 @@
 //
 // # Servers of IPC::Locker
 //
-// The client recognises these servers by their answer, and does not use the extensions with
-// them. They have no shared locks, slots, leases or fences, and cannot take several locks at
-// once. If the caller asks for one of these, the call returns [ErrUnsupported] before anything
-// is locked. These servers do not report that a lock has been broken.
+// The client recognises these servers by their first answer, and does not use lockerd's protocol
+// extensions with them. They have no shared locks, slots, leases or fences, and cannot take several
+// locks at once. If the caller asks for one of these, the call returns [ErrUnsupported] before
+// anything is locked. These servers do not report that a lock has been broken.
 package client

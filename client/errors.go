@@ -15,9 +15,9 @@ var (
 	// ErrTimeout is returned by Lock when Options.WaitLimit has passed.
 	ErrTimeout = errors.New("gave up waiting for the lock")
 
-	// ErrNoServer is returned when all tries that Options allow have failed. Either no server
-	// of the list answered, or those that did could not serve, for example without a leader. If
-	// all servers refuse the key, the client gives up sooner, with the same error.
+	// ErrNoServer is returned when all tries that Options allow have failed. Either no server of
+	// the list answered, or the answers were errors such as "no leader". If all servers refuse the
+	// key, the client gives up sooner, with the same error.
 	ErrNoServer = errors.New("no lock server")
 
 	// ErrLost is returned by Unlock when the hold had ended already.
@@ -41,7 +41,8 @@ var (
 	// id has replaced this one.
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
-	// ErrSkipped is returned by Lock with Options.Once when another run does the work.
+	// ErrSkipped is returned by Lock with Options.Once when another run has done the work, or is
+	// doing it.
 	ErrSkipped = errors.New("skipped")
 
 	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text has the cycle.

@@ -20,8 +20,9 @@ const (
 	// minLease leaves time for an election between two renewals.
 	minLease = 2 * time.Second
 
-	// With Options.Once, the client renews a hold when confirmTime has passed since the grant.
-	// The renewal confirms that the work has begun. The cluster then skips the waiting requests.
+	// With Options.Once, the client sends a RENEW confirmTime after the grant, even without a
+	// lease. This tells the cluster that the work has begun. Other requests with Once wait for this
+	// RENEW before they are skipped.
 	confirmTime = time.Second
 )
 
@@ -70,7 +71,7 @@ type hold struct {
 	loss atomic.Pointer[Loss]
 
 	released bool           // an UNLOCK for this hold may have reached a server
-	exit     transport.Exit // for that UNLOCK
+	exit     transport.Exit // the exit status that UNLOCK reports
 
 	stop context.CancelFunc
 	done chan struct{}
@@ -123,8 +124,8 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 	}
 }
 
-// keep is the keeper of all other holds. It returns the loss if the hold is lost, and nil after
-// stopKeeper.
+// keep is the keeper of a hold on a lockerd server (protocol 2). It returns the loss if the hold is
+// lost, and nil after stopKeeper.
 func (h *hold) keep(ctx context.Context) *Loss {
 	if loss := h.loss.Load(); loss != nil {
 		return loss // Adopt has already learned that the hold is lost
@@ -162,8 +163,8 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	timer := time.NewTimer(interval)
 	defer timer.Stop()
 	wakeIn := func(d time.Duration) {
-		// Wake up in time to report the end of the lease or the hold limit: the client might not
-		// reach a server that reports it.
+		// Wake up no later than the end of the lease or the hold limit. The client must report that
+		// loss by itself, because the servers may be unreachable.
 		if _, left := h.left(bootTime()); left < d {
 			d = left + time.Millisecond
 		}
@@ -176,9 +177,9 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	if confirm {
 		first = min(first, confirmTime)
 	}
-	// The timer is already set to interval. Call wakeIn only if the timer may have to fire sooner,
-	// because wakeIn costs a system call. A new hold with a long hold limit cannot reach that
-	// limit within interval.
+	// The timer is already set to interval, and wakeIn costs a system call. So call it only if the
+	// first renewal is due sooner, or if the hold limit may be near. The limit may be near if it is
+	// short, or if the hold is no longer new (h.renewed != h.Since).
 	if limit := h.l.opts.HoldLimit; first < interval || limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
 		wakeIn(first)
 	}
@@ -195,6 +196,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		if loss, left := h.left(now); left <= 0 {
 			return &loss
 		}
+		// errSilent means that the timer has fired: an answer is overdue, or the next ping is due.
 		switch {
 		case errors.Is(err, errSilent) && pending:
 			h.l.servers.demote(h.conn.at)
@@ -335,5 +337,6 @@ func (h *hold) left(now time.Duration) (Loss, time.Duration) {
 	return loss, left
 }
 
-// Clock returns the time on CLOCK_BOOTTIME. Leases are counted on this clock.
+// Clock returns the time since boot, including sleep (CLOCK_BOOTTIME on Linux). Leases are counted
+// on this clock.
 func Clock() time.Duration { return bootTime() }

@@ -19,12 +19,14 @@ func DefaultUser(pid int) string {
 	return FQDN() + "_" + strconv.Itoa(pid) + "_" + os.Getenv("USER")
 }
 
-// FQDN returns this host's name as Perl's Net::Domain::hostfqdn finds it. So Go and Perl
-// clients use the same name for a host. FQDN takes the host name from the kernel. If this name
-// has no dot, FQDN appends the domain from resolv.conf. If that domain has no dot itself, as
-// in "search local", FQDN appends nothing. If resolv.conf has no domain, FQDN appends the
-// domain that the host has in /etc/hosts. It asks DNS only if /etc/hosts does not list the
-// host. The name is looked up once. The DNS query takes at most 1 s.
+// FQDN returns this host's name as Perl's Net::Domain::hostfqdn finds it, so that Go and Perl
+// clients use the same name for a host.
+//
+// FQDN takes the host name from the kernel. If this name has no dot, FQDN appends the domain from
+// resolv.conf. If that domain has no dot itself, as in "search local", FQDN appends nothing. If
+// resolv.conf has no domain, FQDN appends the domain that the host has in /etc/hosts. It asks DNS
+// only if /etc/hosts does not list the host. The name is looked up once. The DNS query takes at
+// most 1 s.
 var FQDN = sync.OnceValue(func() string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {

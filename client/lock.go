@@ -97,8 +97,8 @@ type attempt struct {
 	*Locker
 	retries *retries
 	id      [16]byte
-	ownID   bool           // only this attempt uses this id; the field turn counts its requests
-	turn    uint64         // the number of the latest request; 0 without ownID
+	ownID   bool           // id is random, and not Options.Request, so no other process uses it
+	turn    uint64         // with ownID: how often the request has been sent; otherwise 0
 	began   time.Duration  // with Options.Once: when Lock was called, on CLOCK_BOOTTIME
 	until   time.Time      // end of the wait; zero if there is no limit
 	queued  bool           // our request is, or may be, queued at the current server
@@ -111,11 +111,11 @@ type attempt struct {
 	// could grant it later, though no client would use the lock.
 	needsWithdrawal bool
 
-	// silent has the connections to servers that stopped answering while we waited there. They
-	// stay open until our request is queued at another server. After a network failure, the
-	// first packet to arrive may be the old server's keepalive probe. If we had closed the
-	// connection, our host would answer with a reset, and the old server would withdraw our
-	// request.
+	// silent lists the connections to servers that stopped answering while we were queued there.
+	// They stay open until our request is queued at another server. When the network recovers, the
+	// old server's keepalive probe may reach us before our request reaches a new server. If we had
+	// closed the connection, our host would answer with a reset, and the old server would withdraw
+	// our request.
 	silent []*conn
 }
 
@@ -178,7 +178,9 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			return err
 		}
 		answered = true
-		silence.Reset(transport.ServerSilence) // from now on, the kernel's keepalive probes show whether the server's host is alive
+		// A waiter may get no reply for a long time. So from now on, the timer only triggers a
+		// check whether the server's host still answers the kernel's keepalive probes.
+		silence.Reset(transport.ServerSilence)
 		switch r.Kind {
 		case transport.ReplyWaiting:
 			a.queued = true
@@ -313,10 +315,11 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 	return nil
 }
 
-// noteUnanswered sets needsWithdrawal, because the server may still have our request, or may
-// have granted it. There are two exceptions. If the caller chose the request's id, other
-// processes may use the same request, so it must not be withdrawn. And a server of IPC::Locker
-// has no request ids, so the request cannot be withdrawn by its id.
+// noteUnanswered is called when we leave a server without a final answer. It sets needsWithdrawal,
+// because the server may still have our request, or may have granted it. There are two exceptions.
+// If the caller chose the request's id, other processes may use the same request, so it must not be
+// withdrawn. And a server of IPC::Locker has no request ids, so the request cannot be withdrawn by
+// its id.
 func (a *attempt) noteUnanswered(c *conn) {
 	a.needsWithdrawal = a.needsWithdrawal || a.ownID && c.proto != 1
 }
@@ -368,9 +371,9 @@ func (a *attempt) cancel(c *conn) bool {
 	}
 }
 
-// reportIfDead handles the server's line autounlock_check, which names the process that holds
-// the lock. If that process was on this host and is dead, reportIfDead tells the server. It
-// uses a second connection, because this one waits for the lock.
+// reportIfDead handles the reply autounlock_check, in which the server names the process that holds
+// the lock. If that process was on this host and is dead, reportIfDead tells the server. It uses a
+// second connection, because our LOCK is still pending on c.
 func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) {
 	if !a.opts.Autounlock || !r.DeadPID || r.Host != a.host || a.checked[r.PID] ||
 		len(a.checked) >= maxChecks || !isDead(int(r.PID)) {
@@ -391,8 +394,8 @@ func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) 
 	if second.send(q.Append(nil, true)) != nil {
 		return
 	}
-	// The server does not answer this request. It reads the request, and then closes the
-	// connection.
+	// The server does not answer DEAD_PID. The EOF line after it makes the server close the
+	// connection, which shows that the report has arrived.
 	select {
 	case <-second.ended:
 	case <-ctx.Done():

@@ -25,7 +25,7 @@ type Locker struct {
 	boot    string
 	start   uint64
 
-	mutex  chan struct{} // guards the fields held and closed; has one element while it is not locked
+	mutex  chan struct{} // guards held and closed; a channel (full when unlocked), so that ctx can end a wait
 	held   *hold         // the hold of the last Lock, until Unlock knows that it has ended
 	closed bool
 
@@ -45,9 +45,9 @@ func (l *Locker) WaitedFor() string {
 	return ""
 }
 
-// InQueue reports whether the latest call of Lock waits in a queue, or did so when it gave up. If
-// Lock has returned ErrTimeout and InQueue is false, Lock could reach no working server when it
-// gave up.
+// InQueue reports whether the latest call of Lock waits in a queue, or did so when it gave up.
+// After ErrTimeout, true means that the lock was busy, and false means that no working server could
+// be reached.
 func (l *Locker) InQueue() bool { return l.inQueue.Load() }
 
 // New prepares a Locker. It does not contact a server.
@@ -138,10 +138,11 @@ func (l *Locker) Lost() <-chan Loss {
 	return nil
 }
 
-// Unlock releases the lock. It does nothing if nothing is held. It returns ErrLost if the hold
-// had already ended. Another client may have had the lock since then. It returns ErrUncertain
-// if the hold has ended, but it is unknown whether Unlock ended it. After any other error, the
-// hold may or may not have ended. Locked then returns false, and Unlock can be called again.
+// Unlock releases the lock. It does nothing if nothing is held. It returns ErrLost if the hold had
+// already ended, in which case another client may have had the lock meanwhile. It returns
+// ErrUncertain if the hold has ended, but it is unknown whether Unlock ended it. After any other
+// error, the hold may or may not have ended. Locked then returns false, and Unlock can be called
+// again.
 func (l *Locker) Unlock(ctx context.Context) error { return l.unlockWith(ctx, transport.Exit{}) }
 
 // Finish is Unlock for a run (Options.Record or Options.Once). It also reports the exit status.
@@ -204,6 +205,7 @@ func isOver(err error) bool {
 	return err == nil || errors.Is(err, ErrLost) || errors.Is(err, ErrUncertain)
 }
 
+// release sends UNLOCK for h, first on the hold's own connection, and then to any server.
 func (l *Locker) release(ctx context.Context, h *hold) error {
 	once := func(c *conn) error {
 		answered := false
@@ -244,8 +246,8 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		case repeated && loss.Cause == CauseOwner:
 			return nil // our own earlier request has released the lock
 		case loss.Cause == CauseSuspended:
-			// Our hold was suspended. The server's error no longer says so, because the job has
-			// been resumed since then, under a new fence.
+			// The reply "lost" says that our hold was suspended. The error in the status block no
+			// longer says so, because the job has been resumed since then, under a new fence.
 			return ErrSuspended
 		case loss.Cause != "":
 			return fmt.Errorf("%w: %v", ErrLost, loss)
@@ -265,8 +267,8 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 	return l.tryServers(ctx, r, connect, once)
 }
 
-// Close releases the lock, and ends the Locker's goroutine and connection. The lock stays held
-// if Options.KeepOnClose is set, or if another process owns it. Close takes 5 s at most.
+// Close releases the lock, and ends the Locker's goroutine and connection. The lock stays held if
+// Options.KeepOnClose is set, or if Options.PID is another process. Close takes 5 s at most.
 func (l *Locker) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()

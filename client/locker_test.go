@@ -98,7 +98,7 @@ func TestCancelledLockLeavesTheQueue(t *testing.T) {
 	}
 }
 
-func TestGrantThatCrossesACancelIsNotKept(t *testing.T) {
+func TestGrantThatRacesWithACancelIsNotKept(t *testing.T) {
 	f := newFake(t, 2, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	f.setIntercept(func(q transport.Request, w io.Writer) bool {
@@ -154,7 +154,7 @@ func testUnansweredCancel(t *testing.T, request [16]byte, releases int) {
 	}
 }
 
-func TestWaitLimitHoldsDespiteEndlessReplies(t *testing.T) {
+func TestWaitLimitAppliesDespiteEndlessReplies(t *testing.T) {
 	f := newFake(t, 2, nil)
 	f.setIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb == transport.VerbLock {
@@ -349,7 +349,7 @@ func TestBreakIsNotRepeatedAfterALostAnswer(t *testing.T) {
 	}
 }
 
-func TestBreakLeavesAServerThatIsDown(t *testing.T) {
+func TestBreakSkipsAServerThatIsDown(t *testing.T) {
 	down, up := newFake(t, 2, nil), newFake(t, 2, nil)
 	down.mu.Lock()
 	down.down = true

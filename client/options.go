@@ -114,16 +114,15 @@ type Options struct {
 	Priority int32
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
-	// Once, if not 0, is a length of time. Lock then returns ErrSkipped if another run with Once
-	// began at most that long before the call. It also does so if such a run begins while Lock
-	// waits. With Retry, only a run that has finished with status 0 counts. The option Once
-	// needs one exclusive lock, and implies Record.
+	// If Once is not 0, Lock returns ErrSkipped if another run with Once began at most that long
+	// before the call, or begins while Lock waits. With Retry, only a run that has finished with
+	// status 0 counts. The option Once needs one exclusive lock, and implies Record.
 	Once  time.Duration
 	Retry bool
-	// Inside names the holds under which the caller already runs, at most 16. The cluster
-	// assumes that these holds last until this request is granted. If the request closes a cycle
-	// of holds and waiters, Hooks.Deadlock is called. With FailOnDeadlock, Lock returns
-	// ErrDeadlock instead.
+	// Inside names the holds under which the caller already runs, at most 16. The cluster uses them
+	// to detect deadlocks: it assumes that these holds cannot end while this request waits. If the
+	// request completes a cycle of holds and waiters, Hooks.Deadlock is called. With
+	// FailOnDeadlock, Lock returns ErrDeadlock instead.
 	Inside         []transport.Outer
 	FailOnDeadlock bool
 
@@ -234,8 +233,8 @@ func checkWord(what, s string) error {
 	return nil
 }
 
-// needProto2 reports whether these options need version 2 of the protocol. An older server
-// skips the lines of version 2. If it got such a request, it would misunderstand it.
+// needProto2 reports whether these options need version 2 of the protocol. A server of IPC::Locker
+// ignores the lines that it does not know, and would grant something other than what was requested.
 func (o *Options) needProto2() bool {
 	return o.Shared || o.Slots > 0 || (o.All && len(o.Locks) > 1) || o.Lease > 0 || o.NeedFence
 }

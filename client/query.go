@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// maxEntries is the largest number of lines in a table that a server may send.
+// maxEntries limits the number of lines that the client accepts in one list from a server.
 const maxEntries = 4 << 20
 
 // Entry is a line of LockList.
@@ -20,7 +20,7 @@ type Entry struct{ Lock, Owner string }
 // HoldInfo is a hold in the cluster's table. It has the fields of [api.Hold].
 type HoldInfo api.Hold
 
-// Suspension describes a hold that no process has, because its job is on disk.
+// Suspension describes a hold whose job was saved to disk. The cluster keeps the lock for the job.
 type Suspension = api.Suspension
 
 // WaiterInfo is a queued request in the cluster's table. It has the fields of [api.Waiter].
@@ -53,7 +53,7 @@ func (w WaiterInfo) MarshalJSON() ([]byte, error) {
 	return json.Marshal(api.Waiter(w))
 }
 
-// Table has all holds and all waiters.
+// Table lists all holds and all waiters of the cluster.
 type Table struct {
 	Holds   []HoldInfo   `json:"holds"`
 	Waiters []WaiterInfo `json:"waiters"`
@@ -179,7 +179,8 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 	q := l.newRequest(transport.VerbBreak)
 	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
-		// A server that does not work is noticed here, where another try is still safe.
+		// Do a handshake first. If the server is down, we find out before we send BREAK_LOCK, while
+		// it is still safe to try the next server.
 		if err := c.handshake(ctx); err != nil {
 			return err
 		}

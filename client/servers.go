@@ -91,12 +91,12 @@ type retries struct {
 	delay       time.Duration
 	pause       time.Duration
 	fastUntil   time.Time
-	hadNoLeader bool // fast retries have begun because there was no leader; this happens only once
+	hadNoLeader bool // "no leader" has started fast retries; a second "no leader" does not extend them
 }
 
-// retryFast makes the pauses short, because a place in a queue or a hold could be lost. The
-// pauses stay short for transport.PlaceKept, which is how long the cluster keeps a place in a
-// queue.
+// retryFast makes the pauses short. It is for urgent cases: a waiter has lost its server, a release
+// has failed, or an election is under way. The pauses stay short for transport.PlaceKept, which is
+// how long the cluster keeps a disconnected waiter's place in the queue.
 func (r *retries) retryFast() {
 	now := time.Now()
 	if now.After(r.fastUntil) { // reset the pause only when fast retries begin
@@ -119,7 +119,7 @@ func (r *retries) next() (pause time.Duration, fast, ok bool) {
 	return r.delay + rand.N(r.delay+1), false, true
 }
 
-// connector is the function connect or dial.
+// A connector opens a connection to a server. It is either connect or dial.
 type connector func(context.Context, endpoint, *Options) (*conn, error)
 
 // tryServers connects to one server after another, and runs f with each connection. It stops
@@ -132,14 +132,14 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 			return err
 		}
 		if isNoLeader(err) && !r.hadNoLeader {
-			r.hadNoLeader = true // an election takes little time
+			r.hadNoLeader = true // retry fast, because an election is usually over soon
 			r.retryFast()
 			if l.opts.Try {
 				r.fastUntil = time.Now().Add(electionTime)
 			}
 		}
 		pause, fast, ok := r.next()
-		if !ok || !fast && keys.Refused(err) { // waiting does not make a wrong key right
+		if !ok || !fast && keys.Refused(err) { // a refused key gets no slow retries: they would fail too
 			err = fmt.Errorf("%w at %s: %w", ErrNoServer, describe(l.servers.order()), err)
 			if l.opts.Hooks.Down != nil {
 				l.opts.Hooks.Down(err)
@@ -157,8 +157,8 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 
 // tryEachOnce tries each server once. If all servers fail, it returns the last error, with two
 // exceptions. It prefers the answer "no leader", which says more than a failed connection. And it
-// reports that the key was refused only if all servers refused the key: a server that is down may
-// accept the key later.
+// returns a refusal of the key only if all servers refused it, because a server that is down now
+// may accept the key later.
 func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) error {
 	var reported error
 	for _, at := range l.servers.order() {

@@ -16,9 +16,8 @@ import (
 
 const (
 	// ownConns is how many unshared connections the Lockers of this process may have to one
-	// server, in total. Each further connection is a stream of one shared connection. The limit
-	// counts separately for each place. It does not apply if the server refuses streams, or if
-	// Options.Dial is set.
+	// server, in total. Each further connection is a stream of one shared connection. The limit is
+	// per place. It does not apply if the server refuses streams, or if Options.Dial is set.
 	ownConns = 4
 
 	// unusedTime is how long the shared connection stays open without a stream.
@@ -29,19 +28,20 @@ const (
 	askStreamsAgain = time.Minute
 )
 
-// place is where connections can be shared: a server, and how to reach it.
+// place is a server with the TLS settings used for it. Lockers can share a connection only if they
+// have the same place.
 type place struct {
 	at    endpoint
 	tls   *tls.Config
 	creds *keys.Credentials
 }
 
-// sharing has the connections of this process to one place.
+// sharing tracks the connections of this process to one place.
 type sharing struct {
-	own     int           // open connections of single Lockers
+	own     int           // number of open unshared connections
 	carrier *streams.Conn // the shared connection, or nil
 	carries net.Conn      // the network connection that carrier runs on
-	dialing *sharedDial   // nil if nobody dials a shared connection
+	dialing *sharedDial   // nil unless the shared connection is being dialed
 	refused time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
 }
 
@@ -107,7 +107,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	return nil, again("lock server %v: %w", at, errServerClosed)
 }
 
-// release notes that a connection of a single Locker has ended.
+// release notes that an unshared connection has ended.
 func (s *sharing) release(p place) {
 	sharings.Lock()
 	defer sharings.Unlock()
@@ -132,9 +132,9 @@ func (s *sharing) open() *streams.Stream {
 	if err != nil {
 		return nil
 	}
-	// After a network failure, a new connection works sooner than the old one, whose packets are
-	// repeated at growing intervals. So stop opening streams on the old connection. Its existing
-	// streams stay open.
+	// Open no more streams on a connection that has gone silent. When the network recovers, a new
+	// connection works sooner, because TCP retransmits on the old one with exponential backoff. The
+	// existing streams stay open.
 	if transport.Silence(s.carries) > 2*serverProbe {
 		_ = st.Close()
 		s.carrier, s.carries = nil, nil

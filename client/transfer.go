@@ -12,7 +12,9 @@ type Grant struct {
 	Locks []string
 	Fence uint64
 	ID    [16]byte
-	Since time.Duration // on CLOCK_BOOTTIME; the hold limit counts from this time, and so does the lease until it is first renewed
+	// Since is the time, on [Clock], from which the hold limit counts. The lease counts from it
+	// too, until the first renewal.
+	Since time.Duration
 }
 
 // Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after

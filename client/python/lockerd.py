@@ -20,14 +20,14 @@ import time
 __all__ = ["Lock", "Error", "Busy", "Lost", "Unavailable"]
 
 # Times in seconds.
-_CONNECT_TIME = 5  # for a connection
-_ANSWER_TIME = 10  # for an answer
+_CONNECT_TIME = 5  # timeout for connecting
+_ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # between two pings of a holder
-_PATIENCE = 30  # without a usable server; the cluster keeps a waiter's place this long
-_SHORT_PATIENCE = 5  # the same for a try and for a withdrawal; enough for an election
+_PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a waiter's place this long
+_SHORT_PATIENCE = 5  # the same with timeout=0, and for withdrawing a request; enough for an election
 
 _MAX_LINE = 1 << 16
-# After all other errors, another server or a later request may succeed.
+# A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long")
 
 
@@ -50,7 +50,7 @@ class Unavailable(Error):
 class Lock:
     """One lock of a lockerd cluster. Threads that compete for a lock each need their own Lock.
 
-    timeout: the longest wait in seconds. None waits for ever, and 0 only tries.
+    timeout: the longest wait in seconds. None waits for ever, and 0 does not wait.
     on_lost: a function that a background thread calls with the cause when the hold is lost.
     user: the owner that others see. The default is HOST_PID_USER.
 
@@ -79,7 +79,7 @@ class Lock:
         try:
             self.release()
         except Error:
-            if kind is None:  # otherwise the exception of the block matters more
+            if kind is None:  # do not hide an exception from the body of the with statement
                 raise
 
     @property
@@ -113,7 +113,7 @@ class Lock:
             if "error" in status:
                 raise Error(f"the server refuses the lock {self.name}: {status['error']}")
             if status["locked"] != "1":
-                turn = 0  # the server has kept nothing that needs a withdrawal
+                turn = 0  # skips the withdrawal below: the server has not queued the request
                 raise Busy(f"{self.name} is held by {status.get('owner') or 'another owner'}")
             fence = status.get("fence", "")
             if not re.fullmatch("[1-9][0-9]*", fence) or status.get("lockname") != self.name:
@@ -328,7 +328,7 @@ class _Connection:
 
 
 def _left(deadline):
-    """Returns the timeout of a socket for a deadline."""
+    """Converts a deadline to a socket timeout. Raises socket.timeout if the deadline has passed."""
     left = deadline - time.monotonic()
     if left <= 0:
         raise socket.timeout("timed out")
@@ -409,7 +409,7 @@ def _hostname():
 
 
 def _process():
-    """Returns the lines that tell this process from a later one with the same pid. They need /proc."""
+    """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
         start = _read("/proc/self/stat").rpartition(")")[2].split()[19]
         boot = _read("/proc/sys/kernel/random/boot_id").split()[0]

@@ -3,7 +3,7 @@
 #
 #   . ./lockerd.sh
 #   lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [--] NAME
-#       Takes the lock, and sets lockerd_fence. -n only tries, and -w limits the wait.
+#       Takes the lock, and sets lockerd_fence. -n does not wait, and -w limits the wait.
 #       With -s, the shell gets this signal when the hold is lost.
 #   lockerd_held      Succeeds if the lock was granted, and no release or loss is known.
 #   lockerd_unlock    Releases the lock. Fails with 76 if the hold was lost before.
@@ -13,10 +13,10 @@
 # All names that begin with lockerd_ or ld_ belong to this file.
 
 # Times in seconds.
-ld_answer_time=6    # for a connection and the first line of the server
-ld_repeat_time=15   # between two copies of a request that waits, and between two renewals
-ld_long_patience=30 # without a usable server; the cluster keeps a waiter's place this long
-ld_short_patience=5 # the same for a try and for a withdrawal; enough for an election
+ld_answer_time=6    # timeout for connecting and getting the server's first line
+ld_repeat_time=15   # interval for resending a queued LOCK, and for renewing a hold
+ld_long_patience=30 # how long to retry without a usable server; the cluster keeps a waiter's place this long
+ld_short_patience=5 # the same with -n, and for withdrawing a request; enough for an election
 
 lockerd_lock() {
 	ld_stat self || { ld_fail 71 "cannot read /proc/self/stat; this client needs Linux"; return; }
@@ -164,7 +164,7 @@ ld_hostname() {
 	}'
 }
 
-# ld_run VERB starts a worker, and waits for its answer: ld_status and ld_text. The worker is
+# ld_run VERB starts a worker, and waits for its answer: ld_status and ld_answer. The worker is
 # not a job of the caller, so the caller's "wait" and "$!" work as usual.
 ld_run() {
 	ld_dir=$(mktemp -d "${TMPDIR:-/tmp}/lockerd.XXXXXX" 2>/dev/null) && mkfifo "$ld_dir/events" "$ld_dir/answer" ||
@@ -177,7 +177,7 @@ ld_run() {
 		exec 8>&-
 		ld_worker_start=ended
 		if ld_stat "$ld_worker"; then ld_worker_start=$ld_stat_start; fi
-		# A trapped signal also makes read fail.
+		# read fails if the worker has died, but also after a trapped signal. In that case, retry.
 		until IFS=' ' read -r ld_status ld_answer <&7; do
 			ld_alive "$ld_worker" "$ld_worker_start" && continue
 			IFS=' ' read -r ld_status ld_answer <&7 || ld_status=70 ld_answer="the background process was killed"
