@@ -13,9 +13,9 @@ import (
 // process from our parent up to the ancestor must have one thread and one child, and must sleep in
 // wait(2). This process counts as its own ancestor.
 //
-// If the ancestor is blocked, the result is a text that changes whenever one of these processes
-// runs. Otherwise it is "". The files of proc(5) cannot be read in one step, so only two equal
-// results in a row are proof.
+// If the ancestor is blocked, the result is an opaque text with the context switch counts of these
+// processes. Otherwise it is "". The files of proc(5) cannot be read atomically, so the caller
+// needs two equal results in a row: they prove that none of the processes has run in between.
 func WaitsForUs(ancestor int) (state string) {
 	read := func(pid int, name string) string {
 		b, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/%s", pid, name)) // without the file, nothing is proved

@@ -16,13 +16,15 @@ import (
 )
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It
-// knows them by three ties: a parent that is the command or a descendant, the command's mark
-// in the environment, and an open file of the command. After it has signalled a process, it
-// finds that process until the process ends.
+// recognises a descendant by any of three ties to the command: its parent is the command or a
+// descendant, it has the command's mark in its environment (see [Mark]), or it has a file open that
+// the command inherited. After it has signalled a process, it finds that process until the process
+// ends.
 //
-// A daemon with its own environment and no inherited descriptors has none of these ties. It is
-// found only as a descendant of the wrapper, the program that runs the command. The wrapper is a
-// subreaper, so all descendants are found as long as it exists and its pidfd is known.
+// A daemon with its own environment and no inherited descriptors has none of these ties. It can be
+// found only through the wrapper, the program that runs the command. The wrapper is a subreaper, so
+// every process of the command stays its descendant. This works as long as the wrapper lives and
+// its pidfd is known.
 type descendantFinder struct {
 	wrapper    int // pidfd of the program that runs the command, or -1; find does not return this program
 	wrapperPID int
@@ -31,7 +33,7 @@ type descendantFinder struct {
 	fd         int    // pidfd of the command; shows whether root is still its pid
 	mark       string // a mark in the command's environment variable LOCKER_ID (see markName)
 	secondMark string // another mark; may be empty
-	file       string // a file of the command, as its link in /proc/PID/fd reads; may be empty
+	file       string // the inherited file as /proc/PID/fd shows it, such as "socket:[123]"; may be empty
 	since      uint64 // no descendant has started before this time, in clock ticks since boot
 
 	mu     sync.Mutex
@@ -40,10 +42,9 @@ type descendantFinder struct {
 
 // A search of the process table can miss a process that is in the middle of execve(2), because
 // its environment cannot be read at that moment. It can also miss a process that was forked
-// after the search began, if the parent ended before the search reached the parent. So a
-// search makes further passes as long as new pids appear, up to maxPasses. One search that
-// finds nothing is not enough: the command and its descendants count as ended only after
-// several such searches in a row. The constant searches says how many.
+// after the search began, if the parent ended before the search reached the parent. So a search
+// makes further passes as long as new pids appear, up to maxPasses. And the command and its
+// descendants count as ended only after several searches in a row have found nothing.
 const (
 	searches    = 3
 	searchPause = 2 * time.Millisecond
@@ -57,11 +58,13 @@ func (k *descendantFinder) find() []process {
 	return k.findLocked(false)
 }
 
-// findLocked does what find does, for a caller that has locked mu. If the parameter stop is
-// true, findLocked sends SIGSTOP to the processes that it can find only by a mark or a file.
-// So they cannot fork and exit before they are killed. Before it searches for the file, it also
-// stops all other processes that it has found. If stop is true and the wrapper lives, findLocked
-// kills the wrapper's descendants before it searches for the others.
+// findLocked is find for a caller that has locked mu. The caller sets stop if it is about to kill
+// the processes. The search then has these side effects:
+//
+//   - If the wrapper lives, its descendants are killed before the search for the others begins.
+//   - A process found by a mark or by the file gets SIGSTOP, so that it cannot escape by forking
+//     and exiting.
+//   - Before the slow search for the file, all processes found so far get SIGSTOP.
 func (k *descendantFinder) findLocked(stop bool) (found []process) {
 	for i := range searches {
 		if i > 0 {
@@ -95,8 +98,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			searchFile = false
 			if stop {
 				// The searches below read the process table several more times. On a host with
-				// thousands of processes, the lease would end first. The wrapper adopts
-				// the children of the killed processes, so they can be found as long as it lives.
+				// thousands of processes, the lease would be over before they finish, so kill these
+				// processes now. The wrapper adopts the children of the killed processes, so they
+				// can be found as long as it lives.
 				k.send(found, syscall.SIGKILL)
 			}
 		}
@@ -107,7 +111,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			add(descendantsOf(k.root)...)
 		}
 	}
-	// addTrees reads the process table once for all roots, because a job may have thousands.
+	// addTrees adds processes and their descendants. It reads the process table only once,
+	// because there may be thousands of roots.
 	addTrees := func(roots []process) {
 		var pids []int
 		for _, p := range roots {
@@ -125,9 +130,10 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	}
 	for _, hasTie := range ties {
 		if stop && searchFile {
-			// The processes found so far must not work during the slow search. It is too early
-			// to kill them, because their pipes would close. A process at the other end of a
-			// pipe could then exit, and its children may have no other tie.
+			// Stop the processes found so far, so that they do no work during the slow search. Do
+			// not kill them yet: their pipes would close, and a process that we have not found
+			// could exit as a result. We would then lose its children, if their parent was their
+			// only tie.
 			for _, p := range found {
 				p.signal(syscall.SIGSTOP)
 			}
@@ -179,7 +185,7 @@ func (k *descendantFinder) signalled() (list []process) {
 
 func (k *descendantFinder) hasTie(pid int) bool { return k.hasMark(pid) || k.hasFileOpen(pid) }
 
-// stop stops a process if it has a tie to the command.
+// stop sends SIGSTOP to a process if it has the command's mark or file.
 func (k *descendantFinder) stop(pid int) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -222,8 +228,9 @@ func (k *descendantFinder) hasMark(pid int) bool {
 	return false
 }
 
-// hasFileOpen makes a system call for each descriptor of a process, and a server may have a
-// million. So it skips processes that are too old to be descendants.
+// hasFileOpen reports whether a process has k.file open. This costs a system call for each
+// descriptor, and a busy server process may have a million. So hasFileOpen skips processes that are
+// too old to be descendants.
 func (k *descendantFinder) hasFileOpen(pid int) bool {
 	if k.file == "" {
 		return false
@@ -255,8 +262,9 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 	return len(found)
 }
 
-// send opens a pidfd for every process before it signals the first one, and keeps the pidfd until
-// the process has ended. Otherwise it could lose children whose parent dies first.
+// send signals the processes. It opens all their pidfds before the first signal, and keeps each
+// pidfd until the process has ended. If a parent were killed first, its children would get a new
+// parent, and pidfdOf might no longer recognise them.
 func (k *descendantFinder) send(found []process, s syscall.Signal) {
 	var fds []int
 	for _, p := range found {
@@ -307,8 +315,8 @@ func endsWithin(fd, ms int) bool {
 	}
 }
 
-// fileLink returns the text of a socket's or pipe's link in /proc/PID/fd, and "" for other
-// files.
+// fileLink returns the text of a socket's or pipe's link in /proc/PID/fd, such as "socket:[123]".
+// For other files it returns "".
 func fileLink(f *os.File) string {
 	text, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(int(f.Fd())))
 	if err != nil || !strings.HasPrefix(text, "socket:") && !strings.HasPrefix(text, "pipe:") {

@@ -11,12 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// launchName is the name (argv[0]) of the launcher: see awaitLauncher.
 const launchName = "job-launch"
 
-// Detach starts this program under another name, in its own session. The new process is not
-// our child. Of our descriptors, it inherits only one end of a socket, and the number of that
-// descriptor is its first argument. The other end is returned. Call Detach before [Prepare]:
-// after that, orphaned processes become our children.
+// Detach starts this program again, with name as argv[0], in its own session. The new process is an
+// orphan, and not our child. Of our descriptors, it inherits only one end of a socket, and the
+// number of that descriptor is its first argument. The other end is returned. Call Detach before
+// [Prepare], which makes us a subreaper: we would then adopt the orphan.
 func Detach(name string, args ...string) (*os.File, error) {
 	ours, sock, err := socketPair()
 	if err != nil {
@@ -94,7 +95,8 @@ func Send(socket *os.File, text []byte, file *os.File) error {
 	}
 }
 
-// send writes text to a socket. If file is not nil, the first byte carries it.
+// send writes text to a socket. If file is not nil, its descriptor is sent with the first byte
+// (SCM_RIGHTS).
 func send(socket *os.File, text []byte, file *os.File) error {
 	if file != nil && len(text) > 0 {
 		if err := unix.Sendmsg(int(socket.Fd()), text[:1], unix.UnixRights(int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
@@ -106,8 +108,8 @@ func send(socket *os.File, text []byte, file *os.File) error {
 	return err
 }
 
-// Acknowledge tells [Send] that this process now takes care of what it received, and closes
-// the socket.
+// Acknowledge tells [Send] that this process has taken over what it received, and closes the
+// socket.
 func Acknowledge(socket int) {
 	_, _ = unix.Write(socket, []byte{0}) // fails if the sender was killed, which does not matter
 	_ = unix.Close(socket)

@@ -12,8 +12,8 @@ type Foreign struct {
 	session     int
 }
 
-// AllEnded returns a channel that is closed when the process and everything that it has
-// started have ended.
+// AllEnded returns a channel that is closed when the command and everything that it has started
+// have ended.
 func (f *Foreign) AllEnded() <-chan struct{} {
 	return closedAfter(func() { f.awaitEnd(func(process) bool { return true }) })
 }
@@ -45,9 +45,9 @@ func (f *Foreign) awaitEnd(counts func(process) bool) {
 // their number.
 func (f *Foreign) Signal(s syscall.Signal) int { return f.descendants.signal(s) }
 
-// End ends the command and all processes that it has started. It sends the signal first, and
-// SIGKILL when grace has passed. Without grace, it sends SIGKILL at once. It gives up after
-// killPatience, and returns the number of processes that still exist.
+// End ends the command and all processes that it has started. It sends s, and then SIGKILL when
+// grace has passed. If grace is 0, it sends SIGKILL at once. It gives up after killPatience, and
+// returns the number of processes that still exist.
 func (f *Foreign) End(s syscall.Signal, grace time.Duration) int {
 	if grace > 0 {
 		f.descendants.signal(s)

@@ -29,10 +29,11 @@ func (f *Foreign) Ended() <-chan struct{} {
 	return closedAfter(func() { wait(f.descendants.fd) })
 }
 
-// Over returns a channel that is closed when the process has ended by itself. If a signal
-// ended it, the channel is closed only when the processes that it started in its session have
-// ended too: see Exit.Remains. For a process that is not our child, only Linux 6.15 and later
-// tell how it ended. On older kernels, every process counts as ended by a signal.
+// Over returns a channel that is closed when the command has finished. After a normal exit, that is
+// at once. If a signal killed the process, the channel is closed only when the processes that it
+// started in its session have ended too: see Exit.Remains. For a process that is not our child,
+// only Linux 6.15 and later tell how it ended. On older kernels, every process counts as ended by a
+// signal.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
 		wait(f.descendants.fd)

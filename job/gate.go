@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The gate. A lock belongs to the process that will use it, so that process has to exist before
-// the lock is granted. The process is a child that runs this same program again, and waits on a
-// socket. When we tell it to, it executes the command, and keeps its pid. If we die first, the
-// socket closes and the child exits.
+// This file implements the gate. A lock belongs to the command's process, which therefore has to
+// exist before the lock is granted. The process is a child that runs this same program again, and
+// waits on a socket. When we tell it to, it executes the command, and keeps its pid. If we die
+// first, the socket closes and the child exits.
 //
 // The messages are:
 //
@@ -27,8 +27,8 @@ import (
 //     (NAME=VALUE) or to unset (NAME). An empty field ends the list. If that field never
 //     arrives, the child does not execute the command. A descriptor that the command is to
 //     inherit is sent with the first byte.
-//  2. The child has dropped signals while it waited. Now it lets them have their normal effect
-//     again, and then sends one byte.
+//  2. The child has ignored signals while it waited. Now it restores their normal effect, and
+//     then sends one byte.
 //  3. We send this byte back, and the child executes the command.
 //  4. If exec fails, the child sends the errno. If exec succeeds, the socket closes.
 
@@ -74,9 +74,9 @@ func AtGate() {
 // status has no meaning.
 func waitAtGate(sock, parent int, path string, argv []string) int {
 	unix.CloseOnExec(sock)
-	// The kernel must kill the command when the parent dies. The parent-death signal is set for
-	// each thread (prctl(2)), and setting it at the fork covers only the first thread. So set it
-	// here, on the thread that executes the command.
+	// The kernel must kill the command when the parent dies. The parent-death signal is a
+	// per-thread setting (prctl(2)), and setting it at the fork would cover only the first thread.
+	// So set it here, on the thread that executes the command.
 	runtime.LockOSThread()
 	if err := dieWithParent(); err != nil {
 		return reportError(sock, err)
@@ -84,9 +84,8 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 	if unix.Getppid() != parent {
 		return 0 // the parent has died, so its messages no longer count
 	}
-	// The parent handles the signals to the whole process group, so this process drops them.
-	// Signals that stop the group, as after Ctrl-Z, are not dropped: they stop this process
-	// too.
+	// While this process waits, it ignores signals such as SIGINT to the process group: the parent
+	// gets them too, and decides what to do. Stop signals, such as Ctrl-Z, still stop this process.
 	dropped := slices.Collect(forwarded())
 	for _, s := range dropped {
 		setAction(s, actionIgnore)
@@ -153,8 +152,8 @@ func reportError(sock int, err error) int {
 	return CodeNotExecutable
 }
 
-// readOpening reads the parent's message to the child. ok is false if the parent ended before
-// it had sent the whole message.
+// readOpening reads the parent's first message (step 1 above). ok is false if the parent ended
+// before it had sent the whole message.
 func readOpening(sock int) (ignore uint64, changes []string, inherited int, ok bool) {
 	inherited = -1
 	var text []byte
@@ -172,7 +171,7 @@ func readOpening(sock int) (ignore uint64, changes []string, inherited int, ok b
 	return ignore, fields[1:], inherited, err == nil
 }
 
-// changeEnviron sets and unsets variables.
+// changeEnviron applies changes to env: NAME=VALUE sets a variable, and NAME unsets it.
 func changeEnviron(env, changes []string) []string {
 	for _, c := range changes {
 		name, _, set := strings.Cut(c, "=")
@@ -195,8 +194,9 @@ func inheritable(fd int) (int, error) {
 	return unix.FcntlInt(uintptr(fd), unix.F_DUPFD, 3)
 }
 
-// openGate lets the child execute the command, and returns the error of exec. When the child is
-// ready for signals, and has not executed the command yet, openGate calls takeOver.
+// openGate lets the child execute the command, and returns the error of exec. It calls takeOver
+// between steps 2 and 3 above, when the child no longer ignores signals but has not executed the
+// command yet.
 func openGate(gate *os.File, changes []string, inherited *os.File, takeOver func()) error {
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "%x\x00", ignored())

@@ -11,14 +11,14 @@ import (
 )
 
 // A Guard is a separate process that ends the command when our own process cannot. Our process may
-// have been killed or stopped, or it may hang. As long as we work, we move a deadline into the
-// future. When the deadline passes, the guard kills the command. The guard is not our child, so
-// signals to our descendants do not reach it. It gets its orders over a socket, in lines:
+// have been killed or stopped, or it may hang. While we are healthy, we keep extending a deadline.
+// When the deadline passes, the guard kills the command. The guard is not our child, so signals to
+// our descendants do not reach it. We send it these lines over a socket:
 //
 //	root PID        the command's process
-//	file TEXT       the file of [Job.Open]; TEXT is the target of its link in /proc/PID/fd
+//	file TEXT       the inherited file (see [Job.Open]); TEXT is the target of its link in /proc/PID/fd
 //	mark ID         another mark that the command's processes may have
-//	until NANOS     the deadline, on CLOCK_BOOTTIME, which runs on while the host sleeps
+//	until NANOS     the deadline, on CLOCK_BOOTTIME, which keeps counting while the host sleeps
 //	done            the guard exits, and kills nothing
 //
 // At the deadline, or when the socket closes without "done", the guard kills the command and
@@ -26,9 +26,9 @@ import (
 // if it is stopped, the guard kills all our descendants. When our process has ended, the guard
 // kills the processes that a descendantFinder finds.
 //
-// The guard keeps the inherited file open until the guard exits, and we keep the file open
-// until Dismiss. While any process has this file open, the node treats the command as alive.
-// So the command counts as alive until its last process has ended.
+// In lockersh, the inherited file is an anchor: a connection that keeps the lock held while any
+// process has it open. The guard keeps a copy open until it exits, and we keep one until Dismiss.
+// So the lock stays held until the guard has killed the command's last process.
 type Guard struct {
 	mu   sync.Mutex
 	file *os.File

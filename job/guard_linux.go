@@ -18,10 +18,9 @@ import (
 // maxGuardLine is the longest line that a guard reads, in bytes.
 const maxGuardLine = 256
 
-// StartGuard starts a guard for the command of a later job. That job must use the parameter id
-// as its mark; see [Mark]. The id is a word without commas. The guard's name in the process
-// table ends with title. Call StartGuard before Prepare. The guard starts as an orphan, so that
-// it is not our child. Prepare makes us a subreaper, and we would then adopt the guard.
+// StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its
+// mark; see [Mark]. The id is a word without commas. The guard's name in the process table ends
+// with title. Call StartGuard before Prepare, or the guard would become our child: see [Detach].
 func StartGuard(id, title string) (*Guard, error) {
 	file, err := Detach(guardName, id, title)
 	if err != nil {
@@ -94,8 +93,8 @@ func (k *descendantFinder) findWrapper(sock int) {
 	k.wrapper, k.wrapperPID = fd, int(peer.Pid)
 }
 
-// messages reads a socket. The descriptors that come over it stay open as long as this process
-// lives.
+// messages is an io.Reader for a socket. It never closes a descriptor that arrives on the socket,
+// so the guard keeps the inherited file open until it exits.
 type messages int
 
 func (m messages) Read(p []byte) (int, error) {
@@ -106,8 +105,8 @@ func (m messages) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readOrders reads and carries out the orders of the wrapper. It returns true after "done", and
-// false if the socket closes without "done".
+// readOrders reads and carries out the lines from the wrapper (see [Guard]). It returns true after
+// "done", and false if the socket closes without "done".
 func (k *descendantFinder) readOrders(sock, timer int) bool {
 	lines := bufio.NewScanner(messages(sock))
 	lines.Buffer(nil, maxGuardLine)

@@ -198,15 +198,14 @@ func (g *guarded) living() (names []string) {
 }
 
 // traceable is a script that starts three processes, and then becomes the command. After the
-// program and the command have died, the guard can find each of the three in a different way.
-// "marked" has only the mark, "holding" has only the inherited file open, and "child" has
-// both.
+// wrapper and the command have died, the guard can find each of the three in a different way.
+// "marked" has only the mark, "holding" has only the inherited file open, and "child" has both.
 const traceable = `setsid -f "$1" member marked closefiles
 setsid -f env -i "$1" member holding
 "$1" member child &
 exec "$1" member command`
 
-// untraceable starts a process that can be found only while the program lives.
+// untraceable starts a process that can be found only while the wrapper lives.
 const untraceable = `setsid -f env -i "$1" member untraceable closefiles
 `
 

@@ -12,13 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A command inherits which signals are ignored (execve(2)), and scripts rely on that: trap ''
-// TERM protects all that they run. But before any of our code runs, the Go runtime replaces
-// ignored signals with its own handlers. It spares only SIGHUP, SIGINT and the signals that
-// stop a process (initsig in runtime/signal_unix.go). So we look at the signals that our
-// parent process ignores: a child normally inherits them. The exception is a shell with job
-// control, which does not pass them on. Such a shell gives each job its own process group. So we
-// look at the parent only if it is in our process group.
+// A command inherits which signals are ignored (execve(2)), and scripts rely on that: after trap ''
+// TERM, every command of the script ignores SIGTERM. But before any of our code runs, the Go
+// runtime installs its own handlers for ignored signals, and so hides that they were ignored. It
+// spares only SIGHUP, SIGINT and the signals that stop a process (initsig in
+// runtime/signal_unix.go).
+//
+// So we read which signals our parent ignores, and assume that we inherited them. That is wrong for
+// a shell with job control, which does not pass them on. Such a shell gives each job its own
+// process group, so we look at the parent only if it is in our process group.
 
 // shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}
@@ -43,7 +45,7 @@ var inheritIgnored = sync.OnceFunc(func() {
 		mask |= inherited
 	}
 	ignoresChildren = mask & (1 << (syscall.SIGCHLD - 1))
-	ignoreMask(mask &^ ignoresChildren) // without SIGCHLD, we would not learn that the command has ended
+	ignoreMask(mask &^ ignoresChildren) // with SIGCHLD ignored, wait4 would not report the command's end
 })
 
 // ignoresChildren is the bit of SIGCHLD if this program was started with SIGCHLD ignored, and

@@ -35,8 +35,8 @@ type Exit struct {
 	// Signaled says that a signal ended it.
 	Signaled bool
 	// Interrupted says that SIGINT ended the command. It is set only if we have a controlling
-	// terminal, or if the SIGINT was sent to our whole process group. A shell that runs us ends
-	// its loop or script only if SIGINT ends us too: see [Interrupt].
+	// terminal, or if the SIGINT was sent to our whole process group. The caller should then call
+	// [Interrupt], because a shell aborts its loop or script only if SIGINT has killed its child.
 	Interrupted bool
 	// Lost says that the command was still running when [Job.Lost] was called. With
 	// Options.WaitAll, it is also set if only descendants of the command were still running.
@@ -51,8 +51,8 @@ type Exit struct {
 	Remains int
 }
 
-// Shell returns the argument vector that makes /bin/sh parse words again. The words are joined
-// with single spaces.
+// Shell joins words with single spaces, and returns the argument vector that runs the result with
+// /bin/sh -c.
 func Shell(words []string) []string {
 	text := ""
 	for i, w := range words {
@@ -67,11 +67,11 @@ func Shell(words []string) []string {
 // killPatience is how long we wait for killed processes to end.
 const killPatience = 5 * time.Second
 
-// groupSignalTime is longer than it takes to send a signal to many processes one by one.
+// groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
+// signals them one by one.
 const groupSignalTime = 100 * time.Millisecond
 
-// A signal to the whole process group may reach the [witness] before it reaches us. noticeTime
-// is longer than this delay.
+// noticeTime bounds how much later than the [witness] we receive a signal to the process group.
 const noticeTime = 20 * time.Millisecond
 
 // killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
@@ -86,7 +86,7 @@ type Job struct {
 	tty              bool     // there is a controlling terminal
 	witness          *witness
 	changes          chan change
-	resume           chan bool     // the answer to each change: true if the method wait must go on
+	resume           chan bool     // run's answer to each change: true if the method wait must go on
 	opened           chan struct{} // the command is about to run
 	running          chan *witness // Open sends the witness once, when the command runs or has failed to start
 	lost             chan struct{}
@@ -94,7 +94,7 @@ type Job struct {
 	ended            chan struct{}
 	done             chan struct{}
 	exit             Exit
-	groupInterrupted bool            // SIGINT has come to the whole group
+	groupInterrupted bool            // a SIGINT was sent to the whole group
 	stoppedToo       bool            // the command was stopped, and we have stopped ourselves
 	resumed          time.Time       // when we were last continued
 	late             chan lateSignal // signals that we passed on, and that the witness may receive late
@@ -185,9 +185,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	return nil
 }
 
-// takeOver sends the signals that we have received so far to the process at the gate, which
-// ignored them while it waited. Then it starts the witness. When takeOver is called, the process
-// at the gate no longer ignores these signals, but has not executed the command yet.
+// takeOver is called just before the process at the gate executes the command, when that process
+// has stopped ignoring signals. It passes on the signals that are still unread in Options.Signals,
+// and then starts the witness.
 func (j *Job) takeOver() *witness {
 	for {
 		select {
@@ -244,8 +244,8 @@ func (j *Job) Wait() Exit {
 // nothing when Done is closed.
 func (j *Job) Lost() { j.once.Do(func() { close(j.lost) }) }
 
-// EndRemaining ends the processes that the command has left running, in the same way as Lost. It
-// is for the time after Done, when Lost does nothing. It returns how many have survived SIGKILL.
+// EndRemaining ends the processes that the command has left running, in the same way as Lost. Use
+// it after Done is closed, when Lost does nothing. It returns how many have survived SIGKILL.
 func (j *Job) EndRemaining() (left int) {
 	if j.opts.Grace > 0 {
 		signalDescendants(j.opts.LostSignal)
@@ -332,10 +332,11 @@ func (j *Job) run() {
 				j.forward(s.(syscall.Signal))
 			}
 		case l := <-j.late:
-			// If the witness has the signal, it may be a late copy of the signal that we passed
-			// on. The witness must forget such a copy. But it may also be a new signal to the
-			// group, and our own copy may still be in our queue or on its way to us. So the
-			// witness forgets the signal only at a repeated check, and if our queues are empty.
+			// We passed l.signal on a moment ago, because the witness did not have it. If the
+			// witness has it now, there are two cases. It may be the same signal, delivered late:
+			// the witness must then forget it. Or it may be a new signal to the group, whose copy
+			// we have yet to read: the witness must then keep it for forward. So forget the signal
+			// only if it is still there at a second check, and we have no unread signals.
 			switch {
 			case !j.witness.has(l.signal):
 			case l.seen && len(signals)+len(halts) == 0:
@@ -390,11 +391,11 @@ func (j *Job) forward(s syscall.Signal) {
 	case s == syscall.SIGCONT && j.stoppedToo:
 		j.stoppedToo, j.resumed = false, time.Now()
 	case s == syscall.SIGTSTP && (j.stoppedToo || time.Since(j.resumed) < groupSignalTime):
-		// Usually this is an old SIGTSTP, which has already stopped the command. We stopped
-		// ourselves before we read it, so we read it only after the SIGCONT. By then the
-		// command runs again, and stopToo does nothing. But if the user presses Ctrl-Z right
-		// after fg, the kernel drops the SIGCONT (signal(7)). Then the command is still
-		// stopped, and stopToo stops us too.
+		// Do not pass this SIGTSTP on. Usually it is our copy of the Ctrl-Z that stopped the
+		// command: we stopped ourselves before we read it. The command has been continued since, so
+		// stopToo does nothing. But it may be a second Ctrl-Z right after fg, which makes the
+		// kernel discard our pending SIGCONT (signal(7)). Then the command is stopped again, and
+		// stopToo stops us too.
 		j.stopToo()
 		return
 	}
@@ -413,8 +414,8 @@ type lateSignal struct {
 	seen   bool // the witness already had the signal at the last check
 }
 
-// checkWitnessLater makes the method run check, after the time d, whether the witness has the
-// signal.
+// checkWitnessLater sends l to j.late after the time d. Job.run then checks whether the witness has
+// received the signal.
 func (j *Job) checkWitnessLater(d time.Duration, l lateSignal) {
 	time.AfterFunc(d, func() {
 		select {

@@ -9,9 +9,9 @@ import (
 // separated by commas.
 const markName = "LOCKER_ID"
 
-// Mark returns an environment variable (NAME=VALUE) for the parameter changes of [Job.Open].
-// It marks the command and its descendants with the ids, so that other processes can find
-// them. The ids are words without commas.
+// Mark returns an environment variable (NAME=VALUE) to pass to [Job.Open]. The variable marks the
+// command and its descendants with the ids, so that other processes can find them. It keeps the
+// marks of outer jobs. The ids are words without commas.
 func Mark(ids ...string) string {
 	id := strings.Join(ids, ",")
 	if outer := os.Getenv(markName); outer != "" {

@@ -19,8 +19,8 @@ import (
 // them only while a command runs. Before that, they have their usual effect on us.
 var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH}
 
-// forwarded yields the signals that we pass on. Each of them can be caught, ends a process
-// that has no handler for it, and is not ignored by us.
+// forwarded yields the signals that we pass on, apart from those in stops. Each of them can be
+// caught, ends a process that has no handler for it, and is not ignored by us.
 func forwarded() iter.Seq[syscall.Signal] {
 	inheritIgnored()
 	return func(yield func(syscall.Signal) bool) {
@@ -41,10 +41,10 @@ func forwarded() iter.Seq[syscall.Signal] {
 	}
 }
 
-// Notify catches the signals that we pass on to a command, even before there is a command. The
-// caller gives the channel to the Job in Options.Signals, and reads it itself until the command
-// starts. So no signal is lost in between. Signals that were ignored when the program started
-// stay ignored, also in the command.
+// Notify starts to catch the signals that we pass on to a command. Put the channel in
+// Options.Signals, and read from it until you call [Job.Open]. The Job reads it from then on, so no
+// signal is lost in between. Signals that were ignored when the program started stay ignored, also
+// in the command.
 func Notify() chan os.Signal { return NotifyBut() }
 
 // NotifyBut is Notify without the given signals, which the caller handles itself.

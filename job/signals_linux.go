@@ -4,6 +4,6 @@ import "syscall"
 
 const lastSignal = 64
 
-// harmless reports whether a signal has no effect by default on this system, although it ends a
-// process on other systems.
+// harmless is always false on Linux. It is for signals that only macOS and FreeBSD ignore by
+// default: see signals_bsd.go.
 func harmless(syscall.Signal) bool { return false }

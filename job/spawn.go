@@ -13,8 +13,8 @@ func Find(argv []string) error {
 	return err
 }
 
-// Reap waits for the children of this process, and calls the function ended for each child
-// that has ended. Reap returns nil as soon as ended returns false.
+// Reap reaps the children of this process as they exit, and calls ended for each one. Reap returns
+// nil as soon as ended returns false.
 func Reap(ended func(pid int, status syscall.WaitStatus) bool) error {
 	for {
 		var status syscall.WaitStatus

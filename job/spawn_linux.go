@@ -32,9 +32,10 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 	return pid, nil
 }
 
-// EndBy ends this process with a signal. It prevents a core file, which would be of this
-// process and not of the command. The first process of a pid namespace cannot end itself with a
-// signal (pid_namespaces(7)), so it exits with the status that a shell has for the signal.
+// EndBy kills this process with sig, so that our parent sees the same status as if it had run the
+// command itself. It disables core dumps, because a dump of this process would be useless. The
+// first process of a pid namespace cannot end itself with a signal (pid_namespaces(7)), so it exits
+// with 128+sig instead.
 func EndBy(sig syscall.Signal) {
 	if os.Getpid() == 1 {
 		os.Exit(128 + int(sig))
@@ -47,10 +48,10 @@ func EndBy(sig syscall.Signal) {
 	}
 }
 
-// setAction sets the action for a signal without package signal. The Go runtime then no longer
-// handles the signal. In contrast, signal.Reset leaves the runtime's own handlers, which print
-// all goroutines for SIGABRT and similar signals. signal.Notify and signal.Reset are also
-// slower: for each signal that they change, they wait for another thread.
+// setAction sets the action for a signal with a raw rt_sigaction(2), so the Go runtime no longer
+// handles the signal. signal.Reset would leave the runtime's own handlers in place, which print all
+// goroutines for SIGABRT and similar signals. signal.Notify and signal.Reset are also slower: for
+// each signal that they change, they wait for another thread.
 func setAction(sig syscall.Signal, action uint64) {
 	kernelAction := [4]uint64{action} // struct kernel_sigaction
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&kernelAction)), 0, 8, 0, 0)

@@ -51,8 +51,8 @@ func (s *Standby) Run(command string, env []string) error {
 	}
 }
 
-// standbyMain is the main function of the standby process. It answers with one line: the error, or
-// nothing.
+// standbyMain is the main function of the standby process. It answers with the error and a newline,
+// or with only a newline if the command succeeds.
 func standbyMain(sock int) int {
 	unix.CloseOnExec(sock)
 	text, out, err := Receive(sock, maxStandby)

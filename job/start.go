@@ -51,8 +51,8 @@ func StartCode(err error) int {
 	return CodeNotExecutable
 }
 
-// lookPath finds a command as execvp(3) does. It skips a file that may not be executed. If it
-// then finds no other file, the reason is EACCES. The error is a [StartError].
+// lookPath finds a command as execvp(3) does. It skips files that it may not execute. If only such
+// files exist, the cause of the failure is EACCES, and not ENOENT. The error is a [StartError].
 func lookPath(name string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil

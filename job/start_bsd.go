@@ -19,10 +19,10 @@ import (
 // ownProgram is the path by which this program starts itself again.
 var ownProgram, errOwnProgram = os.Executable()
 
-// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. On these systems, the only
-// descriptor that is received is the output of a [Standby]. On Linux, lockersh also sends an
-// anchor, a file that keeps the lock while it is open. But an anchor needs a node on the same
-// host.
+// receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. A received descriptor can therefore
+// leak into a child. That is harmless, because the only one here is the output of a [Standby]. A
+// leaked anchor would keep a lock held, but anchors need a node on the same host, and so exist only
+// on Linux.
 const receiveFlags = 0
 
 // dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether
@@ -34,7 +34,8 @@ func dieWithParent() error {
 	return bsdproc.DieWithParent()
 }
 
-// adoptOrphans does nothing. The method fork does the work, because it can report an error.
+// adoptOrphans does nothing here. On FreeBSD, Job.fork makes us a subreaper instead, because
+// Job.fork can return an error.
 func adoptOrphans() {}
 
 // wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
@@ -61,8 +62,8 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 				time.Sleep(killInterval)
 			}
 		case !c.status.Exited() && !c.status.Signaled():
-			// On these systems, the method Stopped returns false after SIGSTOP. The stop would
-			// then count as the command's end. So report every stop as one by SIGTSTP.
+			// On these systems, WaitStatus.Stopped returns false after SIGSTOP. The stop would then
+			// count as the command's end. So report every stop as one by SIGTSTP.
 			c.status = syscall.WaitStatus(syscall.SIGTSTP)<<8 | 0x7f
 		}
 		j.changes <- c
@@ -100,7 +101,8 @@ func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
 }
 
 // socketPair makes a socket for this process and one for a child. The child's end is not
-// close-on-exec. Its number is high, because the command inherits descriptors with low numbers.
+// close-on-exec. It gets a high descriptor number, which leaves the low numbers to the command (see
+// firstInherited).
 func socketPair() (ours *os.File, child int, err error) {
 	if errOwnProgram != nil {
 		return nil, -1, fmt.Errorf("cannot find the file of this program: %w", errOwnProgram)

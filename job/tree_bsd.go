@@ -39,7 +39,7 @@ func (p process) signal(s syscall.Signal) {
 	}
 }
 
-// await waits until the process has ended. For an unsure process, it only pauses.
+// await waits until the process has ended. If p.unsure is set, it only sleeps briefly.
 func (p process) await() {
 	if p.unsure {
 		time.Sleep(killInterval) // the caller looks again

@@ -42,8 +42,8 @@ func descendantsOf(roots ...int) []process {
 	next := slices.Clone(roots)
 	for len(next) > 0 {
 		kids := children[next[0]]
-		// The table was not read at one instant, so reused numbers could make it
-		// circular. Each parent counts once.
+		// The process table was not read atomically, so reused pids could form a cycle. Visit each
+		// parent only once.
 		delete(children, next[0])
 		next = next[1:]
 		for _, p := range kids {
@@ -123,7 +123,7 @@ func (p process) signal(s syscall.Signal) {
 	_ = unix.PidfdSendSignal(fd, s, nil, 0)
 }
 
-// pidfdOpen is a variable for tests.
+// pidfdOpen is a variable so that tests can make it fail.
 var pidfdOpen = unix.PidfdOpen
 
 // isStopped reports whether a process has been stopped and not been continued.
@@ -142,7 +142,8 @@ func hasEnded(pid int) bool {
 
 // stopSelf stops this process, and returns when it has been continued. The signal goes to the
 // calling thread (tgkill(2)). With kill(2), another thread may take the signal while the caller
-// runs on. The caller could then decide to stop again, and do so only after the SIGCONT.
+// keeps running for a moment. The caller could then call stopSelf again, and that second stop would
+// take effect after the SIGCONT.
 func stopSelf() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -12,7 +12,8 @@ import (
 // A witness is a process in our group and session that does nothing, with all signals blocked.
 // A signal that was sent to the whole group, and so to the command too, is pending in the
 // witness. A signal that was sent to us alone is not pending there, and we must pass it on.
-// Without a witness, a command would get every signal to the group twice.
+// Without a witness, the command would get every signal to the group twice: once directly, and once
+// from us.
 //
 // The witness is the program cat, which reads from a pipe of ours. It needs 1 MB of memory. It
 // ends when we end, even if we are killed. A nil witness is allowed for saw(), has() and
@@ -91,8 +92,8 @@ func (w *witness) has(s syscall.Signal) bool {
 }
 
 // replace starts a new witness in place of this one, because the pending signals of another
-// process cannot be cleared. The new witness remembers those pending signals that are in the
-// mask keep.
+// process cannot be cleared. Pending signals that are in the mask keep are carried over in
+// w.before.
 func (w *witness) replace(keep uint64) {
 	next := newWitness()
 	if next == nil {
