@@ -32,8 +32,8 @@ const (
 	minEvery = 100 * time.Millisecond
 )
 
-// batchCommand is a command that can be checkpointed. lockersh starts a runner, and the runner
-// starts or restores the command.
+// batchCommand is a command that can be checkpointed. lockersh does not start it directly, but
+// starts a runner (see package internal/runner), which starts or restores the command.
 type batchCommand struct {
 	batch.Job
 	passSignals func()
@@ -112,8 +112,8 @@ func prepareBatch(s *settings) (b *batchCommand, code int, err error) {
 	return b, 0, nil
 }
 
-// check starts a runner to find out whether checkpoints can work here. It returns the text
-// that the job's runner gets as an argument.
+// check starts a runner to find out whether checkpoints can work here. It returns that runner's
+// output, which the real runner later gets as its first argument.
 func (b *batchCommand) check(path string) (text string, code int, err error) {
 	job, err := json.Marshal(b.Job)
 	if err != nil {
@@ -147,9 +147,9 @@ func restorable(f *os.File) error {
 	return fmt.Errorf("%s is not a file, so a restart could not open it again: redirect the output of the command to a file, for example with >>LOG 2>&1", f.Name())
 }
 
-// notify catches the signals. With --checkpoint, SIGTERM becomes batch.Drain, which saves the
-// command if possible, and then ends it. Signals that ask for a checkpoint are ignored until
-// the command runs.
+// notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes
+// the runner save the command if possible, and then end it. Signals that ask for a checkpoint are
+// ignored until the command runs.
 func (b *batchCommand) notify(s *settings) <-chan os.Signal {
 	if b == nil {
 		all := job.Notify()
@@ -197,10 +197,10 @@ func (b *batchCommand) status(code int) int {
 	return code
 }
 
-// mark returns the mark that all processes of the job have in their environment. The mark depends
-// only on the directory and the lock, because restored processes keep the environment of an
-// earlier hold. Without --checkpoint the mark is empty, because lockersh never restores such a
-// command.
+// mark returns the mark (see job.Mark) that all processes of the job have in their environment. The
+// mark depends only on the directory and the lock, because restored processes keep the environment
+// of an earlier hold. Without --checkpoint the mark is empty, because lockersh never restores such
+// a command.
 //
 // The lockersh that holds the lock and those that wait for it all compute the same mark. So a
 // lockersh tells its guard the mark only after the grant. Otherwise the guard of a waiter could
@@ -213,9 +213,10 @@ func (b *batchCommand) mark() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// tellRunnersOfLoss sends SIGTERM to the runner with the given pid. If the job runs in a new pid
-// namespace, that runner has a second runner as its child. The second runner gets the signal
-// directly too, because the job might exit before the first runner has passed the signal on.
+// tellRunnersOfLoss sends SIGTERM, which means "the lock is lost", to the runner with this pid. If
+// the job runs in a new pid namespace, that runner has a second runner as its child. The second
+// runner gets the signal directly too, because the job might exit before the first runner has
+// passed the signal on.
 func tellRunnersOfLoss(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGTERM)
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)

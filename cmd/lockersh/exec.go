@@ -30,7 +30,7 @@ const maxMessage = 8 << 20
 // the form of transport.ToUTF8.
 type keptLock struct {
 	PID     int
-	ID      string
+	ID      string // the mark of the command's processes: see newID
 	User    string
 	Hosts   []string
 	Port    string
@@ -68,8 +68,8 @@ func runInPlace(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	// From here on, we return only if the command cannot run. Say why before the release, which
-	// may take some time.
+	// From here on, we return only if the command cannot run. Print the reason first, because the
+	// release may take some time.
 	code = failed(executeUnder(l, s, signals, keeper, id))
 	release(l)
 	return code, nil
@@ -104,9 +104,9 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 	return l, code, err
 }
 
-// handOver gives the keeper the lock and its anchor. From then on the lock ends when the keeper
-// releases it, or when the keeper and the command have both ended. handOver returns when the
-// keeper watches this process, so that the keeper cannot miss the command's end.
+// handOver gives the keeper the lock and its anchor (see takeAnchor). From then on the lock ends
+// when the keeper releases it, or when the keeper and the command have both ended. handOver returns
+// when the keeper watches this process, so that the keeper cannot miss the command's end.
 func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor *os.File) error {
 	g := l.Grant()
 	c := keptLock{

@@ -43,7 +43,7 @@ Examples:
   lockersh --lock db --all --lock disk --shared backup    both locks, shared
   lockersh --lock build --slots 4 make                    at most 4 holders
   lockersh --lock job1 --checkpoint /shared/ckpt -- ./job >>log 2>&1
-                                                          continues elsewhere
+                                                          resumable on any host
   lockersh --lock db --for $$                             lock for this shell
   lockersh --lock db --release                            release that lock
 
@@ -55,8 +55,8 @@ Options:
 `
 
 const usageEnd = `
-Options can be shortened if the short form fits only one option. They can begin
-with one dash, and ignore case. --no-NAME turns off an option without a value.
+Options can be shortened to any unique prefix. They can begin with one dash, and
+case does not matter. --no-NAME turns off an option that takes no value.
 SECONDS can have a fraction, or a unit such as 90s, 5m or 2h. The first word
 that is not an option begins the command.
 
@@ -65,8 +65,8 @@ The command gets these environment variables:
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
   LOCKER_ID       a mark by which lockersh finds the command's descendants
   LOCKER_HOLDS    the holds that it runs under, for a lockersh inside it
-The command also inherits a connection to the node. It keeps the lock for the
-command's descendants.
+The command also inherits a connection to the node. If the command is killed,
+this connection keeps the lock held until its descendants have ended.
 
 With --checkpoint, lockersh saves the command to DIR regularly. If the host
 dies, the next lockersh that gets the lock continues the command from the last
@@ -76,8 +76,8 @@ that waits for the lock ends with the same status. --checkpoint needs:
   - root, and the program CRIU
   - a lease (30 s if you do not give --lease)
   - output to files
-  - a command that can repeat what it did after the last checkpoint. For this
-    it must use the current fencing token, from the file that the variable
+  - a command that can safely repeat the work since the last checkpoint. It
+    must read the current fencing token from the file that the variable
     LOCKERSH_FENCE_FILE names. While the command locks this file (flock),
     lockersh makes no checkpoint.
 
@@ -145,7 +145,7 @@ type settings struct {
 	busyStatus int
 	onLostRun  string
 	reentrant  bool
-	outer      []outerHold
+	outer      []outerHold // the holds that this lockersh runs under
 
 	// The hooks of the client send to these channels.
 	queued   chan int
@@ -204,10 +204,10 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
 	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
-	fs.Var(&r.once, "once", "do nothing, and end with status 0, if another call with --once started the command within this time before this call, or while this call waits")
+	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once started it at most this long ago, or starts it while this call waits")
 	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for the current run, and run the command if that run fails")
 	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
-	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "end with status 77 instead of a warning if waiting would close a cycle of nested locks")
+	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "if nested locks would deadlock, end with status 77 instead of printing a warning")
 	fs.Var(&r.hold, "hold", "lose the lock when it has been held for this time; 0 means no limit")
 	fs.Var(&r.lease, "lease", "lose the lock when the cluster has received no renewal from lockersh for this time. The command is killed before the time is over. 0 means no lease")
 	r.onLost = onLostDefault
@@ -232,7 +232,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.hosts, "dhost", "", "`HOST` of the server, or several hosts as in IPCLOCKER_HOST")
 	fs.StringVar(&r.port, "port", "", "`PORT` of the server, as in IPCLOCKER_PORT")
 	fs.StringVar(&r.path, "path", "", "UNIX `SOCKET` of the server, instead of host and port")
-	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up (default 3, or 1 with --try or --locklist)")
+	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up (default 3; 1 with --try or --locklist; 4 with --local)")
 	r.connectDelay = getopt.Seconds(client.DefaultConnectDelay)
 	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
@@ -258,7 +258,7 @@ func read(args []string) (*settings, error) {
 	}
 	// Later checks refuse an empty --for or --on-lost-run, with messages of their own.
 	except := []string{"for", "on-lost-run"}
-	if r.hosts != "" || r.path != "" { // the server is named, so the other options may be empty
+	if r.hosts != "" || r.path != "" { // one option names the server, so the others of these three may be empty
 		except = append(except, "dhost", "port", "path")
 	}
 	if err := getopt.RefuseEmpty(fs, except...); err != nil {
@@ -379,8 +379,8 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 }
 
 // checkInherited returns an error if lockersh cannot write to the descriptor, or has not
-// inherited it. Descriptors that the Go runtime has opened are not inherited. They are always
-// close-on-exec, and inherited descriptors never are.
+// inherited it. The close-on-exec flag tells the two kinds apart: the Go runtime sets it on all its
+// own descriptors, and an inherited descriptor never has it.
 func checkInherited(fd int) error {
 	if fd < 1 {
 		return errors.New("the number must be 1 or more")

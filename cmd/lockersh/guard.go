@@ -12,7 +12,8 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// guard is the guard process of a lease, with its deadline. It is nil without a lease.
+// guard controls the process that kills the command before its lease ends (see job.Guard). Without
+// a lease, the *guard is nil.
 type guard struct {
 	process *job.Guard
 	margin  time.Duration
@@ -39,8 +40,8 @@ func startGuard(s *settings, id string) (*guard, error) {
 }
 
 // watch tells the guard which processes to kill, and when the lease ends. It must be called before
-// the command runs. The parameter mark is a second mark, besides the one from newID. The guard uses
-// it to find processes that were restored from a checkpoint. It is empty without --checkpoint.
+// the command runs. With --checkpoint, mark is batchCommand.mark, by which the guard finds the
+// processes that were restored from a checkpoint. Otherwise mark is empty.
 func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark string) error {
 	if g == nil {
 		return nil
@@ -53,8 +54,8 @@ func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark str
 	return err
 }
 
-// extend sets the end of the lease. A late call with an earlier end is ignored. So is a call
-// after the deadline, because the guard may have killed the command already.
+// extend sets the end of the lease. It never moves the deadline back. It also does nothing once the
+// deadline has passed, because the guard may have killed the command already.
 func (g *guard) extend(until time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,8 +100,9 @@ func (h *lockedCommand) leaseOver() error {
 	return fmt.Errorf("the guard has killed the command, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", h.shownNames())
 }
 
-// explainStart corrects the result of a failed start if the guard's deadline has passed. The guard
-// has then killed the waiting process and ended, and start has seen only these effects.
+// explainStart turns an error of h.start into a lost lock if the guard has caused it. At its
+// deadline, the guard kills the process that waits to execute the command, and exits. h.start sees
+// only the symptoms, such as a killed process or a failed write to the guard.
 func (h *lockedCommand) explainStart(code int, err error) (int, error) {
 	effect := code == exitInternal || errors.Is(err, job.ErrGateEnded) || errors.Is(err, signalled(syscall.SIGKILL))
 	if effect && h.guard.expired() {
@@ -110,7 +112,7 @@ func (h *lockedCommand) explainStart(code int, err error) (int, error) {
 }
 
 // explainExit marks the lock as lost if the guard has killed the command. The command ends before
-// the guard does, so watch may not have noticed.
+// the guard does, so h.watch may have returned without seeing the end of the guard.
 func (h *lockedCommand) explainExit(exit job.Exit) job.Exit {
 	if !exit.Signaled || exit.Code != 128+int(syscall.SIGKILL) || !h.guard.expired() {
 		return exit

@@ -23,13 +23,14 @@ const (
 	// releaseTime is how long lockersh tries to release the lock after the command has ended.
 	// If it fails, the cluster releases the lock when it notices the end of the process.
 	releaseTime = 10 * time.Second
-	// anchorTime is how long lockersh waits for an anchor from the node on this host.
+	// anchorTime is how long lockersh waits for the node on this host to give it an anchor: see
+	// takeAnchor.
 	anchorTime = 5 * time.Second
-	// The terminal sends a signal to all processes of our group. We may get the signal later
-	// than the other processes, by signalLag at most.
+	// signalLag is how much later than the other processes of our group we may get a signal from
+	// the terminal.
 	signalLag = 100 * time.Millisecond
-	// A signal that kills the command may kill its other processes a little later. dyingTime is
-	// how long lockersh waits for that.
+	// A signal that kills the command may kill its other processes a little later. dyingTime is how
+	// long lockersh waits for them to die, before it reports them as left running.
 	dyingTime = 100 * time.Millisecond
 
 	// remainInterval is the pause between two checks for processes that a killed command has
@@ -76,7 +77,7 @@ func hold(s *settings) (code int, err error) {
 	exit := h.explainExit(h.job.Wait())
 	if h.batch != nil && exit.Signaled {
 		// The job's process is a runner, which has started the command (see batchCommand). The
-		// signal may have killed only the runner, and not the command.
+		// signal may have killed only the runner, so kill the command too.
 		if h.guard != nil {
 			h.guard.killCommand()
 		} else if left := job.KillBelow(); left > 0 {
@@ -88,9 +89,8 @@ func hold(s *settings) (code int, err error) {
 	return h.batch.status(code), nil
 }
 
-// start prepares the command, takes the lock and lets the command run. If start fails, its first
-// result is the exit status of lockersh. Some errors have their own status: see the function
-// failed.
+// start prepares the command, takes the lock and lets the command run. On failure, code is the exit
+// status of lockersh, unless err has a status of its own: see the function failed.
 func (h *lockedCommand) start() (code int, err error) {
 	if h.batch, code, err = prepareBatch(h.settings); err != nil {
 		return code, err
@@ -150,8 +150,8 @@ func (h *lockedCommand) start() (code int, err error) {
 	return 0, nil
 }
 
-// takeAnchor gets an anchor: a file that keeps the lock while any process has it open. It
-// returns nil if that fails, for example because there is no node on this host. Then the lock
+// takeAnchor gets an anchor: a file that keeps the lock while any process has it open. It returns
+// nil if that fails, for example because there is no node on this host. Without an anchor, the lock
 // ends with the command's own process.
 func takeAnchor(l *client.Locker) *os.File {
 	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
@@ -173,7 +173,8 @@ func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 	o.User, o.Request = l.User(), l.Grant().ID
 	o.Locks = l.LockNames()
 	o.All = len(o.Locks) > 1
-	// A pause lasts twice the ConnectDelay at most, so the pauses of eight tries fit into the lease.
+	// A pause lasts at most 2*ConnectDelay, so the seven pauses between eight tries fit into the
+	// lease.
 	o.ConnectTries, o.ConnectDelay = 8, o.Lease/16
 	ctx, cancel := context.WithTimeoutCause(context.Background(), o.Lease,
 		fmt.Errorf("%w has answered since the grant, and the lease of %v is over", client.ErrNoServer, o.Lease))
@@ -238,9 +239,9 @@ func (h *lockedCommand) endCommand() {
 
 // reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
 //
-// It does neither if the job was saved to disk, because such a job continues from its checkpoint.
-// Only the copy of the job that runs here has to end. Normally the program that made the
-// checkpoint ends this copy, but that program may have been killed first.
+// It does neither if the job was saved to disk: the job keeps its lock, and continues later from
+// its checkpoint. The caller must still end the processes that run here. Normally the program that
+// made the checkpoint ends them, but that program may have been killed first.
 func (h *lockedCommand) reportLoss(loss client.Loss) {
 	if loss.Cause != client.CauseSuspended {
 		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", h.shownNames(), loss)
@@ -258,8 +259,8 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 	}
 	switch {
 	case exit.Remains > 0 && h.guard != nil:
-		// lockersh ends now, and does not renew the lease for the remaining processes. So the
-		// guard kills them.
+		// lockersh is about to exit, so the lease will no longer be renewed. Have the guard kill
+		// the remaining processes.
 		h.guard.killCommand()
 		suspended = endRun(h.lock, status)
 	case exit.Remains > 0:
@@ -339,8 +340,8 @@ func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
 	return loss.Cause != client.CauseProcess
 }
 
-// newID returns a new mark for one hold. All processes of the command have it in their
-// environment.
+// newID returns a new mark (see job.Mark) for one hold. All processes of the command have it in
+// their environment.
 func newID() string {
 	var id [16]byte
 	rand.Read(id[:])
@@ -356,8 +357,9 @@ func endRun(l *client.Locker, status int) (suspended bool) {
 	return releaseBy(l, func(ctx context.Context) error { return l.Finish(ctx, uint8(status)) })
 }
 
-// releaseBy calls the function unlock. A failed release does not change the exit status. The
-// cluster then ends the hold later, when the command, this process or the lease has ended.
+// releaseBy calls unlock with a timeout. If the release fails, it prints a message, but the exit
+// status does not change. The cluster then ends the hold later, when the command, this process or
+// the lease has ended.
 func releaseBy(l *client.Locker, unlock func(context.Context) error) (suspended bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 	defer cancel()
@@ -369,6 +371,7 @@ func releaseBy(l *client.Locker, unlock func(context.Context) error) (suspended 
 	return errors.Is(err, client.ErrSuspended)
 }
 
+// lockCode returns the exit status for an error of package client.
 func lockCode(err error) int {
 	switch {
 	case err == nil:

@@ -18,17 +18,16 @@ import (
 // FENCE:REQUEST/PID/MODE/OWNER.
 const holdsVariable = "LOCKER_HOLDS"
 
-// outerHold is the hold of an outer lockersh. That lockersh runs a command, and the command has
-// started this process.
+// outerHold is the hold of an outer lockersh, whose command has started this lockersh.
 type outerHold struct {
 	transport.Outer
-	pid   int // of that command
+	pid   int // of the outer command
 	mode  string
 	owner string
 }
 
-// outerHolds reads a value of holdsVariable. It keeps as many holds as a request can name, and
-// skips words of other forms, which a later release may have written.
+// outerHolds reads a value of holdsVariable. It keeps only the innermost transport.MaxInside holds.
+// It skips words that it cannot parse, because a later version of lockersh may have written them.
 func outerHolds(value string) (list []outerHold) {
 	for word := range strings.SplitSeq(value, " ") {
 		if f := strings.SplitN(word, "/", 4); len(f) == 4 {
@@ -89,7 +88,8 @@ func (s *settings) heldBy(ctx context.Context, h outerHold) (held []string, err 
 }
 
 // reenter executes the command in this process, if an outer hold covers the requested locks and mode.
-// If there is no such hold, reenter returns no error.
+// It returns a nil error only if there is no such hold, and the caller must then take the lock
+// itself.
 func reenter(s *settings) (code int, err error) {
 	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()

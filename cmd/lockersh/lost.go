@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// lostHook is the command of --on-lost-run. It is nil without that option.
+// lostHook runs the command of --on-lost-run. Without that option, the *lostHook is nil.
 type lostHook struct {
 	command string
 	standby *job.Standby

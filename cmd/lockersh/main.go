@@ -1,4 +1,8 @@
-// Lockersh runs a command for as long as it holds a lock of the cluster.
+// Lockersh runs a command while holding a lock of the cluster.
+//
+// It has three modes. By default, the command runs as a child process (hold.go). With --exec, the
+// command replaces lockersh (exec.go). With --for, there is no command, and an existing process
+// gets the lock (process.go).
 package main
 
 import (
@@ -100,10 +104,10 @@ func (s signalled) Error() string { return syscall.Signal(s).String() }
 // misuse is the error for an invalid command line.
 type misuse struct{ error }
 
-// failed prints why lockersh ends, and returns the exit status. The types signalled and misuse
-// have their own statuses; for any other error, failed returns its first argument. For a signal
-// it prints nothing. If the signal is SIGINT and lockersh has a terminal, failed ends lockersh
-// with SIGINT instead of returning.
+// failed prints why lockersh ends, and returns the exit status. The status is code, unless err is
+// of the type signalled or misuse, which have their own statuses. For a signal it prints nothing.
+// If the signal is SIGINT and lockersh has a terminal, failed ends lockersh with SIGINT instead of
+// returning.
 func failed(code int, err error) int {
 	switch err := err.(type) {
 	case signalled:

@@ -41,9 +41,10 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	// A repeated request replaces the limit of the earlier hold. So the test for a node, below,
-	// would come too late: the hold would stay, without a limit and unwatched. Other errors of
-	// this early test do not matter: the request waits for a server, and reports its own errors.
+	// Without --hold, our request would remove the time limit of the earlier hold. If no node
+	// watches the process, that hold would then never end. So test for a node before the request,
+	// and not only after it. Ignore errors other than ErrElsewhere: the request below retries, and
+	// reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
 		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 		defer cancel()
@@ -61,9 +62,9 @@ func lockForProcess(s *settings) (code int, err error) {
 			_ = l.Close() // the process keeps the lock
 		}
 	}()
-	// Test that a node on this host watches the process: only such a node gives an anchor (see
-	// takeAnchor). A node on another host does not see the process end. So without a node here,
-	// the lock would never be released.
+	// Test that a node on this host watches the process: only such a node hands out an anchor (see
+	// takeAnchor). A node on another host does not see the process end. So without a node here, the
+	// lock would never be released.
 	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 	defer cancel()
 	anchor, anchorErr := l.Anchor(ctx)
@@ -84,6 +85,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	return 0, nil
 }
 
+// unwatched returns the error for a process that no node watches.
 func unwatched(pid int32, cause error) error {
 	return fmt.Errorf("the cluster would not notice the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
 }
@@ -109,8 +111,8 @@ func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Sign
 	}
 }
 
-// releaseNew releases the lock, unless the process already had this hold before. The parameter
-// earlier has the fences of such holds.
+// releaseNew releases the hold, unless an earlier lockersh took it for the process: earlier lists
+// the fences of those holds.
 func releaseNew(l *client.Locker, earlier []uint64) {
 	if slices.Contains(earlier, l.Fence()) {
 		_ = l.Close() // this does not end the hold

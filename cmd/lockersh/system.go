@@ -2,8 +2,8 @@ package main
 
 import "fmt"
 
-// checkSystem returns an error for an option that cannot keep its promise on a system. goos is
-// a value of runtime.GOOS. hasPID means that the command line has --for.
+// checkSystem returns an error if an option cannot work correctly on an operating system. goos is a
+// value of runtime.GOOS. hasPID means that the command line has --for.
 func checkSystem(goos string, r *raw, hasPID bool) error {
 	if goos == "linux" {
 		return nil

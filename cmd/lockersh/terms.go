@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// The local server is started on demand, so lockersh has no reason to pause for long. lockersh
-// may need several attempts to connect, because an attempt fails if the server is just ending.
+// The defaults of --connect-tries and --connect-delay with --local. A try fails if the local server
+// is just exiting. The next try starts a new server, so a short pause is enough.
 const (
 	localTries = 4
 	localDelay = 50 * time.Millisecond
@@ -53,8 +53,8 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
 }
 
 // localHint returns a hint about --local, which the caller appends to a message that no server
-// answers. There is no hint if the list of servers names another host. If users followed the hint
-// during an outage of their cluster, every host could hold the lock.
+// answers. There is no hint if the list of servers names another host. If users switched to --local
+// during an outage of their cluster, each host would grant the lock separately.
 func (s *settings) localHint() string {
 	if !s.mayBeLocal {
 		return ""

@@ -50,9 +50,9 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 }
 
 // awaitLock waits for the lock. It gives up when a signal comes, or when the process that waits
-// to execute the command is killed. The parameter killed is a channel that is closed when that
-// process has ended, or nil if there is no such process. The parameter earlier has the
-// fences of holds that must stay if awaitLock gives up.
+// to execute the command is killed. The channel killed is closed when that process has ended, and
+// is nil if there is no such process. If awaitLock gives up, it releases a grant that has already
+// arrived, unless its fence is in earlier: see releaseNew.
 func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
 	var observers sync.WaitGroup
 	defer observers.Wait()
