@@ -1,4 +1,4 @@
-// Package atomicfile replaces files.
+// Package atomicfile replaces files atomically and durably, by renaming a temporary file.
 package atomicfile
 
 import (
@@ -30,7 +30,7 @@ func replace(path, prefix string, mode os.FileMode, write func(io.Writer) error)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(tmp.Name()) }() // after a success, the file has its new name
+	defer func() { _ = os.Remove(tmp.Name()) }() // a no-op after a successful rename
 	err = errors.Join(write(tmp), tmp.Chmod(mode), tmp.Sync(), tmp.Close())
 	if err == nil {
 		err = os.Rename(tmp.Name(), path)
@@ -41,7 +41,7 @@ func replace(path, prefix string, mode os.FileMode, write func(io.Writer) error)
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir writes the names in a directory to the disk.
+// SyncDir calls fsync on a directory, so that new, renamed and removed entries survive a crash.
 func SyncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {

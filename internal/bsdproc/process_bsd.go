@@ -58,9 +58,9 @@ func All() (list []Process, err error) {
 const pollEvery = 100 * time.Millisecond
 
 // Await returns nil when a process has ended, or else the context's error. The function ended
-// reports whether the process has certainly ended. Await calls this function once after the kqueue
-// watch has begun, because the pid may have been reused before that. The watch would then be on
-// the wrong process. If kqueue cannot watch the process, Await polls the function instead.
+// reports whether the process has certainly ended. Await calls it once after the kqueue watch has
+// begun, in case the pid was reused and the watch is on the wrong process. If kqueue cannot watch
+// the process, Await polls ended instead.
 func Await(ctx context.Context, pid int, ended func() bool) error {
 	if awaitEvent(ctx, pid, ended) {
 		return nil

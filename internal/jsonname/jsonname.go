@@ -2,8 +2,8 @@
 //
 // Users choose the encoding of the names of locks, owners and files. JSON can carry only UTF-8,
 // and encoding/json replaces all other bytes. So in JSON, each byte that is not UTF-8 becomes one
-// of the 128 private characters from U+EF80 on. Every program passes these characters on
-// unchanged.
+// of the 128 private-use characters from U+EF80 on: the byte 0xE9 becomes U+EFE9. These are valid
+// UTF-8, so JSON carries them unchanged.
 package jsonname
 
 import (
@@ -17,11 +17,12 @@ const (
 )
 
 // Encode returns a name in a form that JSON can carry. A name in UTF-8 stays as it is, unless it
-// contains one of the private characters. [Decode] turns the result back into the same name, for
-// every name.
+// contains one of these private-use characters. [Decode] turns the result back into the same name,
+// for every name.
 func Encode(name string) string {
-	// Each of the private characters begins with one of these pairs of bytes. Such a character
-	// in a name is encoded byte by byte too, or else two names could get the same encoding.
+	// In UTF-8, U+EF80 to U+EFFF begin with one of these two pairs of bytes. If a name already has
+	// such a character, that character is encoded byte by byte too, or else two names could get the
+	// same encoding.
 	if utf8.ValidString(name) && !strings.Contains(name, "\xee\xbe") && !strings.Contains(name, "\xee\xbf") {
 		return name
 	}

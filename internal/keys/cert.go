@@ -21,7 +21,7 @@ import (
 type Identity struct {
 	Role  Role     // None means the role of the key
 	Name  string   // of the node, or of the program's user
-	Hosts []string // names and addresses of a node; only other programs, such as curl, check them
+	Hosts []string // a node's names and addresses; lockerd ignores them, but programs such as curl check them
 }
 
 // Peer is the proved identity of the other end of a connection.
@@ -31,8 +31,8 @@ type Peer struct {
 	Key  string // id of the cluster key behind its certificate; empty for a site's own certificate
 }
 
-// The certificates of a key are valid at all times. RFC 5280, section 4.1.2.5, gives this date
-// to certificates that never expire.
+// Certificates issued from a key are valid at all times. The end date is the one that RFC 5280,
+// section 4.1.2.5, prescribes for certificates that never expire.
 var (
 	always  = time.Unix(0, 0)
 	forever = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
@@ -41,7 +41,7 @@ var (
 // unit is the organizational unit (OU) that names a role in a certificate.
 func unit(role Role) string { return "lockerd-" + role.String() }
 
-// authorityCert describes the authority of a role. The result is not signed.
+// authorityCert returns the unsigned certificate of a role's authority.
 func (k Key) authorityCert(role Role) *x509.Certificate {
 	id := sha256.Sum256(publicBytes(k.public[role])) // RFC 7093, section 2
 	return &x509.Certificate{
@@ -52,8 +52,8 @@ func (k Key) authorityCert(role Role) *x509.Certificate {
 	}
 }
 
-// Authorities returns the certificates of the authorities that sign the certificates of nodes,
-// in PEM. With them, programs such as curl can check a node. They contain no secret.
+// Authorities returns the CA certificates of the roles server and agent, in PEM. With them,
+// programs such as curl can verify a node's certificate. They contain no secret.
 func (k Key) Authorities() (text []byte, err error) {
 	if k.role != Server {
 		return nil, fmt.Errorf("this needs a key of the role server, not %v", k.role)
@@ -123,9 +123,9 @@ func namedRole(leaf *x509.Certificate) Role {
 
 var errNoRole = errors.New("the certificate names no role: its subject needs OU=lockerd-server, OU=lockerd-agent or OU=lockerd-client")
 
-// checkOwn checks a certificate from the site's own authority, and returns its role. Unlike the
-// certificates of a key, such a certificate is valid for a limited time, which is checked against
-// this host's clock. Host names are not checked, because the role says what the owner may do.
+// checkOwn checks a certificate from the site's own authority, and returns its role. Unlike a
+// certificate issued from a key, it expires, and its dates are checked against this host's clock.
+// Host names are not checked, because the role says what the owner may do.
 func checkOwn(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
 	between := x509.NewCertPool()
 	for _, c := range chain[1:] {

@@ -48,8 +48,8 @@ func (c *Conn) Exempt() {
 	delete(c.from.conns, c)
 }
 
-// config returns the settings that both sides have. The function check gets the certificates of
-// the other side.
+// config returns the TLS settings that are common to Connect and Accept. The handshake calls check
+// with the other side's certificates.
 func config(check func([]*x509.Certificate) error) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -129,7 +129,8 @@ func keysOffered(protocols []string) string {
 	return fmt.Sprintf(", and says that it has the keys %q", ids)
 }
 
-// check notes who the other side is, or says why it is refused.
+// check verifies the other side's certificates, and sets c.peer. It returns an error if they do not
+// prove at least the role least.
 func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsage, least Role) (err error) {
 	c.chain = chain
 	switch c.peer, err = l.check(chain, usage); {
@@ -143,8 +144,8 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
-// handshake makes the handshake. Its second parameter is the version of the credentials with
-// which the connection was configured.
+// handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The parameter
+// used is the version of the credentials with which the connection was configured.
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {

@@ -81,8 +81,9 @@ func TestAnySharedKeyIsEnough(t *testing.T) {
 	}
 }
 
-// A client that does not check the server must not get further than an honest one.
-func TestServerRefusesWhatAClientShows(t *testing.T) {
+// The server must refuse bad clients by itself. These clients skip their own check of the server,
+// which would otherwise end the handshake first.
+func TestServerRefusesUntrustedClients(t *testing.T) {
 	server := keystest.Load(t, keys.Server, keys.New())
 	f := keystest.NewSite(t).Issue(t, t.TempDir(), "stranger", "lockerd-server")
 	foreign, err := tls.LoadX509KeyPair(f.Cert, f.CertKey)
@@ -117,7 +118,7 @@ func TestOtherProgramsCanCheckANode(t *testing.T) {
 	must(t, <-accepted)
 }
 
-// The clock of a synctest bubble begins in the year 2000.
+// The test simulates a wrong clock with a synctest bubble, whose time begins in the year 2000.
 func TestClocksMatterOnlyForOwnCertificatesAndTokens(t *testing.T) {
 	k, site := keys.New(), keystest.NewSite(t)
 	today := keystest.Load(t, keys.Server, k)

@@ -89,7 +89,7 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 	}
 	id, has := c.id, l.keys[0].role
 	if l.roots != nil {
-		id.Role = min(id.Role, Agent) // enough for gossip
+		id.Role = min(id.Role, Agent) // TLS uses the site's certificates, and gossip needs only an agent key
 	}
 	if has < id.Role {
 		return fmt.Errorf("key file %s: its key is for the role %v, and this node needs one for the role %v", c.files.Keys, has, id.Role)
@@ -196,7 +196,7 @@ func (c *Credentials) CloseUntrusted() (closed int) {
 	return closed
 }
 
-// trusts reports whether a connection from earlier credentials may stay open.
+// trusts reports whether a connection that was made before a reload may stay open.
 func (l *loaded) trusts(conn *Conn) bool {
 	if conn.peer.Key != "" {
 		return indexOf(l.keys, conn.peer.Key) >= 0

@@ -1,6 +1,7 @@
 // Package keys turns a cluster key into everything that nodes and clients need to trust each
 // other: certificates, TLS connections, the gossip key and tokens. It also loads the
-// certificates of a site that has its own authority. docs/security.md explains the design.
+// certificates of a site that has its own certificate authority (CA, or "authority" for short).
+// docs/security.md explains the design.
 //
 // # What is derived from what
 //
@@ -13,14 +14,14 @@
 //	      ▼
 //	client secret ──► client authority
 //
-// An authority is an ECDSA key on P-256. A [Key] has the secret of one role, and the public
-// keys of the authorities above it.
+// A derived authority is an ECDSA key on P-256 that signs the certificates of one role. A [Key] has
+// the secret of one role, and the public keys of the authorities of all higher roles.
 //
-// # What must hold
+// # Invariants
 //
 //   - A key can issue certificates for its own role and the roles below it, and for no other.
-//   - The role of a certificate is the role of the authority that signed it. Nothing else in a
-//     certificate of a key is checked, so the clocks of the hosts do not matter.
+//   - A certificate issued from a key has the role that it names, if that role's authority has
+//     signed it. Nothing else in it is checked, so the clocks of the hosts do not matter.
 //   - Every connection is TLS 1.3, with a full handshake.
-//   - No secret leaves the process, and no error quotes one.
+//   - No handshake sends the secret of a key, and no error quotes one.
 package keys

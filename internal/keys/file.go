@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// MaxKeys is the largest number of keys in a file. A rotation needs two. Gossip carries
-	// the ids of all keys, and has little room.
+	// MaxKeys is the largest number of keys in a file. A rotation needs two. The limit is low
+	// because a node gossips the ids of all its keys, and gossip messages are small.
 	MaxKeys = 4
 
 	maxFile = 1 << 20 // bytes of a file with keys or certificates
@@ -33,8 +33,8 @@ func FromEnvironment(getenv func(string) string) Files {
 	return Files{Keys: get("KEY_FILE"), Cert: get("TLS_CERT"), CertKey: get("TLS_KEY"), CA: get("TLS_CA")}
 }
 
-// trim removes what editors and files of variables leave around a value: a byte-order mark,
-// white space and quotes.
+// trim removes a byte-order mark, white space and quotes around a value. Editors and environment
+// files often leave these.
 func trim(s string) string {
 	return strings.Trim(strings.TrimSpace(strings.TrimPrefix(s, "\ufeff")), `"'`)
 }

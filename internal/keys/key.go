@@ -15,8 +15,8 @@ import (
 	"strings"
 )
 
-// Role says what the owner of a certificate may do. Each role may do all that the lower ones
-// may.
+// Role says what the owner of a certificate may do. Each role includes the rights of the lower
+// ones.
 type Role uint8
 
 const (
@@ -71,7 +71,7 @@ func (k Key) ID() string {
 	return hex.EncodeToString(sum[:IDLength/2])
 }
 
-// For derives the key of a lower role.
+// For derives the key of a role, which must not be higher than k's own.
 func (k Key) For(role Role) (Key, error) {
 	if role > k.role || role == None {
 		return Key{}, fmt.Errorf("the key of the role %v cannot be derived from a key of the role %v", role, k.role)
@@ -129,7 +129,7 @@ func prefix(role Role) string { return "lockerd-" + role.String() + "-key-1." }
 
 // Line returns the key as a line of a key file, without the line's end. After the prefix come,
 // in base64url: the secret, the public keys of the higher authorities in rising order, and a
-// checksum. The checksum finds mistakes in copying.
+// checksum. The checksum detects copying errors.
 func (k Key) Line() string {
 	b := bytes.Clone(k.secret)
 	for r := k.role + 1; r <= Server; r++ {

@@ -49,19 +49,20 @@ func ParseTokenID(s string) (TokenID, error) {
 // Token gives its bearer a role at the HTTP port.
 type Token struct {
 	ID      TokenID `json:"id"`
-	Role    string  `json:"role"` // Admin, Operator or Reader
-	Name    string  `json:"name"` // of the bearer, for logs and lock rules
-	Expires int64   `json:"expires"`
+	Role    string  `json:"role"`    // Admin, Operator or Reader
+	Name    string  `json:"name"`    // of the bearer, for logs and lock rules
+	Expires int64   `json:"expires"` // Unix time in seconds
 
-	// Authorities has the public keys of the agents' and the servers' authority. With them,
+	// Authorities has the public keys of the agent authority and the server authority. With them,
 	// the bearer checks a node before it sends the token there.
 	Authorities []byte `json:"ca"`
 
 	text string
 }
 
-// Text returns the token as it is stored and sent: the prefix, the fields as JSON in base64url, a
-// dot, and the signature of all before that dot in base64url. The text is a secret.
+// Text returns the token as it is stored and sent: tokenPrefix + FIELDS + "." + SIGNATURE. FIELDS
+// is the token as JSON, and SIGNATURE covers the prefix and FIELDS. Both are in base64url. The text
+// is a secret.
 func (t Token) Text() string { return t.text }
 
 // String returns the id, so that a token that gets into a message shows no secret.
@@ -101,8 +102,8 @@ func (k Key) Sign(role, name string, expires time.Time) (Token, error) {
 
 var errNoToken = errors.New("this is not a whole token: lockctl token makes one")
 
-// ParseToken reads a token, and checks that it is whole. A forged token passes this check,
-// because the signature is checked with a public key from the token itself. Nodes use
+// ParseToken reads a token, and checks that it is not truncated or damaged. A forged token passes
+// this check, because the signature is checked with a public key from the token itself. Nodes use
 // [Credentials.CheckToken].
 func ParseToken(text string) (Token, error) {
 	t, _, err := parseToken(text)

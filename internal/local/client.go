@@ -98,7 +98,7 @@ func launch(ctx context.Context, log *os.File) error {
 	sh.Env = []string{"HOME=" + os.Getenv("HOME"), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
 	withoutAdopting(func() {
 		if err = sh.Start(); err == nil {
-			_ = sh.Wait() // package job may reap the shell first
+			_ = sh.Wait() // can fail, because package job reaps all children, and may get the shell first
 		}
 	})
 	if err = errors.Join(err, out.Close()); err != nil {

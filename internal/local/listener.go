@@ -17,7 +17,7 @@ type listener struct {
 	closed bool
 }
 
-// moveTo listens in a directory, and no longer at the old place.
+// moveTo opens a new socket in dir, and closes the old socket, if there is one.
 func (l *listener) moveTo(dir string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

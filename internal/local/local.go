@@ -1,9 +1,10 @@
 // Package local finds and starts the server of lockersh --local: a lockerd for one user on one
 // host, without any network port.
 //
-// All calls of a user must reach the same server, or two of them could hold "the" lock. Cron jobs
-// lack XDG_RUNTIME_DIR and XDG_STATE_HOME, so neither variable may choose the server. The state
-// directory chooses it, and depends only on the home directory and the host's name. It has:
+// All of a user's clients must reach the same server, or two of them could hold the same lock.
+// Clients find the server through its state directory. That path depends only on the home directory
+// and the host's name, and not on XDG_RUNTIME_DIR or XDG_STATE_HOME, which cron jobs lack. The
+// directory contains:
 //
 //	data/        the server's data
 //	log          its log
@@ -45,7 +46,7 @@ const (
 // each host has its own state directory.
 func stateDir() (string, error) {
 	home := os.Getenv("HOME")
-	if !isOurs(home) { // sudo may keep the variable of the calling user
+	if !isOurs(home) { // under sudo, HOME may still be the calling user's
 		if u, err := user.Current(); err == nil && isOurs(u.HomeDir) {
 			home = u.HomeDir
 		}
@@ -104,9 +105,9 @@ func connect(ctx context.Context, dir string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", path)
 }
 
-// lockFile locks a file with flock(2), until the result is closed. While another process has
-// the lock, lockFile retries, and calls needed() each time. If needed() returns false, lockFile
-// gives up and returns nil, nil.
+// lockFile locks a file with flock(2). Closing the returned file releases the lock. While another
+// process has the lock, lockFile retries, and calls needed() each time. If needed() returns false,
+// lockFile gives up and returns nil, nil.
 func lockFile(ctx context.Context, path string, needed func() bool) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

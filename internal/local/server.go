@@ -17,8 +17,8 @@ import (
 // maxSocketPath is the longest path of a socket, in bytes (unix(7)).
 const maxSocketPath = 107
 
-// Server holds server.lock until Close, so no second local server starts. Only this user can reach
-// its sockets.
+// Server has the sockets and the data directory of the local server. It keeps server.lock locked
+// until Close, so no second local server starts. Only this user can reach its sockets.
 type Server struct {
 	Data                string // the data directory
 	Client, Admin, Peer net.Listener
@@ -81,10 +81,10 @@ func makeSocketDir(state string) (string, error) {
 	return os.MkdirTemp("/tmp", "lockerd-")
 }
 
-// StayReachable opens the sockets again if clients can no longer find them. The runtime
-// directory is removed when the user logs out, but jobs may go on. Each job keeps its lock through
-// an open connection to this server, its anchor. If a new server took over, it would lack these
-// connections. After an error, the server must end.
+// StayReachable opens the sockets again if clients can no longer find them. That happens when the
+// user logs out, which removes the runtime directory, while jobs keep running. Starting a new
+// server instead would drop the connections that keep these jobs' locks held (their anchors). If
+// StayReachable returns an error, the server must exit.
 func (s *Server) StayReachable() error {
 	own, err := s.lock.Stat()
 	if named, _ := os.Stat(s.lock.Name()); err != nil || named == nil || !os.SameFile(own, named) {

@@ -14,7 +14,7 @@ type Stat struct {
 	PID, Parent, Group, Session int32
 	Terminal                    int32 // its device number; 0 for none
 	State                       byte
-	Flags                       uint32 // of the kernel's include/linux/sched.h
+	Flags                       uint32 // the PF_* bits of the kernel's include/linux/sched.h
 	Threads                     int32
 	Start                       uint64 // clock ticks since boot
 
@@ -27,8 +27,8 @@ func (s *Stat) Name() string { return string(bytes.TrimRight(s.name[:], "\x00"))
 // ErrStat is returned for a text that does not have the format of proc_pid_stat(5).
 var ErrStat = errors.New("the text does not have the format of /proc/PID/stat")
 
-// Ended reports whether the whole process has ended. Its first thread may end before the
-// others.
+// Ended reports whether the whole process has ended. A process whose main thread has exited shows
+// as a zombie even while other threads run, so Ended also checks their number.
 func (s *Stat) Ended() bool {
 	return s.State == 'X' || s.State == 'x' || s.State == 'Z' && s.Threads <= 1
 }

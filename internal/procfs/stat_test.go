@@ -59,7 +59,9 @@ func TestNumberFailsIfItDoesNotFit(t *testing.T) {
 	}{
 		{"18446744073709551615 x", 64, math.MaxUint64, true},
 		{"18446744073709551616", 64, 0, false},
-		{"30000000000000000000", 64, 0, false}, // this wraps around to 1.2e19. That is more than 3e18, the number without its last digit, so a check that the number has grown misses the overflow
+		// 3e19 wraps around to 1.2e19, which is still more than the 3e18 before the last digit.
+		// So checking that the number grows with each digit would miss this overflow.
+		{"30000000000000000000", 64, 0, false},
 		{"2147483647", 31, math.MaxInt32, true},
 		{"2147483648", 31, 0, false},
 		{"x", 31, 0, false},

@@ -1,5 +1,5 @@
-// Package streams carries many connections over one. Clients with many locks use it, so that
-// they need only one socket for each server.
+// Package streams multiplexes many logical connections (streams) over one network connection.
+// Clients with many locks use it, so that they need only one socket for each server.
 //
 // Each side sends frames ([transport.AppendFrame]). A frame has the number of a stream, and
 // either carries bytes of this stream or ends it. Only the dialing side opens streams. It
@@ -27,8 +27,11 @@ const (
 	maxUnsent = 256 << 10 // Write blocks while the connection has more unwritten bytes than this
 	maxUnread = 1 << 20   // a stream fails if it has more unread bytes than this
 	freeRead  = 4 << 10   // this many unread bytes of each stream do not count in Config.Memory
-	maxQueued = 4 << 20   // the connection fails if it has more unwritten bytes than this; needed because end frames ignore maxUnsent
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
+
+	// The connection fails if it has more than maxQueued unwritten bytes. maxUnsent alone is no
+	// bound, because the frames that open and end a stream are queued without waiting.
+	maxQueued = 4 << 20
 )
 
 var errOverrun = errors.New("the other side sends faster than this side reads")
@@ -175,7 +178,7 @@ func (c *Conn) read() error {
 		}
 		s := c.find(number, kind)
 		switch {
-		case s == nil: // it was closed here
+		case s == nil: // this side has closed the stream
 		case kind == frameData:
 			s.receive(b[n:])
 		case kind == frameEnd:
@@ -204,7 +207,7 @@ func (c *Conn) find(number uint64, kind byte) *Stream {
 func (c *Conn) write() {
 	var spare []byte
 	for range c.wake {
-		runtime.Gosched() // others that are ready now may add frames to this write
+		runtime.Gosched() // let other runnable goroutines add their frames to this write
 		c.mu.Lock()
 		out, over, last := c.out, c.err != nil, c.closing
 		c.out = spare
@@ -274,8 +277,8 @@ func awaitRoom(room <-chan struct{}, deadline time.Time) error {
 	}
 }
 
-// sendEnd tells the other side that nothing more comes on a stream. If the stream is also
-// closed here, sendEnd forgets it.
+// sendEnd tells the other side that nothing more comes on a stream. If closed is true, this side
+// has also stopped reading, and sendEnd removes the stream from c.
 func (c *Conn) sendEnd(s *Stream, closed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -80,7 +80,8 @@ func (s *Stream) receive(b []byte) {
 	s.signal()
 }
 
-// charge counts the bytes that wait to be read. It returns false if there is no memory for them.
+// charge adjusts the stream's reservation in Config.Memory to this many unread bytes. It returns
+// false if that memory is not available. The caller holds mu.
 func (s *Stream) charge(unread int) bool {
 	n := max(unread-freeRead, 0)
 	if n == s.charged || !s.c.Memory.Reserve(n-s.charged) {
@@ -169,9 +170,9 @@ func (s *Stream) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// wakeReader lets Read look at its deadline. Most deadlines are moved before they pass. So a
-// later deadline does not reset the timer. When the timer fires too early, wakeReader sets it
-// again.
+// wakeReader is the timer's function. It wakes Read, which then checks its deadline. Most deadlines
+// are postponed before they pass, so SetReadDeadline saves work by not resetting the timer for a
+// later deadline. The timer then fires too early, and wakeReader sets it again.
 func (s *Stream) wakeReader() {
 	s.mu.Lock()
 	s.timerAt = time.Time{}

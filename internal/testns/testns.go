@@ -38,7 +38,8 @@ func Enter() bool {
 	// --kill-child implies --fork (unshare(1)). The shell is the init of the namespace, and
 	// reaps orphans. The final exit keeps the shell from replacing itself with the tests.
 	argv := []string{"unshare", "--pid", "--mount-proc", "--kill-child", "sh", "-c", `"$@"; exit $?`, "sh"}
-	// Try it with true first: after Exec, there is no way back.
+	// Test unshare with the command "true" first, because a failure after Exec could not be
+	// handled.
 	trial := exec.Command(argv[0], append(argv[1:], "true")...)
 	trial.Stderr = os.Stderr
 	err := trial.Run()
@@ -50,9 +51,9 @@ func Enter() bool {
 }
 
 // Exit ends a test program that called Enter. If the tests passed in a namespace, it waits until
-// no other process has their output pipe open, and fails after two minutes. Normally go test
-// reports such a leak ("Test I/O incomplete" in cmd/go), but the end of the namespace would kill
-// the process first (pid_namespaces(7)).
+// no other process has their output pipe open, and fails after two minutes. Without a namespace, go
+// test itself reports such a leaked process ("Test I/O incomplete" in cmd/go). With one, the kernel
+// kills the process when the namespace ends (pid_namespaces(7)), which would hide the leak.
 func Exit(status int) {
 	if status != 0 || os.Getenv(insideVariable) == "" {
 		os.Exit(status)

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// With scriptVariable, this program stands for a test program whose only test is that script.
+// If the variable named by scriptVariable is set, this program acts as a test program that uses
+// Enter and Exit. Its only test is the shell script in that variable.
 const scriptVariable = "TESTNS_SCRIPT"
 
 // leak is a script that leaves a process behind.
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 	Exit(test.ProcessState.ExitCode())
 }
 
-func TestResultIsThatOfARunWithoutNamespace(t *testing.T) {
+func TestNamespaceDoesNotChangeTheTestResult(t *testing.T) {
 	if os.Geteuid() != 0 || exec.Command("unshare", "--pid", "--mount-proc", "--kill-child", "true").Run() != nil {
 		t.Skip("cannot create a pid namespace")
 	}
