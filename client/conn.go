@@ -42,7 +42,7 @@ type conn struct {
 	unansweredRenewals int
 	release            func()      // called by close; may be nil
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
-	patience           *time.Timer // limits the wait for an answer; see wait
+	timer              *time.Timer // limits the wait for an answer; see startTimer
 	out                []byte      // buffer for encoding requests
 }
 
@@ -130,15 +130,15 @@ func (r *countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// wait returns a timer that fires after d. Each call reuses the same timer, and so cancels the
+// startTimer returns a timer that fires after d. Each call reuses the same timer, and so cancels the
 // previous timeout.
-func (c *conn) wait(d time.Duration) *time.Timer {
-	if c.patience == nil {
-		c.patience = time.NewTimer(d)
+func (c *conn) startTimer(d time.Duration) *time.Timer {
+	if c.timer == nil {
+		c.timer = time.NewTimer(d)
 	} else {
-		c.patience.Reset(d) // since Go 1.23, no old value is left in the channel
+		c.timer.Reset(d) // since Go 1.23, no old value is left in the channel
 	}
-	return c.patience
+	return c.timer
 }
 
 // close ends the connection and its reader. It must not be called twice.
@@ -245,7 +245,7 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 // status waits for the status block that answers the last request. It passes all other replies
 // to onOther, unless onOther is nil.
 func (c *conn) status(ctx context.Context, onOther func(transport.Reply)) (transport.Status, error) {
-	timeout := c.wait(answerTime)
+	timeout := c.startTimer(answerTime)
 	defer timeout.Stop()
 	for {
 		r, err := c.next(ctx, timeout.C)

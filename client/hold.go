@@ -70,8 +70,8 @@ type hold struct {
 	lost chan Loss // closed when the keeper has ended
 	loss atomic.Pointer[Loss]
 
-	released bool           // an UNLOCK for this hold may have reached a server
-	exit     transport.Exit // the exit status that UNLOCK reports
+	unlockSent bool           // an UNLOCK for this hold may have reached a server
+	exit       transport.Exit // the exit status that UNLOCK reports
 
 	stop context.CancelFunc
 	done chan struct{}

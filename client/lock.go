@@ -156,7 +156,7 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 	}
 	// A working server sends something at once: that it speaks proto 2, that the lock is busy,
 	// or the grant.
-	silence := c.wait(answerTime)
+	silence := c.startTimer(answerTime)
 	defer silence.Stop()
 	answered := false
 	for {

@@ -207,7 +207,7 @@ func isOver(err error) bool {
 
 // release sends UNLOCK for h, first on the hold's own connection, and then to any server.
 func (l *Locker) release(ctx context.Context, h *hold) error {
-	once := func(c *conn) error {
+	sendUnlock := func(c *conn) error {
 		answered := false
 		defer func() {
 			if answered && c.proto == 2 {
@@ -224,8 +224,8 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		if err := c.request(&q); err != nil {
 			return err
 		}
-		repeated := h.released
-		h.released = true
+		repeated := h.unlockSent
+		h.unlockSent = true
 		var loss Loss
 		st, err := c.status(ctx, func(r transport.Reply) {
 			if r.Kind == transport.ReplyLost && r.Fence == h.Fence {
@@ -258,13 +258,13 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 	}
 	if c := h.conn; c != nil {
 		h.conn = nil
-		if err := once(c); !errors.Is(err, errAgain) {
+		if err := sendUnlock(c); !errors.Is(err, errAgain) {
 			return err
 		}
 	}
 	r := l.retries()
 	r.retryFast()
-	return l.tryServers(ctx, r, connect, once)
+	return l.tryServers(ctx, r, connect, sendUnlock)
 }
 
 // Close releases the lock, and ends the Locker's goroutine and connection. The lock stays held if

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// ownConns is how many unshared connections the Lockers of this process may have to one
+	// maxUnshared is how many unshared connections the Lockers of this process may have to one
 	// server, in total. Each further connection is a stream of one shared connection. The limit is
-	// per place. It does not apply if the server refuses streams, or if Options.Dial is set.
-	ownConns = 4
+	// per target. It does not apply if the server refuses streams, or if Options.Dial is set.
+	maxUnshared = 4
 
 	// unusedTime is how long the shared connection stays open without a stream.
 	unusedTime = time.Second
@@ -28,21 +28,21 @@ const (
 	askStreamsAgain = time.Minute
 )
 
-// place is a server with the TLS settings used for it. Lockers can share a connection only if they
-// have the same place.
-type place struct {
+// target is a server with the TLS settings used for it. Lockers can share a connection only if they
+// have the same target.
+type target struct {
 	at    endpoint
 	tls   *tls.Config
 	creds *keys.Credentials
 }
 
-// sharing tracks the connections of this process to one place.
+// sharing tracks the connections of this process to one target.
 type sharing struct {
-	own     int           // number of open unshared connections
-	carrier *streams.Conn // the shared connection, or nil
-	carries net.Conn      // the network connection that carrier runs on
-	dialing *sharedDial   // nil unless the shared connection is being dialed
-	refused time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
+	unshared   int           // number of open unshared connections
+	carrier    *streams.Conn // the shared connection, or nil
+	carrierNet net.Conn      // the network connection that carrier runs on
+	dialing    *sharedDial   // nil unless the shared connection is being dialed
+	refused    time.Time     // when the server last refused streams; zero if it never did, or has accepted them since
 }
 
 // sharedDial is one attempt to open a shared connection. Callers of connect wait for done.
@@ -53,8 +53,8 @@ type sharedDial struct {
 
 var sharings = struct {
 	sync.Mutex
-	at map[place]*sharing
-}{at: make(map[place]*sharing)}
+	at map[target]*sharing
+}{at: make(map[target]*sharing)}
 
 // errNoStreams is the result of sharedDial if the server cannot carry streams.
 var errNoStreams = errors.New("the server does not know streams")
@@ -65,23 +65,23 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
 	}
-	p := place{at, o.TLS, o.creds}
+	t := target{at, o.TLS, o.creds}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
-		s := sharings.at[p]
+		s := sharings.at[t]
 		if s == nil {
 			s = &sharing{}
-			sharings.at[p] = s
+			sharings.at[t] = s
 		}
-		if s.own < ownConns || !s.refused.IsZero() && time.Since(s.refused) < askStreamsAgain {
-			s.own++
+		if s.unshared < maxUnshared || !s.refused.IsZero() && time.Since(s.refused) < askStreamsAgain {
+			s.unshared++
 			sharings.Unlock()
 			c, err := dial(ctx, at, o)
 			if err != nil {
-				s.release(p)
+				s.release(t)
 				return nil, err
 			}
-			c.release = func() { s.release(p) }
+			c.release = func() { s.release(t) }
 			return c, nil
 		}
 		if st := s.open(); st != nil {
@@ -92,7 +92,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 		if d == nil {
 			d = &sharedDial{done: make(chan struct{})}
 			s.dialing = d
-			go s.dial(p, *o, d)
+			go s.dial(t, *o, d)
 		}
 		sharings.Unlock()
 		select {
@@ -108,17 +108,17 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 }
 
 // release notes that an unshared connection has ended.
-func (s *sharing) release(p place) {
+func (s *sharing) release(t target) {
 	sharings.Lock()
 	defer sharings.Unlock()
-	s.own--
-	s.forget(p)
+	s.unshared--
+	s.forget(t)
 }
 
 // forget drops s if nobody uses it. The caller holds the lock of sharings.
-func (s *sharing) forget(p place) {
-	if s.own == 0 && s.carrier == nil && s.dialing == nil && sharings.at[p] == s {
-		delete(sharings.at, p)
+func (s *sharing) forget(t target) {
+	if s.unshared == 0 && s.carrier == nil && s.dialing == nil && sharings.at[t] == s {
+		delete(sharings.at, t)
 	}
 }
 
@@ -135,23 +135,23 @@ func (s *sharing) open() *streams.Stream {
 	// Open no more streams on a connection that has gone silent. When the network recovers, a new
 	// connection works sooner, because TCP retransmits on the old one with exponential backoff. The
 	// existing streams stay open.
-	if transport.Silence(s.carries) > 2*serverProbe {
+	if transport.Silence(s.carrierNet) > 2*serverProbe {
 		_ = st.Close()
-		s.carrier, s.carries = nil, nil
+		s.carrier, s.carrierNet = nil, nil
 		return nil
 	}
 	return st
 }
 
 // dial opens the shared connection, and serves it until it ends.
-func (s *sharing) dial(p place, o Options, d *sharedDial) {
+func (s *sharing) dial(t target, o Options, d *sharedDial) {
 	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
 	defer cancel()
-	nc, err := dialNet(ctx, p.at, &o)
+	nc, err := dialNet(ctx, t.at, &o)
 	if err == nil {
 		if err = askStreams(nc); err != nil {
 			nc.Close()
-			err = fmt.Errorf("lock server %v: %w", p.at, err)
+			err = fmt.Errorf("lock server %v: %w", t.at, err)
 		}
 	}
 	var c *streams.Conn
@@ -165,9 +165,9 @@ func (s *sharing) dial(p place, o Options, d *sharedDial) {
 		s.refused = time.Now()
 	}
 	if c != nil {
-		s.carrier, s.carries, s.refused = c, nc, time.Time{}
+		s.carrier, s.carrierNet, s.refused = c, nc, time.Time{}
 	}
-	s.forget(p)
+	s.forget(t)
 	sharings.Unlock()
 	close(d.done)
 	if c == nil {
@@ -177,9 +177,9 @@ func (s *sharing) dial(p place, o Options, d *sharedDial) {
 	sharings.Lock()
 	defer sharings.Unlock()
 	if s.carrier == c {
-		s.carrier, s.carries = nil, nil
+		s.carrier, s.carrierNet = nil, nil
 	}
-	s.forget(p)
+	s.forget(t)
 }
 
 // askStreams asks a server to carry streams.

@@ -24,7 +24,7 @@ func TestLockersShareConnections(t *testing.T) {
 				}
 				holders = append(holders, l)
 			}
-			const most = ownConns + 1
+			const most = maxUnshared + 1
 			if n := f.sockets(); carries && n > most || !carries && n < len(holders) {
 				t.Errorf("%d holders have %d connections", len(holders), n)
 			}

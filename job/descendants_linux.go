@@ -26,11 +26,11 @@ import (
 // every process of the command stays its descendant. This works as long as the wrapper lives and
 // its pidfd is known.
 type descendantFinder struct {
-	wrapper    int // pidfd of the program that runs the command, or -1; find does not return this program
+	wrapperFD  int // pidfd of the program that runs the command, or -1; find does not return this program
 	wrapperPID int
 
 	root       int    // pid of the command
-	fd         int    // pidfd of the command; shows whether root is still its pid
+	rootFD     int    // pidfd of the command; shows whether root is still its pid
 	mark       string // a mark in the command's environment variable LOCKER_ID (see markName)
 	secondMark string // another mark; may be empty
 	file       string // the inherited file as /proc/PID/fd shows it, such as "socket:[123]"; may be empty
@@ -44,11 +44,11 @@ type descendantFinder struct {
 // its environment cannot be read at that moment. It can also miss a process that was forked
 // after the search began, if the parent ended before the search reached the parent. So a search
 // makes further passes as long as new pids appear, up to maxPasses. And the command and its
-// descendants count as ended only after several searches in a row have found nothing.
+// descendants count as ended only after emptySearches searches in a row have found nothing.
 const (
-	searches    = 3
-	searchPause = 2 * time.Millisecond
-	maxPasses   = 30
+	emptySearches = 3
+	searchPause   = 2 * time.Millisecond
+	maxPasses     = 30
 )
 
 // find lists the command and its descendants that still run.
@@ -66,7 +66,7 @@ func (k *descendantFinder) find() []process {
 //     and exiting.
 //   - Before the slow search for the file, all processes found so far get SIGSTOP.
 func (k *descendantFinder) findLocked(stop bool) (found []process) {
-	for i := range searches {
+	for i := range emptySearches {
 		if i > 0 {
 			time.Sleep(searchPause)
 		}
@@ -91,9 +91,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	// left out if the wrapper is known and still lives, because all descendants are then found
 	// below the wrapper.
 	searchFile := k.file != ""
-	if !exited(k.wrapper) {
+	if !exited(k.wrapperFD) {
 		seen[k.wrapperPID] = true
-		if all := descendantsOf(k.wrapperPID); !exited(k.wrapper) {
+		if all := descendantsOf(k.wrapperPID); !exited(k.wrapperFD) {
 			add(all...)
 			searchFile = false
 			if stop {
@@ -105,8 +105,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
-	if k.root > 0 && !exited(k.fd) {
-		if p, ok := readProcess(k.root); ok && !exited(k.fd) {
+	if k.root > 0 && !exited(k.rootFD) {
+		if p, ok := readProcess(k.root); ok && !exited(k.rootFD) {
 			add(p)
 			add(descendantsOf(k.root)...)
 		}
@@ -126,7 +126,7 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	addTrees(k.signalled())
 	ties := []func(pid int) bool{k.hasMark}
 	if searchFile {
-		ties = append(ties, k.hasTie)
+		ties = append(ties, k.hasMarkOrFile)
 	}
 	for _, hasTie := range ties {
 		if stop && searchFile {
@@ -151,7 +151,7 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 // pass checks each process that is not yet in the map checked, and adds the process to that map.
 // It returns the processes that have a tie, and whether there was any process to check.
 func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
-	for _, pid := range processNumbers() {
+	for _, pid := range allPIDs() {
 		if checked[pid] {
 			continue
 		}
@@ -183,7 +183,7 @@ func (k *descendantFinder) signalled() (list []process) {
 	return list
 }
 
-func (k *descendantFinder) hasTie(pid int) bool { return k.hasMark(pid) || k.hasFileOpen(pid) }
+func (k *descendantFinder) hasMarkOrFile(pid int) bool { return k.hasMark(pid) || k.hasFileOpen(pid) }
 
 // stop sends SIGSTOP to a process if it has the command's mark or file.
 func (k *descendantFinder) stop(pid int) {
@@ -192,7 +192,7 @@ func (k *descendantFinder) stop(pid int) {
 		return
 	}
 	defer unix.Close(fd)
-	if k.hasTie(pid) { // the pid may have been reused before PidfdOpen
+	if k.hasMarkOrFile(pid) { // the pid may have been reused before PidfdOpen
 		_ = unix.PidfdSendSignal(fd, syscall.SIGSTOP, nil, 0)
 	}
 }
@@ -288,7 +288,7 @@ func (k *descendantFinder) pidfdOf(p process) (fd int, ok bool) {
 		return -1, false
 	}
 	// The pid may have been reused, so check the process again now that the pidfd is open.
-	if now, ok := readProcess(p.pid); !ok || now.parent != p.parent && !k.hasTie(p.pid) {
+	if now, ok := readProcess(p.pid); !ok || now.parent != p.parent && !k.hasMarkOrFile(p.pid) {
 		_ = unix.Close(fd)
 		return -1, false
 	}

@@ -21,12 +21,12 @@ func Watch(pid int, id string) (*Foreign, error) {
 		_ = unix.Close(fd)
 		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
 	}
-	return &Foreign{descendants: descendantFinder{root: pid, fd: fd, mark: id, wrapper: -1}, session: session}, nil
+	return &Foreign{descendants: descendantFinder{root: pid, rootFD: fd, mark: id, wrapperFD: -1}, session: session}, nil
 }
 
 // Ended returns a channel that is closed when the process has ended.
 func (f *Foreign) Ended() <-chan struct{} {
-	return closedAfter(func() { wait(f.descendants.fd) })
+	return closedAfter(func() { awaitPidfd(f.descendants.rootFD) })
 }
 
 // Over returns a channel that is closed when the command has finished. After a normal exit, that is
@@ -36,12 +36,12 @@ func (f *Foreign) Ended() <-chan struct{} {
 // signal.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
-		wait(f.descendants.fd)
+		awaitPidfd(f.descendants.rootFD)
 		remains := func(p process) bool {
 			session, err := unix.Getsid(p.pid)
 			return err == nil && session == f.session
 		}
-		if !slices.ContainsFunc(f.descendants.find(), remains) || endedByItself(f.descendants.fd) {
+		if !slices.ContainsFunc(f.descendants.find(), remains) || endedByItself(f.descendants.rootFD) {
 			return
 		}
 		f.awaitEnd(remains)
@@ -77,9 +77,9 @@ func (p process) await() {
 	}
 	defer unix.Close(fd)
 	if now, ok := readProcess(p.pid); ok && now.parent == p.parent {
-		wait(fd)
+		awaitPidfd(fd)
 	}
 }
 
-// wait waits for the end of the process of a pidfd.
-func wait(fd int) { endsWithin(fd, -1) }
+// awaitPidfd waits for the end of the process of a pidfd.
+func awaitPidfd(fd int) { endsWithin(fd, -1) }

@@ -101,7 +101,7 @@ func (g *Guard) send(text string, file *os.File) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err := send(g.file, []byte(text), file); err != nil {
-		return fmt.Errorf("cannot send an order to the guard process: %w", err)
+		return fmt.Errorf("cannot write to the guard process: %w", err)
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func guardMain(sock int, id string) int {
 		return 1
 	}
 	alarm := os.NewFile(uintptr(timer), "timer")
-	k := &descendantFinder{fd: -1, mark: id, wrapper: -1}
+	k := &descendantFinder{rootFD: -1, mark: id, wrapperFD: -1}
 	if self, err := procfs.Read(os.Getpid()); err == nil {
 		k.since = self.Start // the guard starts before the command
 	}
@@ -59,7 +59,7 @@ func guardMain(sock int, id string) int {
 		_, _ = io.ReadFull(alarm, ticks[:])
 		over <- false
 	}()
-	go func() { over <- k.readOrders(sock, timer) }()
+	go func() { over <- k.serve(sock, timer) }()
 	if <-over {
 		return 0
 	}
@@ -90,14 +90,14 @@ func (k *descendantFinder) findWrapper(sock int) {
 		_ = unix.Close(fd)
 		return
 	}
-	k.wrapper, k.wrapperPID = fd, int(peer.Pid)
+	k.wrapperFD, k.wrapperPID = fd, int(peer.Pid)
 }
 
-// messages is an io.Reader for a socket. It never closes a descriptor that arrives on the socket,
+// socketReader is an io.Reader for a socket. It never closes a descriptor that arrives on the socket,
 // so the guard keeps the inherited file open until it exits.
-type messages int
+type socketReader int
 
-func (m messages) Read(p []byte) (int, error) {
+func (m socketReader) Read(p []byte) (int, error) {
 	n, _, err := receive(int(m), p)
 	if n == 0 && err == nil {
 		err = io.EOF
@@ -105,10 +105,10 @@ func (m messages) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readOrders reads and carries out the lines from the wrapper (see [Guard]). It returns true after
+// serve reads and carries out the lines from the wrapper (see [Guard]). It returns true after
 // "done", and false if the socket closes without "done".
-func (k *descendantFinder) readOrders(sock, timer int) bool {
-	lines := bufio.NewScanner(messages(sock))
+func (k *descendantFinder) serve(sock, timer int) bool {
+	lines := bufio.NewScanner(socketReader(sock))
 	lines.Buffer(nil, maxGuardLine)
 	for lines.Scan() {
 		word, rest, _ := strings.Cut(lines.Text(), " ")
@@ -130,7 +130,7 @@ func (k *descendantFinder) carryOut(word, rest string, timer int) {
 		k.secondMark = rest
 	case "root":
 		k.root, _ = strconv.Atoi(rest)
-		k.fd, _ = unix.PidfdOpen(k.root, 0) // -1 if it has ended
+		k.rootFD, _ = unix.PidfdOpen(k.root, 0) // -1 if it has ended
 	case "until":
 		if at, err := strconv.ParseInt(rest, 10, 64); err == nil {
 			_ = unix.TimerfdSettime(timer, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(max(at, 1))}, nil)

@@ -323,7 +323,7 @@ func TestDismissedGuardKillsNothing(t *testing.T) {
 func TestGoneReportsAKilledGuard(t *testing.T) {
 	g := startGuarded(t, `exec "$1" member command`, 1)
 	guard := 0
-	for _, pid := range processNumbers() {
+	for _, pid := range allPIDs() {
 		text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 		if argv := strings.Split(string(text), "\x00"); len(argv) > 2 && argv[0] == guardName && argv[2] == g.id && sameProgram(pid) {
 			guard = pid
@@ -367,7 +367,7 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	if _, err := io.Copy(io.Discard, g.far); err != nil {
 		t.Fatalf("the inherited socket is still open: %v", err)
 	}
-	k := &descendantFinder{fd: -1, wrapper: -1, mark: g.id}
+	k := &descendantFinder{rootFD: -1, wrapperFD: -1, mark: g.id}
 	for range 10 {
 		if left := k.find(); len(left) > 0 {
 			t.Fatalf("the processes %v still run", left)
@@ -416,7 +416,7 @@ func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
 		{"older than the guard", -1, stat.Start + 1, false},
 		{"the wrapper lives", pidfd, stat.Start, false},
 	} {
-		k := &descendantFinder{fd: -1, wrapper: tc.wrapper, wrapperPID: wrapper.Process.Pid, file: link, since: tc.since}
+		k := &descendantFinder{rootFD: -1, wrapperFD: tc.wrapper, wrapperPID: wrapper.Process.Pid, file: link, since: tc.since}
 		if got := slices.ContainsFunc(k.find(), func(p process) bool { return p.pid == withFile.Process.Pid }); got != tc.want {
 			t.Errorf("%s: the process was found: %v, want %v", tc.name, got, tc.want)
 		}
@@ -448,7 +448,7 @@ func TestDescendantsOfTheWrapperDieDuringTheSearch(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Close(pidfd)
-	k := &descendantFinder{fd: -1, wrapper: pidfd, wrapperPID: wrapper.Process.Pid}
+	k := &descendantFinder{rootFD: -1, wrapperFD: pidfd, wrapperPID: wrapper.Process.Pid}
 	k.findOnce(true)
 	await(t, "the wrapper's child to end", func() bool { return hasEnded(child) })
 	if _, err := fmt.Fscanln(out, &status); err != nil || status != 128+int(syscall.SIGKILL) {

@@ -33,7 +33,7 @@ func signalDescendants(s syscall.Signal) int {
 // descendantsOf lists the living descendants of some processes. For one root, parents come first.
 func descendantsOf(roots ...int) []process {
 	children := make(map[int][]process)
-	for _, pid := range processNumbers() {
+	for _, pid := range allPIDs() {
 		if p, ok := readProcess(pid); ok {
 			children[p.parent] = append(children[p.parent], p)
 		}
@@ -54,8 +54,8 @@ func descendantsOf(roots ...int) []process {
 	return all
 }
 
-// processNumbers lists the pids in /proc.
-func processNumbers() (numbers []int) {
+// allPIDs lists the pids in /proc.
+func allPIDs() (pids []int) {
 	dir, err := os.Open("/proc")
 	if err != nil {
 		return nil
@@ -64,10 +64,10 @@ func processNumbers() (numbers []int) {
 	names, _ := dir.Readdirnames(-1)
 	for _, name := range names {
 		if pid, err := strconv.Atoi(name); err == nil {
-			numbers = append(numbers, pid)
+			pids = append(pids, pid)
 		}
 	}
-	return numbers
+	return pids
 }
 
 // Remaining counts the descendants of this process that are in its session. It returns the

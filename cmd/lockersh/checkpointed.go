@@ -115,12 +115,12 @@ func prepareBatch(s *settings) (b *batchCommand, code int, err error) {
 // check starts a runner to find out whether checkpoints can work here. It returns that runner's
 // output, which the real runner later gets as its first argument.
 func (b *batchCommand) check(path string) (text string, code int, err error) {
-	job, err := json.Marshal(b.Job)
+	encoded, err := json.Marshal(b.Job)
 	if err != nil {
 		return "", exitInternal, err
 	}
 	cmd := exec.Command(path)
-	cmd.Args = []string{batch.Name, string(job)}
+	cmd.Args = []string{batch.Name, string(encoded)}
 	out, err := cmd.Output()
 	var ended *exec.ExitError
 	if errors.As(err, &ended) && ended.Exited() {

@@ -244,8 +244,8 @@ func flags(r *raw) *pflag.FlagSet {
 	return fs
 }
 
-// read turns a command line into settings.
-func read(args []string) (*settings, error) {
+// parseArgs turns a command line into settings.
+func parseArgs(args []string) (*settings, error) {
 	var r raw
 	fs := flags(&r)
 	words, literal, err := getopt.ParseCommand(fs, args)

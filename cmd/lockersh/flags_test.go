@@ -73,7 +73,7 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 }
 
 func TestOptionsBecomeSettings(t *testing.T) {
-	s, err := read([]string{"--lock", "a:b", "--lock", "c::a", "--dhost", "h:i:7", "echo", "x"})
+	s, err := parseArgs([]string{"--lock", "a:b", "--lock", "c::a", "--dhost", "h:i:7", "echo", "x"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestOptionsBecomeSettings(t *testing.T) {
 	if !reflect.DeepEqual(s.job.Argv, []string{"/bin/sh", "-c", "echo x"}) {
 		t.Errorf("got the command %q, want one for /bin/sh", s.job.Argv)
 	}
-	s, err = read([]string{"--lock", "a", "--timeout", "5", "--hold", "7", "--", "echo", "x  y"})
+	s, err = parseArgs([]string{"--lock", "a", "--timeout", "5", "--hold", "7", "--", "echo", "x  y"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func TestOptionsBecomeSettings(t *testing.T) {
 	if !reflect.DeepEqual(s.job.Argv, []string{"echo", "x  y"}) {
 		t.Errorf("got the command %q, want the words after -- unchanged", s.job.Argv)
 	}
-	s, err = read([]string{"--lock", "a", "--connect-delay", "0", "true"})
+	s, err = parseArgs([]string{"--lock", "a", "--connect-delay", "0", "true"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func FuzzOptions(f *testing.F) {
 	f.Add("--name\x00a:1\x00--once\x0010m\x00--priority\x00-3\x00--local\x00a")
 	f.Add("--slots\x004\x00--no-verbose\x00--\x00a")
 	f.Fuzz(func(t *testing.T, line string) {
-		s, err := read(strings.Split(line, "\x00"))
+		s, err := parseArgs(strings.Split(line, "\x00"))
 		if err == nil && !s.Help && !s.Version && !s.list && (len(s.locker.Locks) == 0 || len(s.job.Argv) == 0 && s.process == 0) {
 			t.Errorf("%q was accepted without a lock or a command", line)
 		}

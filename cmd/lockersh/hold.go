@@ -54,9 +54,9 @@ type lockedCommand struct {
 	guardGone bool // watch has seen the end of the guard, and has told the user
 }
 
-// hold takes the lock for the command's process, runs the command and releases the lock. Like
+// runAsChild takes the lock for the command's process, runs the command and releases the lock. Like
 // lockForProcess and runInPlace, it returns the exit status of lockersh.
-func hold(s *settings) (code int, err error) {
+func runAsChild(s *settings) (code int, err error) {
 	h := &lockedCommand{settings: s}
 	defer func() { h.guard.dismiss() }()
 	if code, err := h.start(); err != nil {
@@ -130,7 +130,7 @@ func (h *lockedCommand) start() (code int, err error) {
 	if h.guard != nil && h.anchor == nil {
 		bare, err := withoutAutounlock(h.settings, h.lock)
 		if err != nil {
-			return lockCode(err), err
+			return exitStatus(err), err
 		}
 		h.lock = bare
 	}
@@ -371,8 +371,8 @@ func releaseBy(l *client.Locker, unlock func(context.Context) error) (suspended 
 	return errors.Is(err, client.ErrSuspended)
 }
 
-// lockCode returns the exit status for an error of package client.
-func lockCode(err error) int {
+// exitStatus returns the exit status for an error of package client.
+func exitStatus(err error) int {
 	switch {
 	case err == nil:
 		return 0

@@ -67,8 +67,8 @@ func (s *settings) mode() string {
 // fitsInto reports whether the mode of an outer hold covers the requested one.
 func (s *settings) fitsInto(h outerHold) bool { return h.mode == exclusive || h.mode == s.mode() }
 
-// heldBy asks the cluster which of the wanted locks an outer hold has now.
-func (s *settings) heldBy(ctx context.Context, h outerHold) (held []string, err error) {
+// locksHeldBy asks the cluster which of the wanted locks an outer hold has now.
+func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
 	for _, name := range s.locker.Locks {
 		o := s.locker
 		o.User, o.Locks = h.owner, []string{name}
@@ -97,10 +97,10 @@ func reenter(s *settings) (code int, err error) {
 		if !s.fitsInto(h) {
 			continue
 		}
-		held, err := s.heldBy(ctx, h)
+		held, err := s.locksHeldBy(ctx, h)
 		switch {
 		case err != nil:
-			return lockCode(err), err
+			return exitStatus(err), err
 		case len(held) == 0 || s.locker.All && len(held) < len(s.locker.Locks):
 			continue
 		case !s.locker.All:
@@ -132,7 +132,7 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 	}
 	var held []string
 	i := slices.IndexFunc(s.outer, func(h outerHold) bool {
-		held, _ = s.heldBy(ctx, h) // if this fails, the hold counts as having none of the locks
+		held, _ = s.locksHeldBy(ctx, h) // if this fails, the hold counts as having none of the locks
 		return len(held) == len(s.locker.Locks) || len(held) > 0 && s.locker.All
 	})
 	if i < 0 {

@@ -46,7 +46,7 @@ func main() {
 }
 
 func run(args []string) int {
-	s, err := read(args)
+	s, err := parseArgs(args)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
 		return exitUsage
@@ -70,7 +70,7 @@ func run(args []string) int {
 			return s.ended(code, err)
 		}
 	}
-	do := hold
+	do := runAsChild
 	switch {
 	case s.process > 0:
 		do = lockForProcess
@@ -145,7 +145,7 @@ func list(l *client.Locker, s *settings) int {
 		}
 	}
 	if err != nil {
-		return s.ended(lockCode(err), err)
+		return s.ended(exitStatus(err), err)
 	}
 	return program.Print(text.String())
 }

@@ -103,7 +103,7 @@ func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Sign
 	}()
 	select {
 	case err := <-answer:
-		return fences, lockCode(err), err
+		return fences, exitStatus(err), err
 	case sig := <-signals:
 		cancel()
 		<-answer
@@ -141,5 +141,5 @@ func releaseForProcess(s *settings) (code int, err error) {
 	if errors.Is(err, client.ErrLost) {
 		return exitLost, fmt.Errorf("process %d does not hold %s", s.process, s.shownNames())
 	}
-	return lockCode(err), err
+	return exitStatus(err), err
 }

@@ -40,7 +40,7 @@ func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
 		"--on-lost-run true --release":      "need a command",
 		"--reentrant --checkpointable -- c": "a hold of their own",
 	} {
-		if _, err := read(strings.Fields("--lock x " + args)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseArgs(strings.Fields("--lock x " + args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", args, err, want)
 		}
 	}

@@ -105,7 +105,7 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		if errors.Is(err, client.ErrBusy) {
 			return s.busyStatus, busy{err}
 		}
-		return lockCode(err), err
+		return exitStatus(err), err
 	case sig := <-signals:
 		giveUp()
 		return 0, signalled(sig.(syscall.Signal))

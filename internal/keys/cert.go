@@ -123,15 +123,15 @@ func namedRole(leaf *x509.Certificate) Role {
 
 var errNoRole = errors.New("the certificate names no role: its subject needs OU=lockerd-server, OU=lockerd-agent or OU=lockerd-client")
 
-// checkOwn checks a certificate from the site's own authority, and returns its role. Unlike a
+// checkSiteCert checks a certificate from the site's own authority, and returns its role. Unlike a
 // certificate issued from a key, it expires, and its dates are checked against this host's clock.
 // Host names are not checked, because the role says what the owner may do.
-func checkOwn(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
-	between := x509.NewCertPool()
+func checkSiteCert(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
+	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
-		between.AddCert(c)
+		intermediates.AddCert(c)
 	}
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
+	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
 		return None, err
 	}
 	role := namedRole(chain[0])

@@ -24,7 +24,7 @@ const keyProtocol = "lockerd-key-"
 type Conn struct {
 	*tls.Conn
 	raw   net.Conn
-	from  *Credentials
+	creds *Credentials
 	peer  Peer
 	chain []*x509.Certificate
 }
@@ -43,9 +43,9 @@ func (c *Conn) Close() error {
 
 // Exempt keeps [Credentials.CloseUntrusted] from closing the connection.
 func (c *Conn) Exempt() {
-	c.from.mu.Lock()
-	defer c.from.mu.Unlock()
-	delete(c.from.conns, c)
+	c.creds.mu.Lock()
+	defer c.creds.mu.Unlock()
+	delete(c.creds.conns, c)
 }
 
 // config returns the TLS settings that are common to Connect and Accept. The handshake calls check
@@ -68,7 +68,7 @@ func config(check func([]*x509.Certificate) error) *tls.Config {
 // In TLS 1.3, the server checks the client after the client's handshake is over. So if the
 // server refuses this side's certificate, the error comes with the first Read.
 func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
-	l, conn := c.now.Load(), &Conn{raw: raw, from: c}
+	l, conn := c.current.Load(), &Conn{raw: raw, creds: c}
 	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageServerAuth, least) })
 	for _, k := range l.keys {
 		cfg.NextProtos = append(cfg.NextProtos, keyProtocol+k.ID())
@@ -92,14 +92,14 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 // prove at least the given role. If the role is None, that side needs no certificate. After an
 // error, raw is closed.
 func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
-	l, conn := c.now.Load(), &Conn{raw: raw, from: c}
+	l, conn := c.current.Load(), &Conn{raw: raw, creds: c}
 	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageClientAuth, least) })
 	cfg.ClientAuth = tls.RequestClientCert
 	var offered []string
 	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		offered = hello.SupportedProtos
 		if l.roots != nil {
-			return l.own, nil
+			return l.siteCert, nil
 		}
 		shared := slices.IndexFunc(l.keys, func(k Key) bool { return slices.Contains(offered, keyProtocol+k.ID()) })
 		return l.certs[max(shared, 0)], nil
@@ -149,12 +149,12 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {
-		c.from.mu.Lock()
-		c.from.conns[c] = struct{}{}
-		c.from.mu.Unlock()
+		c.creds.mu.Lock()
+		c.creds.conns[c] = struct{}{}
+		c.creds.mu.Unlock()
 		// If the credentials were reloaded during the handshake, CloseUntrusted has missed this
 		// connection.
-		if now := c.from.now.Load(); now != used && !now.trusts(c) {
+		if current := c.creds.current.Load(); current != used && !current.trusts(c) {
 			err = fmt.Errorf("%w: its key or its authority has just been removed", ErrUntrusted)
 		}
 	}

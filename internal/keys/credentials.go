@@ -15,9 +15,9 @@ import (
 // Credentials are the keys and certificates of a node or a program. They can be replaced while
 // they are in use. Any goroutine may call the methods.
 type Credentials struct {
-	files Files
-	id    Identity
-	now   atomic.Pointer[loaded]
+	files   Files
+	id      Identity
+	current atomic.Pointer[loaded]
 
 	reloading sync.Mutex
 
@@ -31,8 +31,8 @@ type loaded struct {
 	keys  []Key
 	certs []*tls.Certificate // one for each key; empty if roots is set, or if the key comes from a token
 
-	own   *tls.Certificate // the site's own certificate, or nil
-	roots *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
+	siteCert *tls.Certificate // the site's own certificate, or nil
+	roots    *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
 }
 
 // Load reads the files, and issues a certificate for each key.
@@ -66,11 +66,11 @@ func (c *Credentials) Reload() (changed bool, err error) {
 			return false, err
 		}
 	}
-	if old := c.now.Load(); old != nil && slices.EqualFunc(old.text[:], next.text[:], bytes.Equal) {
+	if old := c.current.Load(); old != nil && slices.EqualFunc(old.text[:], next.text[:], bytes.Equal) {
 		return false, nil
 	}
 	if c.files.CA != "" {
-		if err := c.loadOwn(next, next.text[1], next.text[2], next.text[3]); err != nil {
+		if err := c.loadSiteCerts(next, next.text[1], next.text[2], next.text[3]); err != nil {
 			return false, err
 		}
 	}
@@ -79,7 +79,7 @@ func (c *Credentials) Reload() (changed bool, err error) {
 			return false, err
 		}
 	}
-	c.now.Store(next)
+	c.current.Store(next)
 	return true, nil
 }
 
@@ -108,9 +108,9 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 	return nil
 }
 
-// loadOwn loads the site's own authorities and certificate. It checks the certificate as the
+// loadSiteCerts loads the site's own authorities and certificate. It checks the certificate as the
 // other side of a connection will. So a wrong file fails here, where the error can name it.
-func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
+func (c *Credentials) loadSiteCerts(l *loaded, cert, private, ca []byte) error {
 	if l.roots = x509.NewCertPool(); !l.roots.AppendCertsFromPEM(ca) {
 		return fmt.Errorf("%s has no certificate in PEM: give the certificate of the authority", c.files.CA)
 	}
@@ -124,14 +124,14 @@ func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
 	if err != nil {
 		return fmt.Errorf("read the certificate %s with its private key %s: %w", c.files.Cert, c.files.CertKey, err)
 	}
-	l.own = &pair
+	l.siteCert = &pair
 	chain, err := x509.ParseCertificates(bytes.Join(pair.Certificate, nil))
 	var role Role
 	if err == nil {
-		role, err = checkOwn(chain, l.roots, x509.ExtKeyUsageClientAuth)
+		role, err = checkSiteCert(chain, l.roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err == nil && c.id.Role >= Agent {
-		_, err = checkOwn(chain, l.roots, x509.ExtKeyUsageServerAuth)
+		_, err = checkSiteCert(chain, l.roots, x509.ExtKeyUsageServerAuth)
 	}
 	if err == nil && role < c.id.Role {
 		err = fmt.Errorf("it is for the role %v, and this node needs OU=%s", role, unit(c.id.Role))
@@ -146,7 +146,7 @@ func (c *Credentials) loadOwn(l *loaded, cert, private, ca []byte) error {
 }
 
 // Keys returns the cluster keys, in the order of the file. The caller must not change the list.
-func (c *Credentials) Keys() []Key { return c.now.Load().keys }
+func (c *Credentials) Keys() []Key { return c.current.Load().keys }
 
 var errOtherKey = errors.New("its certificate is not from one of the keys here")
 
@@ -157,7 +157,7 @@ func (l *loaded) check(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Peer,
 	}
 	name := chain[0].Subject.CommonName
 	if l.roots != nil {
-		role, err := checkOwn(chain, l.roots, usage)
+		role, err := checkSiteCert(chain, l.roots, usage)
 		return Peer{Role: role, Name: name}, err
 	}
 	for _, k := range l.keys {
@@ -174,7 +174,7 @@ func (l *loaded) certificate(id string) *tls.Certificate {
 	if i := indexOf(l.keys, id); l.roots == nil && i >= 0 && i < len(l.certs) {
 		return l.certs[i]
 	}
-	return cmp.Or(l.own, &tls.Certificate{})
+	return cmp.Or(l.siteCert, &tls.Certificate{})
 }
 
 // CloseUntrusted closes the connections whose other end is no longer trusted, for example
@@ -186,9 +186,9 @@ func (c *Credentials) CloseUntrusted() (closed int) {
 		list = append(list, conn)
 	}
 	c.mu.Unlock()
-	now := c.now.Load()
+	current := c.current.Load()
 	for _, conn := range list {
-		if !now.trusts(conn) {
+		if !current.trusts(conn) {
 			_ = conn.Close() // if it fails, the connection has ended
 			closed++
 		}

@@ -156,7 +156,7 @@ func (t Token) Credentials() (*Credentials, error) {
 		return nil, err
 	}
 	c := &Credentials{conns: make(map[*Conn]struct{})}
-	c.now.Store(&loaded{keys: []Key{signer}})
+	c.current.Store(&loaded{keys: []Key{signer}})
 	return c, nil
 }
 

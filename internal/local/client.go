@@ -50,11 +50,11 @@ func Admin(ctx context.Context) (string, error) {
 // start starts the server, unless another client does, and waits until it answers.
 func start(ctx context.Context, dir string) error {
 	needed := func() bool { return !answers(ctx, dir) }
-	turn, err := lockFile(ctx, filepath.Join(dir, "start.lock"), needed)
-	if turn == nil {
+	startLock, err := lockFile(ctx, filepath.Join(dir, "start.lock"), needed)
+	if startLock == nil {
 		return err
 	}
-	defer turn.Close()
+	defer startLock.Close()
 	if !needed() {
 		return nil
 	}
@@ -63,9 +63,9 @@ func start(ctx context.Context, dir string) error {
 		return err
 	}
 	defer log.Close()
-	earlier, err := log.Seek(0, io.SeekEnd)
-	if err == nil && earlier > maxLog {
-		earlier, err = 0, log.Truncate(0)
+	oldSize, err := log.Seek(0, io.SeekEnd)
+	if err == nil && oldSize > maxLog {
+		oldSize, err = 0, log.Truncate(0)
 	}
 	if err == nil {
 		err = launch(ctx, log)
@@ -73,7 +73,7 @@ func start(ctx context.Context, dir string) error {
 	if err != nil || !needed() {
 		return err
 	}
-	text, _ := io.ReadAll(io.NewSectionReader(log, earlier, maxLog)) // if the read fails, the message still names the log
+	text, _ := io.ReadAll(io.NewSectionReader(log, oldSize, maxLog)) // if the read fails, the message still names the log
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	return fmt.Errorf("it has ended with the message %q; see %s", lines[len(lines)-1], log.Name())
 }

@@ -16,17 +16,17 @@ type Stream struct {
 
 	sentEnd bool // guarded by c.mu
 
-	mu       sync.Mutex
-	in       []byte // bytes that have arrived; Read has already returned in[:taken]
-	taken    int
-	charged  int   // bytes that are counted in Config.Memory
-	err      error // what Read returns after it has returned all bytes that have arrived
-	closed   bool
-	readEnd  time.Time
-	writeEnd time.Time
-	timer    *time.Timer   // signals ready at timerAt, or later
-	timerAt  time.Time     // zero if the timer does not run
-	ready    chan struct{} // holds a token if Read must look again
+	mu            sync.Mutex
+	in            []byte // bytes that have arrived; Read has already returned in[:taken]
+	taken         int
+	charged       int   // bytes that are counted in Config.Memory
+	err           error // what Read returns after it has returned all bytes that have arrived
+	closed        bool
+	readDeadline  time.Time
+	writeDeadline time.Time
+	timer         *time.Timer   // signals ready at timerAt, or later
+	timerAt       time.Time     // zero if the timer does not run
+	ready         chan struct{} // holds a token if Read must look again
 }
 
 func (s *Stream) signal() {
@@ -40,7 +40,7 @@ func (s *Stream) signal() {
 func (s *Stream) Read(p []byte) (int, error) {
 	for {
 		s.mu.Lock()
-		if !s.readEnd.IsZero() && !time.Now().Before(s.readEnd) {
+		if !s.readDeadline.IsZero() && !time.Now().Before(s.readDeadline) {
 			s.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
 		}
@@ -115,11 +115,11 @@ func (s *Stream) HasEnded() bool {
 // at the next Read.
 func (s *Stream) Write(p []byte) (n int, err error) {
 	s.mu.Lock()
-	end := s.writeEnd
+	deadline := s.writeDeadline
 	s.mu.Unlock()
 	for n < len(p) {
 		part := p[n:min(len(p), n+maxPart)]
-		if err := s.c.send(s, part, end); err != nil {
+		if err := s.c.send(s, part, deadline); err != nil {
 			return n, err
 		}
 		n += len(part)
@@ -155,7 +155,7 @@ func (s *Stream) Close() error {
 func (s *Stream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.readEnd = t
+	s.readDeadline = t
 	switch {
 	case t.IsZero() || s.closed:
 		return nil
@@ -176,9 +176,9 @@ func (s *Stream) SetReadDeadline(t time.Time) error {
 func (s *Stream) wakeReader() {
 	s.mu.Lock()
 	s.timerAt = time.Time{}
-	if left := time.Until(s.readEnd); !s.readEnd.IsZero() && left > 0 && !s.closed {
+	if left := time.Until(s.readDeadline); !s.readDeadline.IsZero() && left > 0 && !s.closed {
 		s.timer.Reset(left)
-		s.timerAt = s.readEnd
+		s.timerAt = s.readDeadline
 	}
 	s.mu.Unlock()
 	s.signal()
@@ -189,7 +189,7 @@ func (s *Stream) wakeReader() {
 func (s *Stream) SetWriteDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.writeEnd = t
+	s.writeDeadline = t
 	return nil
 }
 
