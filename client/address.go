@@ -97,7 +97,8 @@ func checkHost(h string) error {
 	if h != "" && strings.Trim(h, "0123456789") == "" {
 		return fmt.Errorf("%q is neither a host nor a port from 1 to 65535", h)
 	}
-	if i := strings.IndexFunc(h, func(r rune) bool { return !unicode.IsPrint(r) || strings.ContainsRune(" \"'`,;/\\<>(){}[]|&$=?*", r) }); i >= 0 {
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
+	if strings.ContainsFunc(h, unprintable) || strings.ContainsAny(h, " \"'`,;/\\<>(){}[]|&$=?*") {
 		return fmt.Errorf("%q is not a host name", h)
 	}
 	return nil

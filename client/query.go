@@ -112,7 +112,7 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 // returns the owner of the first busy one. The owner may have changed before you read the
 // answer. To learn whether a lock is free, try to take it.
 func (l *Locker) Owner(ctx context.Context) (string, error) {
-	st, err := l.askStatus(ctx, l.newRequest(transport.VerbStatus), nil)
+	st, err := l.askStatus(ctx, l.newRequest(transport.VerbStatus))
 	return st.Owner, err
 }
 
@@ -124,7 +124,7 @@ func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 	for _, name := range l.opts.Locks {
 		q := l.newRequest(transport.VerbStatus)
 		q.Locks = []string{name}
-		st, err := l.askStatus(ctx, q, nil)
+		st, err := l.askStatus(ctx, q)
 		if err != nil {
 			return nil, err
 		}
@@ -207,13 +207,12 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 	return broken, err
 }
 
-// askStatus makes a request that the server answers at once, with a status block. It passes all
-// other replies to onOther, unless onOther is nil.
-func (l *Locker) askStatus(ctx context.Context, q transport.Request, onOther func(transport.Reply)) (st transport.Status, err error) {
+// askStatus makes a request that the server answers at once, with a status block.
+func (l *Locker) askStatus(ctx context.Context, q transport.Request) (st transport.Status, err error) {
 	err = l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		var err error
-		if st, err = c.exchange(ctx, &q, onOther); err == nil && st.Fault != nil {
+		if st, err = c.exchange(ctx, &q, nil); err == nil && st.Fault != nil {
 			err = fromFault(st.Fault)
 		}
 		return err
