@@ -52,6 +52,23 @@ func awaitLauncher(pid int) error {
 	return nil
 }
 
+// launch is the main function of the launcher. It starts the detached process and exits.
+func launch(sock int, argv []string) int {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil || closeOthersOnExec(sock) != nil {
+		return 1
+	}
+	_, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
+		Env:   os.Environ(),
+		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
+		Sys:   &syscall.SysProcAttr{Setsid: true},
+	})
+	if err != nil {
+		return 1
+	}
+	return 0
+}
+
 // reap waits for the end of a child.
 func reap(pid int) (status syscall.WaitStatus, err error) {
 	for {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -54,14 +55,7 @@ type Exit struct {
 // Shell joins words with single spaces, and returns the argument vector that runs the result with
 // /bin/sh -c.
 func Shell(words []string) []string {
-	text := ""
-	for i, w := range words {
-		if i > 0 {
-			text += " "
-		}
-		text += w
-	}
-	return []string{"/bin/sh", "-c", text}
+	return []string{"/bin/sh", "-c", strings.Join(words, " ")}
 }
 
 // killPatience is how long we wait for killed processes to end.

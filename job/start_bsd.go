@@ -123,26 +123,14 @@ func socketPair() (ours *os.File, child int, err error) {
 	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
 }
 
-// launch is the main function of the launcher. It starts the detached process and exits.
-func launch(sock int, argv []string) int {
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return 1
-	}
+// closeOthersOnExec sets close-on-exec on all descriptors except 0 to 2 and sock.
+func closeOthersOnExec(sock int) error {
 	for fd := range descriptorLimit(sock) {
 		if fd > 2 && fd != sock {
 			unix.CloseOnExec(fd)
 		}
 	}
-	_, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
-		Sys:   &syscall.SysProcAttr{Setsid: true},
-	})
-	if err != nil {
-		return 1
-	}
-	return 0
+	return nil
 }
 
 // descriptorLimit returns a number above all our descriptors, which it reads from /dev/fd. But

@@ -20,7 +20,7 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 	defer runtime.UnlockOSThread()
 
 	argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
-	pid, err := syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
+	pid, err := syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
 		Env:   os.Environ(),
 		Files: []uintptr{0, 1, 2},
 	})
@@ -47,7 +47,7 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 // close-on-exec. It gets a high descriptor number, which leaves the low numbers to the command
 // (see firstInherited).
 func socketPair() (ours *os.File, child int, err error) {
-	if _, err := os.Stat("/proc/self/exe"); err != nil {
+	if _, err := os.Stat(ownProgram); err != nil {
 		return nil, -1, fmt.Errorf("/proc is not mounted: %w", errors.ErrUnsupported)
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -63,30 +63,18 @@ func socketPair() (ours *os.File, child int, err error) {
 	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
 }
 
-// launch is the main function of the launcher. It starts the detached process and exits.
-func launch(sock int, argv []string) int {
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return 1
-	}
+// closeOthersOnExec sets close-on-exec on all descriptors except 0 to 2 and sock.
+func closeOthersOnExec(sock int) error {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		return 1
+		return err
 	}
 	for _, e := range entries {
 		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 && fd != sock {
 			unix.CloseOnExec(fd)
 		}
 	}
-	_, err = syscall.ForkExec("/proc/self/exe", argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
-		Sys:   &syscall.SysProcAttr{Setsid: true},
-	})
-	if err != nil {
-		return 1
-	}
-	return 0
+	return nil
 }
 
 // ownProgram is the path by which this program starts itself again.
