@@ -86,30 +86,29 @@ func (s *settings) readBatch(r *raw) error {
 
 // prepareBatch checks that the command can be checkpointed, before lockersh waits for the
 // lock. It then makes the job execute a runner instead of the command.
-func prepareBatch(s *settings) (b *batchCommand, code int, err error) {
-	b = s.batch
-	if b == nil {
-		return nil, 0, nil
+func prepareBatch(s *settings) (code int, err error) {
+	if s.batch == nil {
+		return 0, nil
 	}
 	if err := job.Find(s.job.Argv); err != nil {
-		return nil, job.StartCode(err), err
+		return job.StartCode(err), err
 	}
 	for _, f := range []*os.File{os.Stdout, os.Stderr} {
 		if err := restorable(f); err != nil {
-			return nil, exitUsage, err
+			return exitUsage, err
 		}
 	}
 	path, err := batch.Find()
 	if err != nil {
-		return nil, exitUnavailable, err
+		return exitUnavailable, err
 	}
-	text, code, err := b.check(path)
+	text, code, err := s.batch.check(path)
 	if err != nil {
-		return nil, code, err
+		return code, err
 	}
 	s.job.Path = path
 	s.job.Argv = append([]string{batch.Name, text}, s.job.Argv...)
-	return b, 0, nil
+	return 0, nil
 }
 
 // check starts a runner to find out whether checkpoints can work here. It returns that runner's

@@ -41,7 +41,6 @@ const (
 // lockedCommand is a command with its lock.
 type lockedCommand struct {
 	*settings
-	batch   *batchCommand
 	signals <-chan os.Signal
 	guard   *guard
 	onLost  *lostHook
@@ -92,7 +91,7 @@ func runAsChild(s *settings) (code int, err error) {
 // start prepares the command, takes the lock and lets the command run. On failure, code is the exit
 // status of lockersh, unless err has a status of its own: see the function failed.
 func (h *lockedCommand) start() (code int, err error) {
-	if h.batch, code, err = prepareBatch(h.settings); err != nil {
+	if code, err = prepareBatch(h.settings); err != nil {
 		return code, err
 	}
 	h.signals = h.batch.notify(h.settings)
