@@ -55,8 +55,8 @@ Options:
 `
 
 const usageEnd = `
-Options can be shortened to any unique prefix. They can begin with one dash, and
-case does not matter. --no-NAME turns off an option that takes no value.
+Options can be shortened to any unique prefix. They can begin with one dash,
+and case does not matter. --no-NAME turns off an option that takes no value.
 SECONDS can have a fraction, or a unit such as 90s, 5m or 2h. The first word
 that is not an option begins the command.
 
