@@ -11,15 +11,16 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// After the grant, withoutAutounlock asks for the same hold again. It must retry, because the only
-// server may be restarting. The fake server closes the connection at the first two tries.
-func TestSecondRequestOutlastsARestart(t *testing.T) {
+// fakeServer starts a lock server, and returns the path of its socket. The server handles the
+// protocol's greeting itself, and calls answer for all other requests. If answer returns nil, the
+// server closes the connection.
+func fakeServer(t *testing.T, answer func(transport.Request) []byte) string {
+	t.Helper()
 	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close()
-	var asked atomic.Int64
+	t.Cleanup(func() { ln.Close() })
 	serve := func(c net.Conn) {
 		defer c.Close()
 		for r := transport.NewReader(c); ; {
@@ -27,18 +28,19 @@ func TestSecondRequestOutlastsARestart(t *testing.T) {
 			if err != nil {
 				return
 			}
-			answer := transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 7}.Append(nil, 2)
+			var reply []byte
 			switch q.Verb {
 			case transport.VerbProto:
-				answer = transport.AppendProto(nil, "fake")
+				reply = transport.AppendProto(nil, "fake")
 			case transport.VerbVersion:
-				answer = transport.AppendVersion(nil, "9.9", time.Now())
-			case transport.VerbLock:
-				if asked.Add(1) < 3 {
-					return
-				}
+				reply = transport.AppendVersion(nil, "9.9", time.Now())
+			default:
+				reply = answer(q)
 			}
-			_, _ = c.Write(answer)
+			if reply == nil {
+				return
+			}
+			_, _ = c.Write(reply)
 		}
 	}
 	go func() {
@@ -50,8 +52,26 @@ func TestSecondRequestOutlastsARestart(t *testing.T) {
 			go serve(c)
 		}
 	}()
+	return ln.Addr().String()
+}
+
+// granted returns the answer that the requester holds its locks with fence 7.
+func granted(q transport.Request) []byte {
+	return transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 7}.Append(nil, 2)
+}
+
+// After the grant, withoutAutounlock asks for the same hold again. It must retry, because the only
+// server may be restarting. The fake server closes the connection at the first two tries.
+func TestSecondRequestOutlastsARestart(t *testing.T) {
+	var asked atomic.Int64
+	server := fakeServer(t, func(q transport.Request) []byte {
+		if q.Verb == transport.VerbLock && asked.Add(1) < 3 {
+			return nil
+		}
+		return granted(q)
+	})
 	s := &settings{}
-	s.locker = client.Options{Hosts: []string{ln.Addr().String()}, Locks: []string{"x"}, Lease: 4 * time.Second, Autounlock: true, KeepOnClose: true}
+	s.locker = client.Options{Hosts: []string{server}, Locks: []string{"x"}, Lease: 4 * time.Second, Autounlock: true, KeepOnClose: true}
 	first, err := client.Adopt(s.locker, client.Grant{Locks: []string{"x"}, Fence: 7, ID: [16]byte{1}, Since: client.Clock()})
 	if err != nil {
 		t.Fatal(err)

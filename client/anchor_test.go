@@ -1,0 +1,44 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// CheckAnchor needs no hold of its own, and leaves no anchor open. Only the answer "elsewhere"
+// gives ErrElsewhere.
+func TestCheckAnchor(t *testing.T) {
+	refusal := func(word string) []byte {
+		return transport.Status{Fault: &transport.Fault{Word: word}}.Append(nil, 2)
+	}
+	for name, tc := range map[string]struct {
+		answer []byte
+		want   error
+	}{
+		"anchored":     {transport.AppendAnchored(nil, 7), nil},
+		"another host": {refusal(transport.WordElsewhere), ErrElsewhere},
+		"hold is over": {refusal(transport.WordLost), ErrLost},
+		"no server":    {refusal(transport.WordStopping), ErrNoServer},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFake(t, 2, nil)
+			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+				if q.Verb == transport.VerbAnchor {
+					_, _ = w.Write(tc.answer)
+				}
+				return q.Verb == transport.VerbAnchor
+			})
+			err := newLocker(t, Options{Locks: []string{"x"}, PID: 42}, f).CheckAnchor(t.Context(), 7)
+			if !errors.Is(err, tc.want) || errors.Is(err, ErrElsewhere) != (tc.want == ErrElsewhere) {
+				t.Errorf("got error %v, want %v", err, tc.want)
+			}
+			if got := f.requests(transport.VerbAnchor); len(got) == 0 || got[0].Fence != 7 || got[0].PID != 42 {
+				t.Errorf("got the requests %+v, want an ANCHOR for fence 7 and pid 42", got)
+			}
+			until(t, "the client has closed its connections", func() bool { return f.sockets() == 0 })
+		})
+	}
+}
