@@ -32,7 +32,7 @@ run it with /bin/sh -c. Without flock, only lockersh is measured.`,
 	f.IntVar(&m.runs, "runs", 100, "run each this `many` times")
 	f.IntVar(&m.servers, "servers", 1, "start this `many` servers")
 	f.StringVar(&m.lockersh, "lockersh", "", "`path` of lockersh (default: beside lockbench)")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *command) validate() error {
@@ -70,7 +70,7 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 	n := f.Nodes[0]
 	lockersh := []string{m.lockersh, "--dhost", n.Host, "--port", fmt.Sprint(n.Port), "--lock", "bench", "true"}
 	flock := []string{"flock", filepath.Join(n.DataDir(), "flock"), "/bin/sh", "-c", "true"} // flock -c would use $SHELL
-	_, without := exec.LookPath(flock[0])
+	_, errNoFlock := exec.LookPath(flock[0])
 
 	var ours, theirs samples
 	for range m.runs {
@@ -79,7 +79,7 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 			return nil, err
 		}
 		ours = append(ours, took)
-		if without != nil {
+		if errNoFlock != nil {
 			continue
 		}
 		if took, err = timed(ctx, flock); err != nil {
@@ -88,7 +88,7 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 		theirs = append(theirs, took)
 	}
 	r := &commandResult{Lockersh: ours.spread()}
-	if without == nil {
+	if errNoFlock == nil {
 		s := theirs.spread()
 		r.Flock = &s
 	}

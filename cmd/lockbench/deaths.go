@@ -54,7 +54,7 @@ Goals: p50 under %v, p99 under %v.`, goalDeathMedian, goalDeathP99),
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
 	p.keysFlag(c)
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *deaths) validate() error {
@@ -119,7 +119,7 @@ func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, h
 	if err != nil {
 		return 0, fmt.Errorf("start a holder: %w", err)
 	}
-	defer end(victim)
+	defer killAll(victim)
 	q, err := lockFor(victim.Process.Pid, lock, home, named)
 	if err != nil {
 		return 0, err

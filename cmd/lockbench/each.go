@@ -16,11 +16,11 @@ const parallelDials = 256
 func each(ctx context.Context, n, limit int, f func(ctx context.Context, i int) error) error {
 	inner, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	turns := make(chan struct{}, limit)
+	slots := make(chan struct{}, limit)
 	var wg sync.WaitGroup
 	for i := range n {
 		select {
-		case turns <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-inner.Done():
 		}
 		if inner.Err() != nil {
@@ -30,7 +30,7 @@ func each(ctx context.Context, n, limit int, f func(ctx context.Context, i int) 
 			if err := f(inner, i); err != nil {
 				cancel(err)
 			}
-			<-turns
+			<-slots
 		})
 	}
 	wg.Wait()

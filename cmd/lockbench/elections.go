@@ -37,7 +37,7 @@ completely. The cluster must keep its leader. Goal: no change of term.`,
 	f.IntVar(&m.busy, "busy", runtime.NumCPU(), "run this `many` busy loops beside them")
 	f.IntVar(&m.clients, "clients", 4, "run this `many` calm clients")
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when the goal is missed")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *elections) validate() error {
@@ -79,7 +79,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 		return nil, err
 	}
 	var loops []*exec.Cmd
-	defer func() { end(loops...) }()
+	defer func() { killAll(loops...) }()
 	for range m.busy {
 		c, err := startSelf("spin")
 		if err != nil {
@@ -100,7 +100,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	took := time.Since(began)
 	l.stop()
-	end(loops...)
+	killAll(loops...)
 	after, err := newestTerm(ctx, f)
 	if err != nil {
 		return nil, err

@@ -64,7 +64,7 @@ attached clients under %v.`, walkingTimeout, goalMedian, goalWorst, goalCut),
 	f.BoolVar(&m.cut, "cut", false, "drop the leader's packets instead of killing it")
 	p.keysFlag(c)
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *failover) validate() error {

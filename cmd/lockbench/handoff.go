@@ -31,7 +31,7 @@ through the rest of the queue, so that it is free at the end.`,
 	}
 	m.flags(c, p)
 	c.Flags().IntVar(&m.waiters, "waiters", 100, "this `many` clients wait, spread over the servers")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *handoff) validate() error { return m.target.validate("waiters", m.waiters) }

@@ -166,8 +166,8 @@ type measurement interface {
 	run(ctx context.Context, p *program) (result, error)
 }
 
-// complete makes a command run a measurement. The command has no arguments besides its options.
-func (p *program) complete(c *cobra.Command, m measurement) *cobra.Command {
+// bind makes a command run a measurement. The command has no arguments besides its options.
+func (p *program) bind(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := getopt.RefuseEmpty(c.Flags(), "lockerd", "lockersh"); err != nil {

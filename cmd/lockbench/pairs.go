@@ -36,7 +36,7 @@ The time of a pair begins when the LOCK is sent, and ends when the answer to the
 	f.IntVar(&m.clients, "clients", 1, "run this `many` clients, spread over the servers")
 	f.BoolVar(&m.reconnect, "reconnect", false, "open a new connection for each request, like IPC::Locker")
 	f.IntVar(&m.pipeline, "pipeline", 1, "send this many `pairs` at a time on each connection, without waiting for answers")
-	return p.complete(c, &m)
+	return p.bind(c, &m)
 }
 
 func (m *pairs) validate() error {

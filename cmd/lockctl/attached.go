@@ -38,21 +38,21 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 	if err != nil {
 		return startError{err}
 	}
-	w := waiting{signals: signals, job: j}
-	hold, err := p.takeLock(ctx, f.lock, &w)
+	stop := interrupts{signals: signals, job: j}
+	hold, err := p.takeLock(ctx, f.lock, &stop)
 	if err != nil {
 		j.Abandon()
 		return err
 	}
 	defer hold.release(p)
 	req.Fence = hold.fence()
-	s, err := p.openOrder(ctx, req, &w)
+	s, err := p.openOrder(ctx, req, &stop)
 	if err != nil {
 		j.Abandon()
 		return err
 	}
 	defer s.close()
-	o, err := s.awaitFrozen(ctx, &w)
+	o, err := s.awaitFrozen(ctx, &stop)
 	if err != nil {
 		j.Abandon()
 		return err
@@ -67,7 +67,7 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 		}
 		return startError{err}
 	}
-	early := s.untilOver(j.Done(), o.ID)
+	early := s.awaitCommand(j.Done(), o.ID)
 	if early != nil {
 		j.Lost()
 	}
@@ -82,7 +82,7 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 	s.close()
 	hold.release(p)
 	if f.verbose || o.partial() {
-		p.tell(&o)
+		p.printFrozen(&o)
 	}
 	switch {
 	case exit.Left > 0:
@@ -97,9 +97,9 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 	return nil
 }
 
-// untilOver returns nil when the channel done is closed. If the freeze ends before that, it
+// awaitCommand returns nil when the channel done is closed. If the freeze ends before that, it
 // returns an error that says why.
-func (s *orderStream) untilOver(done <-chan struct{}, id uint64) error {
+func (s *orderStream) awaitCommand(done <-chan struct{}, id uint64) error {
 	for {
 		select {
 		case <-done:
@@ -141,8 +141,8 @@ func (p *program) thawAttached(ctx context.Context, s *orderStream, id uint64) (
 	}
 }
 
-// tell prints what each node has frozen, and how long that took.
-func (p *program) tell(o *order) {
+// printFrozen prints what each node has frozen, and how long that took.
+func (p *program) printFrozen(o *order) {
 	for _, n := range o.Nodes {
 		fmt.Fprintf(p.errs, "lockctl: %s: %s, frozen within %v\n", plain(n.Node), plain(n.Text), time.Duration(n.TookMS)*time.Millisecond)
 	}
@@ -151,9 +151,9 @@ func (p *program) tell(o *order) {
 	}
 }
 
-// A waiting value holds the two things that can interrupt the wait for a freeze: a signal, or the
+// interrupts has the two things that can interrupt the wait for a freeze: a signal, or the
 // end of the process that will run the command.
-type waiting struct {
+type interrupts struct {
 	signals <-chan os.Signal
 	job     *job.Job // nil without a command
 }
@@ -162,23 +162,23 @@ var errProcessEnded = fmt.Errorf("%w: the process that waited to execute the com
 
 // do calls f and waits for it. A signal, or the end of the command's process, ends the context
 // of f; f must then return.
-func (w *waiting) do(ctx context.Context, f func(context.Context) error) error {
+func (stop *interrupts) do(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer := make(chan error, 1)
 	go func() { answer <- f(ctx) }()
 	var ended <-chan struct{}
-	if w.job != nil {
-		ended = w.job.Done()
+	if stop.job != nil {
+		ended = stop.job.Done()
 	}
 	var sig os.Signal
 	select {
 	case err := <-answer:
 		return err
-	case sig = <-w.signals:
+	case sig = <-stop.signals:
 	case <-ended:
 		select {
-		case sig = <-w.signals: // the terminal may have sent a signal to both processes
+		case sig = <-stop.signals: // the terminal may have sent a signal to both processes
 		case <-time.After(signalLag):
 		}
 	}
@@ -192,8 +192,8 @@ func (w *waiting) do(ctx context.Context, f func(context.Context) error) error {
 
 // awaitFrozen waits until everything is frozen. After an error, the caller must end the order.
 // For an attached order, closing the stream is enough.
-func (s *orderStream) awaitFrozen(ctx context.Context, w *waiting) (o order, err error) {
-	err = w.do(ctx, func(ctx context.Context) error {
+func (s *orderStream) awaitFrozen(ctx context.Context, stop *interrupts) (o order, err error) {
+	err = stop.do(ctx, func(ctx context.Context) error {
 		for {
 			select {
 			case next, ok := <-s.orders:
@@ -232,17 +232,17 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)
 	defer signal.Stop(pipe)
-	w := waiting{signals: signals}
-	hold, err := p.takeLock(ctx, f.lock, &w)
+	stop := interrupts{signals: signals}
+	hold, err := p.takeLock(ctx, f.lock, &stop)
 	if err != nil {
 		return err
 	}
 	defer hold.release(p)
 	req.Fence, req.ReleaseLock = hold.fence(), f.lock != ""
-	// Pass an empty waiting value, so that no signal interrupts the wait for the node's answer.
+	// Pass an empty interrupts value, so that no signal interrupts the wait for the node's answer.
 	// Without the order's number from that answer, lockctl could not end the order, and the order
 	// would last until its timeout.
-	s, err := p.openOrder(ctx, req, &waiting{})
+	s, err := p.openOrder(ctx, req, &interrupts{})
 	if err != nil {
 		if errors.Is(err, errNoAnswer) && !errors.As(err, new(unsent)) {
 			fmt.Fprintln(p.errs, "lockctl:", errOrderMayExist)
@@ -250,13 +250,13 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 		return err
 	}
 	defer s.close()
-	o, err := s.awaitFrozen(ctx, &w)
+	o, err := s.awaitFrozen(ctx, &stop)
 	if err == nil {
 		err = hold.handOver(ctx)
 	}
 	if err == nil {
 		if f.verbose || o.partial() {
-			p.tell(&o)
+			p.printFrozen(&o)
 		}
 		if p.json {
 			err = p.printJSON(o)
@@ -269,7 +269,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 		err = p.stillFrozen(ctx, o.ID)
 	}
 	if err != nil {
-		if e := p.thawFailed(ctx, s, o); e != nil {
+		if e := p.thawAfterFailure(ctx, s, o); e != nil {
 			fmt.Fprintf(p.errs, "lockctl: %v\n", e)
 		}
 	}
@@ -292,8 +292,8 @@ func (p *program) stillFrozen(ctx context.Context, id uint64) error {
 	return nil
 }
 
-// thawFailed ends an order after a failure, unless the order has already ended.
-func (p *program) thawFailed(ctx context.Context, s *orderStream, o order) error {
+// thawAfterFailure ends an order after a failure, unless the order has already ended.
+func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order) error {
 	if o.over() {
 		return nil
 	}
@@ -333,13 +333,13 @@ func (p *program) runOrder(ctx context.Context, req api.OrderRequest, end func(c
 	ctx = context.WithoutCancel(ctx)
 	signals := job.Notify()
 	defer job.Release(signals)
-	w := waiting{signals: signals}
-	s, err := p.openOrder(ctx, req, &w)
+	stop := interrupts{signals: signals}
+	s, err := p.openOrder(ctx, req, &stop)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	o, err := s.awaitFrozen(ctx, &w)
+	o, err := s.awaitFrozen(ctx, &stop)
 	switch {
 	case err == nil:
 		err = end(ctx, s, o.ID)

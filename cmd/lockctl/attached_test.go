@@ -15,7 +15,7 @@ func TestOrderWithoutNumberCausesWarning(t *testing.T) {
 		for name, orders := range map[string]chan order{"broken connection": broken, "silent node": make(chan order)} {
 			p := new(program)
 			p.timeout = time.Second
-			if err := p.thawFailed(t.Context(), &orderStream{orders: orders}, order{}); !errors.Is(err, errOrderMayExist) {
+			if err := p.thawAfterFailure(t.Context(), &orderStream{orders: orders}, order{}); !errors.Is(err, errOrderMayExist) {
 				t.Errorf("%s: got %v, want %q", name, err, errOrderMayExist)
 			}
 		}

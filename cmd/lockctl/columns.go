@@ -33,13 +33,13 @@ type columns struct {
 // columns returns a table. It fits the terminal, unless the user has given --wide.
 func (p *program) columns() *columns {
 	if p.wide {
-		return p.rows()
+		return p.wideColumns()
 	}
 	return &columns{out: p.out, width: terminalWidth(p.out.Writer)}
 }
 
-// rows returns a table that is never shortened, for lines that end in sentences.
-func (p *program) rows() *columns { return &columns{out: p.out} }
+// wideColumns returns a table that is never shortened, for lines that end in sentences.
+func (p *program) wideColumns() *columns { return &columns{out: p.out} }
 
 // terminalWidth returns how wide a table may be, or 0 if w is not a terminal.
 func terminalWidth(w io.Writer) int {

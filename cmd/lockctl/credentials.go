@@ -32,10 +32,10 @@ func (c credentials) files() keys.Files {
 	return keys.FromEnvironment(os.Getenv)
 }
 
-// chosen reports whether the user has chosen a role with a token or with --key-file. lockctl then
+// roleChosen reports whether the user has chosen a role with a token or with --key-file. lockctl then
 // acts in that role, and does not look for an admin socket. A key in the environment does not
 // count, because it is mainly for lockersh.
-func (c credentials) chosen() bool {
+func (c credentials) roleChosen() bool {
 	return c.keyFile != "" || c.tokenFile != "" || getopt.Unquote(os.Getenv("LOCKERD_TOKEN")) != ""
 }
 
@@ -106,14 +106,14 @@ func (p *program) route() (route, error) {
 	return r, err
 }
 
-// lookTime bounds each request of statusAt.
-const lookTime = 3 * time.Second
+// statusTime bounds each request of statusAt.
+const statusTime = 3 * time.Second
 
 // statusAt asks the node at an admin socket for its status. If socket is empty, it asks the node
 // at --addr.
 func (p *program) statusAt(ctx context.Context, socket string) (s api.Status, err error) {
 	q := *p
-	q.socket, q.timeout = socket, min(p.timeout, lookTime)
+	q.socket, q.timeout = socket, min(p.timeout, statusTime)
 	err = q.get(ctx, "/v1/status", &s)
 	return s, err
 }
@@ -133,7 +133,7 @@ const (
 // There is one exception: if the user gave no address and the default address does not answer,
 // any node at the default path is accepted.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
-	if p.socket != "" || p.chosen() {
+	if p.socket != "" || p.roleChosen() {
 		return
 	}
 	want, err := p.statusAt(cmd.Context(), "")
@@ -166,7 +166,7 @@ func (p *program) useAdminSocket(cmd *cobra.Command) error {
 	switch {
 	case given("addr") && given("admin"):
 		return errors.New("--addr and --admin exclude each other")
-	case given("addr"), p.chosen() && !given("admin"):
+	case given("addr"), p.roleChosen() && !given("admin"):
 		return nil
 	}
 	if _, err := os.Stat(p.admin); err != nil && !given("admin") && p.files() != (keys.Files{}) {

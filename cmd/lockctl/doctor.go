@@ -127,7 +127,7 @@ func (p *program) doctor(ctx context.Context, wanted []string) error {
 			return err
 		}
 	} else {
-		w := p.rows()
+		w := p.wideColumns()
 		fmt.Fprintln(w, "CHECK\tFOR\tSTATE\tFOUND")
 		for _, c := range all.Checks {
 			text := plain(c.Found)

@@ -35,8 +35,8 @@ func (f *freezeOptions) flags(c *cobra.Command) {
 	c.Flags().SortFlags = false
 }
 
-// words returns the arguments before and after --.
-func words(cmd *cobra.Command, args []string) (before, command []string, err error) {
+// splitAtDash returns the arguments before and after --.
+func splitAtDash(cmd *cobra.Command, args []string) (before, command []string, err error) {
 	n := cmd.ArgsLenAtDash()
 	if n < 0 {
 		return args, nil, nil
@@ -72,7 +72,7 @@ same on each node.
   lockctl freeze --node n1,n2 --cgroup /sys/fs/cgroup/batch --timeout 300
   lockctl freeze --all-nodes --cgroup /sys/fs/cgroup/batch --lock maintenance -- ./rotate-keys`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			before, command, err := words(cmd, args)
+			before, command, err := splitAtDash(cmd, args)
 			if err != nil {
 				return err
 			}
@@ -94,7 +94,7 @@ same on each node.
 			if err := (&freezer.Order{Targets: spec.Targets}).Validate(); err != nil {
 				return err
 			}
-			return p.carryOut(cmd, &f, "freeze", spec, command)
+			return p.runFreeze(cmd, &f, "freeze", spec, command)
 		},
 	}
 	f.flags(c)
@@ -121,7 +121,7 @@ are frozen at the same time, so copies of their devices are consistent with each
   lockctl fsfreeze --node db1,db2,db3 --lock db-writes /data /data/log -- ./copy-all
   id=$(lockctl fsfreeze --node db1 --timeout 30 /data); ssh array snapshot vol7; lockctl fsthaw $id`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			mounts, command, err := words(cmd, args)
+			mounts, command, err := splitAtDash(cmd, args)
 			if err != nil {
 				return err
 			}
@@ -136,7 +136,7 @@ are frozen at the same time, so copies of their devices are consistent with each
 					return fmt.Errorf("%s: the directory is on the nodes: give its absolute path (and write -- before a command)", m)
 				}
 			}
-			return p.carryOut(cmd, &f, "fsfreeze", mountSpec{mounts}, command)
+			return p.runFreeze(cmd, &f, "fsfreeze", mountSpec{mounts}, command)
 		},
 	}
 	f.flags(c)
@@ -153,8 +153,8 @@ type mountSpec struct {
 	Mounts []string `json:"mounts"`
 }
 
-// carryOut freezes. With a command, the freeze lasts until the command has ended.
-func (p *program) carryOut(cmd *cobra.Command, f *freezeOptions, action string, spec any, command []string) error {
+// runFreeze freezes. With a command, the freeze lasts until the command has ended.
+func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, action string, spec any, command []string) error {
 	switch {
 	case f.all == (len(f.nodes) > 0):
 		return errors.New("give either --node or --all-nodes")

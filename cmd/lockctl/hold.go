@@ -33,7 +33,7 @@ const (
 )
 
 // takeLock waits for a lock and holds it for this process.
-func (p *program) takeLock(ctx context.Context, name string, w *waiting) (*heldLock, error) {
+func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (*heldLock, error) {
 	if name == "" {
 		return nil, nil
 	}
@@ -48,7 +48,7 @@ func (p *program) takeLock(ctx context.Context, name string, w *waiting) (*heldL
 		}},
 	}
 	h := &heldLock{}
-	err := w.do(ctx, func(ctx context.Context) (err error) {
+	err := stop.do(ctx, func(ctx context.Context) (err error) {
 		if o.Hosts, err = p.lockServers(ctx); err != nil {
 			return err
 		}
@@ -111,18 +111,18 @@ func (h *heldLock) handOver(ctx context.Context) error {
 	o.Autounlock, o.Try, o.Request = false, true, h.locker.Grant().ID
 	ctx, cancel := context.WithTimeout(ctx, releaseTime)
 	defer cancel()
-	bare, err := client.Acquire(ctx, o)
+	again, err := client.Acquire(ctx, o)
 	if err != nil {
 		return fmt.Errorf("%w: hand the lock over to the order: %w", errNoAnswer, err)
 	}
-	if bare.Fence() != h.locker.Fence() {
+	if again.Fence() != h.locker.Fence() {
 		// The old hold has ended, and this is a new one. The caller thaws first, and then calls
 		// release.
 		_ = h.locker.Close()
-		h.locker, h.options = bare, o
+		h.locker, h.options = again, o
 		return fmt.Errorf("%w: the lock was lost", errRefused)
 	}
-	_, _ = bare.Close(), h.locker.Close() // the hold stays
+	_, _ = again.Close(), h.locker.Close() // the hold stays
 	h.locker = nil
 	return nil
 }

@@ -103,7 +103,7 @@ func (p *program) printTable(t api.Locks) {
 	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE")
 	for i, h := range t.Holds {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d\n",
-			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), left(h.Left), h.Waiters)
+			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters)
 		for _, v := range after[i] {
 			printWaiter(w, v)
 		}
@@ -153,7 +153,7 @@ func (p *program) printSuspended(holds []api.Hold) {
 	fmt.Fprintln(w, "SUSPENDED\tFENCE\tBY\tSINCE\tJOB")
 	for _, h := range holds {
 		if s := h.Suspended; s != nil {
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", names(h.Locks), h.Fence, plain(s.By), duration(s.Ago), dash(s.Context))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\n", names(h.Locks), h.Fence, plain(s.By), duration(s.Ago), orDash(s.Context))
 		}
 	}
 	w.Flush()

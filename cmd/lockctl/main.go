@@ -25,10 +25,10 @@ import (
 
 // Exit codes besides those of package getopt. 69 is from sysexits(3).
 const (
-	exitOK      = 0
-	exitRefused = 1
-	exitSilent  = 69
-	exitThawed  = 76
+	exitOK       = 0
+	exitRefused  = 1
+	exitNoAnswer = 69
+	exitThawed   = 76
 )
 
 var (
@@ -104,7 +104,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case errors.Is(err, errRefused):
 		return exitRefused
 	case errors.Is(err, errNoAnswer):
-		return exitSilent
+		return exitNoAnswer
 	case errors.Is(err, getopt.ErrOutput):
 		return getopt.ExitOutput
 	}

@@ -160,7 +160,7 @@ type orderStream struct {
 
 // openOrder sends an order and returns the stream of its states. If req.Attached is set, closing
 // the stream ends the order.
-func (p *program) openOrder(ctx context.Context, req api.OrderRequest, w *waiting) (*orderStream, error) {
+func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *interrupts) (*orderStream, error) {
 	s := &orderStream{orders: make(chan order)}
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	// The node sends the first line once the order is in the table. That needs a leader, so
@@ -168,7 +168,7 @@ func (p *program) openOrder(ctx context.Context, req api.OrderRequest, w *waitin
 	timer := time.AfterFunc(p.timeout, func() { s.cancel(fmt.Errorf("timeout after %v", p.timeout)) })
 	defer timer.Stop()
 	var resp *http.Response
-	err := w.do(ctx, func(wait context.Context) (err error) {
+	err := stop.do(ctx, func(wait context.Context) (err error) {
 		// The stream outlives this wait if the wait succeeds. It is cancelled only if the wait
 		// is interrupted.
 		defer context.AfterFunc(wait, func() { s.cancel(context.Cause(wait)) })()

@@ -19,7 +19,7 @@ import (
 const waitEvery = 500 * time.Millisecond
 
 func (p *program) pauseCommand() *cobra.Command {
-	return p.beginsPause(false, &cobra.Command{
+	return p.addPauseAction(false, &cobra.Command{
 		Use:   "pause NAME|'PREFIX*'",
 		Short: "Stop new grants of locks, while running jobs finish",
 		Long: `pause stops new grants of one lock. If the argument ends in *, it stops those of all locks whose
@@ -32,7 +32,7 @@ lock, and keep their places. The pause lasts until lockctl resume, also over res
 }
 
 func (p *program) drainCommand() *cobra.Command {
-	return p.beginsPause(true, &cobra.Command{
+	return p.addPauseAction(true, &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Stop new grants to the jobs of a host, while its running jobs finish",
 		Long: `drain stops new grants to all processes on a host. NODE is the name of a node, or of a host. The
@@ -43,9 +43,9 @@ goes on serving. The host stays drained until lockctl resume --node NODE.`,
 	})
 }
 
-// beginsPause adds the flags and the action to c. If host is true, c is the command "drain".
+// addPauseAction adds the flags and the action to c. If host is true, c is the command "drain".
 // Otherwise c is the command "pause".
-func (p *program) beginsPause(host bool, c *cobra.Command) *cobra.Command {
+func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
 	var wait, anyHost bool
 	c.Args = cobra.ExactArgs(1)
@@ -203,7 +203,7 @@ func (p *program) printPauses(all api.Pauses) {
 		if v.Reason != "" {
 			reason = plain(v.Reason)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", pauseText(v), dash(v.By), duration(v.Ago), v.Holds, v.Waiters, reason)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", pauseText(v), orDash(v.By), duration(v.Ago), v.Holds, v.Waiters, reason)
 	}
 	w.Flush()
 }

@@ -52,7 +52,7 @@ func (n *newCluster) becomeOwner() error {
 	return nil
 }
 
-func (n *newCluster) next() string {
+func (n *newCluster) nextSteps() string {
 	return fmt.Sprintf(`Now start lockerd with --data-dir %s. It creates a new cluster of one server,
 which grants nothing for %v. Then start the other servers with empty data directories.
 `, plain(n.dir), time.Duration(n.settle))
@@ -92,7 +92,7 @@ If a server still has its data, lockctl recover loses less.`,
 				return refusal(err)
 			}
 			err = p.printBackup(h, table)
-			p.say("\nRestored. %s", n.next())
+			p.say("\nRestored. %s", n.nextSteps())
 			return err
 		},
 	}
@@ -126,7 +126,7 @@ by themselves.`,
 				return refusal(err)
 			}
 			defer s.Close()
-			p.say(recoverWarning, dash(s.Header.Node), s.Term, s.Index, when(s.Header.Time), s.Table.Counts().Holds, dash(strings.Join(s.Others, ", ")))
+			p.say(recoverWarning, orDash(s.Header.Node), s.Term, s.Index, timeAndAge(s.Header.Time), s.Table.Counts().Holds, orDash(strings.Join(s.Others, ", ")))
 			for _, dir := range s.Skipped {
 				fmt.Fprintf(p.errs, "lockctl: warning: the newer snapshot %s is damaged, so the table lacks its last changes; prefer another server or a recent backup\n", plain(dir))
 			}
@@ -138,7 +138,7 @@ by themselves.`,
 			if err := s.Recover(time.Duration(n.settle)); err != nil {
 				return refusal(err)
 			}
-			p.say("Recovered. %s", n.next())
+			p.say("Recovered. %s", n.nextSteps())
 			if p.json {
 				return p.printBackup(s.Header, s.Table)
 			}

@@ -60,7 +60,7 @@ func (p *program) printHealth(s api.Status) {
 
 func (p *program) printStatus(s api.Status) {
 	p.printHealth(s)
-	w := p.rows()
+	w := p.wideColumns()
 	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	row("Node", "%s (%s)", plain(s.Name), s.Role)
 	if s.Ready {
@@ -83,7 +83,7 @@ func (p *program) printStatus(s api.Status) {
 	}
 	row("Version", "%s, up %v", plain(s.Version), time.Since(s.Started).Round(time.Second))
 	if !s.LastBackup.IsZero() {
-		row("Backup", "%s", when(s.LastBackup))
+		row("Backup", "%s", timeAndAge(s.LastBackup))
 	}
 	if len(s.Outdated) > 0 {
 		row("Upgrade", "not complete: %s", plain(strings.Join(s.Outdated, ", ")))
@@ -96,7 +96,7 @@ func (p *program) printStatus(s api.Status) {
 	w = p.columns()
 	fmt.Fprintln(w, "SERVER\tADDRESS\tROLE\tREACHABLE")
 	for _, v := range s.Servers {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), role(v.Leader, v.Voter), yes(v.Reachable))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), role(v.Leader, v.Voter), yesNo(v.Reachable))
 	}
 	w.Flush()
 }
@@ -129,18 +129,18 @@ func (p *program) printMembers(list []api.Member) {
 		if m.Kind != "agent" {
 			r = role(m.Leader, m.Voter)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, dash(m.Host), dash(m.Peer), dash(m.Client), dash(m.Version), yes(!m.Unreachable))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, orDash(m.Host), orDash(m.Peer), orDash(m.Client), orDash(m.Version), yesNo(!m.Unreachable))
 		if m.Insecure {
-			end(dash(strings.Join(m.Keys, ",")) + " (insecure)")
+			end(orDash(strings.Join(m.Keys, ",")) + " (insecure)")
 		} else {
-			end(dash(strings.Join(m.Keys, ",")))
+			end(orDash(strings.Join(m.Keys, ",")))
 		}
 	}
 	w.Flush()
 	p.printRotation(list)
 	for _, m := range list {
 		if m.Note != "" {
-			fmt.Fprintf(p.out, "\n%s at %s %s.\n", plain(m.Name), dash(m.Peer), plain(m.Note))
+			fmt.Fprintf(p.out, "\n%s at %s %s.\n", plain(m.Name), orDash(m.Peer), plain(m.Note))
 		}
 	}
 }
@@ -177,12 +177,12 @@ func names(list []string) string {
 	return strings.Join(out, " ")
 }
 
-func dash(s string) string { return plain(cmp.Or(s, "-")) }
+func orDash(s string) string { return plain(cmp.Or(s, "-")) }
 
 func process(host string, pid int32) string {
 	switch {
 	case pid == 0:
-		return dash(host)
+		return orDash(host)
 	case host == "":
 		return strconv.Itoa(int(pid))
 	}
@@ -191,7 +191,7 @@ func process(host string, pid int32) string {
 
 func duration[T int64 | uint64](ms T) string { return explain.Duration(ms) }
 
-func left[T int64 | uint64](ms *T) string {
+func timeLeft[T int64 | uint64](ms *T) string {
 	if ms == nil {
 		return "-"
 	}
@@ -208,7 +208,7 @@ func role(leader, voter bool) string {
 	return "no vote"
 }
 
-func yes(b bool) string {
+func yesNo(b bool) string {
 	if b {
 		return "yes"
 	}

@@ -150,9 +150,9 @@ func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 			Digest string    `json:"holds_digest"`
 		}{h, c.Holds, c.Waits, len(table.Pauses()), c.Fence, digest})
 	}
-	w := p.rows()
+	w := p.wideColumns()
 	fmt.Fprintf(w, "Cluster\t%s\n", plain(h.Cluster))
-	fmt.Fprintf(w, "Saved\t%s, by %s (%s)\n", when(h.Time), dash(h.Node), dash(h.Version))
+	fmt.Fprintf(w, "Saved\t%s, by %s (%s)\n", timeAndAge(h.Time), orDash(h.Node), orDash(h.Version))
 	if h.Stale {
 		fmt.Fprintln(w, "Stale\tyes: the table may be older than the time of saving")
 	}
@@ -161,7 +161,7 @@ func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 	return w.Flush()
 }
 
-func when(t time.Time) string {
+func timeAndAge(t time.Time) string {
 	if t.IsZero() {
 		return "at an unknown time"
 	}

@@ -22,11 +22,11 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 // suggest returns "; did you mean WORD?", for the end of a message. WORD is the known word that is
 // closest to the typed word. If no word is close, suggest returns "".
 func suggest(typed string, known []string) string {
-	best, least := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
+	best, limit := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
 	for _, word := range known {
-		if n := len(word) - len(typed); n > -least && n < least {
-			if d := distance(strings.ToLower(typed), strings.ToLower(word)); d < least {
-				best, least = word, d
+		if n := len(word) - len(typed); n > -limit && n < limit {
+			if d := distance(strings.ToLower(typed), strings.ToLower(word)); d < limit {
+				best, limit = word, d
 			}
 		}
 	}

@@ -113,11 +113,11 @@ func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 	}
 	// If a freeze ended too early, the error that says so decides the exit status, even if
 	// there are other errors.
-	last := max(0, slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errThawed) }))
-	for _, err := range slices.Delete(slices.Clone(errs), last, last+1) {
+	decisive := max(0, slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errThawed) }))
+	for _, err := range slices.Delete(slices.Clone(errs), decisive, decisive+1) {
 		fmt.Fprintf(p.errs, "lockctl: %v\n", err)
 	}
-	return errs[last]
+	return errs[decisive]
 }
 
 // openStates returns the states of the orders that are not closed.
@@ -171,11 +171,11 @@ func (p *program) printOrders(l orderList) {
 			head := "\t\t\t\t"
 			reason := n.Cause
 			if j == 0 {
-				head = fmt.Sprintf("%d\t%s\t%s\t%s\t%s", o.ID, plain(o.Action), plain(o.State), plain(o.By), left(o.LeftMS))
+				head = fmt.Sprintf("%d\t%s\t%s\t%s\t%s", o.ID, plain(o.Action), plain(o.State), plain(o.By), timeLeft(o.LeftMS))
 				reason = cmp.Or(o.ReasonText, o.Reason, n.Cause)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\n", head, plain(n.Node), plain(n.State), dash(n.Text),
-				time.Duration(n.TookMS)*time.Millisecond, dash(reason))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\n", head, plain(n.Node), plain(n.State), orDash(n.Text),
+				time.Duration(n.TookMS)*time.Millisecond, orDash(reason))
 		}
 	}
 	w.Flush()

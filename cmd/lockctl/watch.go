@@ -146,7 +146,7 @@ func (p *program) printEvent(line []byte) error {
 		text += "  " + plain(e.Mode)
 	}
 	if e.Kind == "suspended" {
-		text += "  (by " + plain(e.By) + ", job in " + dash(e.Context) + ")"
+		text += "  (by " + plain(e.By) + ", job in " + orDash(e.Context) + ")"
 	}
 	if e.Cause != "" {
 		text += "  (" + plain(e.Cause)

@@ -87,7 +87,7 @@ func (p *program) printRuns(why api.Why) {
 		if r.Once {
 			once = "yes"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", dash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
 	}
 	for _, h := range why.Holders {
 		status := "running"

@@ -129,11 +129,11 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	case o.set["idle-exit"] != "":
 		return nil, nil, usagef("--idle-exit needs --local")
 	}
-	o.settlePath()
+	o.preferPort()
 	if err := fromEnvironment(o, fs, getenv); err != nil {
 		return nil, nil, err
 	}
-	o.settlePath()
+	o.preferPort()
 	if err := expandHome(&o.config, getenv); err != nil {
 		return nil, nil, err
 	}
@@ -145,15 +145,15 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	if v := getopt.Unquote(getenv("IPCLOCKER_PORT")); v != "" && !fromKubernetes(v) && o.set["port"] == "" && o.set["path"] == "" {
 		o.port, o.set["port"] = v, "IPCLOCKER_PORT"
 	}
-	if err := o.complete(getenv); err != nil {
+	if err := o.fillDefaults(getenv); err != nil {
 		return nil, nil, err
 	}
 	return o, fs, o.checkEmpty()
 }
 
-// settlePath marks --path as set if --port has a value. So a path from a later source cannot
+// preferPort marks --path as set if --port has a value. So a path from a later source cannot
 // override the port.
-func (o *options) settlePath() {
+func (o *options) preferPort() {
 	if o.set["path"] == "" && o.port != "" {
 		o.set["path"] = o.set["port"]
 	}
@@ -248,8 +248,8 @@ var otherVariables = map[string]bool{
 	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
 }
 
-// complete fills in the defaults that depend on the host, the user and the environment.
-func (o *options) complete(getenv func(string) string) error {
+// fillDefaults fills in the defaults that depend on the host, the user and the environment.
+func (o *options) fillDefaults(getenv func(string) string) error {
 	o.host = strings.Trim(o.host, "[]")      // an IPv6 address may be given in brackets
 	if strings.HasSuffix(o.advertise, "]") { // with a port, the brackets must stay
 		o.advertise = strings.Trim(o.advertise, "[]")

@@ -156,7 +156,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 
 // serve serves the node's HTTP port and admin socket until a signal comes or the node ends by
 // itself. Then it stops them and the node.
-func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor cluster.Executor, signals <-chan os.Signal, socket string, log hclog.Logger) int {
+func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor cluster.Executor, signals <-chan os.Signal, notifySocket string, log hclog.Logger) int {
 	web := cluster.NewHTTPServer(node, log.Named("http"), o.webNames()...)
 	defer servePidstat(ports.pidstat, log)()
 	failed := make(chan error, 2)
@@ -180,7 +180,7 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	if len(o.executors) > 0 {
 		log.Info("this node carries out orders of the cluster", "executors", strings.Join(o.executors, ","), "hooks", o.hooks)
 	}
-	tellSystemd(log, socket, "READY=1\n")
+	tellSystemd(log, notifySocket, "READY=1\n")
 	if o.local {
 		if err := local.Detach(); err != nil {
 			log.Warn("cannot close the descriptors that this server has inherited", "error", err)
@@ -188,8 +188,8 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	}
 
 	code := o.awaitEnd(node, signals, failed, log)
-	tellSystemd(log, socket, "STOPPING=1\n")
-	halt := stopping{limit: stopTime, signals: signals, log: log, extend: func() { tellSystemd(log, socket, extendStop) }}
+	tellSystemd(log, notifySocket, "STOPPING=1\n")
+	halt := stopping{limit: stopTime, signals: signals, log: log, extend: func() { tellSystemd(log, notifySocket, extendStop) }}
 	if x, ok := orderExecutor.(executors); ok {
 		halt.closing = x.closing
 	}

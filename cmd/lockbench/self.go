@@ -17,9 +17,9 @@ func startSelf(command string) (*exec.Cmd, error) {
 	return c, c.Start()
 }
 
-// end kills processes that startSelf has started, and waits for them. It may be called again
+// killAll kills processes that startSelf has started, and waits for them. It may be called again
 // for the same processes.
-func end(processes ...*exec.Cmd) {
+func killAll(processes ...*exec.Cmd) {
 	for _, c := range processes {
 		_ = c.Process.Kill()
 		_ = c.Wait() // the error says that it was killed, as intended
