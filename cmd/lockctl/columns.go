@@ -104,7 +104,8 @@ func fit(rows [][]string, width int) {
 	least := make([]int, len(widths))
 	for r, row := range rows {
 		for i, cell := range row {
-			if least[i] = max(least[i], minColumn); r == 0 || strings.Trim(cell, "0123456789") == "" {
+			least[i] = max(least[i], minColumn)
+			if r == 0 || strings.Trim(cell, "0123456789") == "" {
 				least[i] = max(least[i], len(cell))
 			}
 		}

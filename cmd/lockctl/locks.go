@@ -46,7 +46,8 @@ func (p *program) locksCommand() *cobra.Command {
 			}
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
 			t, err := show(cmd, p, "/v1/locks", q, nil, func(t api.Locks) {
-				if p.printTable(t); t.Paused != nil {
+				p.printTable(t)
+				if t.Paused != nil {
 					fmt.Fprintln(p.out)
 					p.printPauses(*t.Paused)
 				}

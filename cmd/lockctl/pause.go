@@ -160,7 +160,11 @@ func (p *program) resumeCommand() *cobra.Command {
 			if host == (len(args) == 1) {
 				return errors.New("resume needs either the argument that pause got, or --node")
 			}
-			req, err := pauseRequest(append(args, node)[0], host)
+			name := node
+			if !host {
+				name = args[0]
+			}
+			req, err := pauseRequest(name, host)
 			if err != nil {
 				return err
 			}
@@ -199,11 +203,7 @@ func (p *program) printPauses(all api.Pauses) {
 	w := p.columns()
 	fmt.Fprintln(w, "PAUSED\tBY\tSINCE\tHELD\tWAITING\tREASON")
 	for _, v := range all.Pauses {
-		reason := "-"
-		if v.Reason != "" {
-			reason = plain(v.Reason)
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", pauseText(v), orDash(v.By), duration(v.Ago), v.Holds, v.Waiters, reason)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", pauseText(v), orDash(v.By), duration(v.Ago), v.Holds, v.Waiters, orDash(v.Reason))
 	}
 	w.Flush()
 }

@@ -130,11 +130,11 @@ func (p *program) printMembers(list []api.Member) {
 			r = role(m.Leader, m.Voter)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, orDash(m.Host), orDash(m.Peer), orDash(m.Client), orDash(m.Version), yesNo(!m.Unreachable))
+		keys := orDash(strings.Join(m.Keys, ","))
 		if m.Insecure {
-			end(orDash(strings.Join(m.Keys, ",")) + " (insecure)")
-		} else {
-			end(orDash(strings.Join(m.Keys, ",")))
+			keys += " (insecure)"
 		}
+		end(keys)
 	}
 	w.Flush()
 	p.printRotation(list)
@@ -151,7 +151,8 @@ func (p *program) printRotation(list []api.Member) {
 	having, using := make(map[string]int), make(map[string][]string)
 	for _, m := range list {
 		for i, id := range m.Keys {
-			if having[id]++; i == 0 {
+			having[id]++
+			if i == 0 { // a node uses its first key
 				using[id] = append(using[id], m.Name)
 			}
 		}

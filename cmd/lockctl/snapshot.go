@@ -45,7 +45,11 @@ output. The cluster works on meanwhile. Only administrators can save.`,
 			if info, err := os.Stat(args[0]); err == nil && !info.Mode().IsRegular() && args[0] != "-" {
 				return fmt.Errorf("%s is a directory or a device: give the name of a file, or - for the standard output", plain(args[0]))
 			}
-			p.findAdminSocket(cmd, scope(!stale))
+			in := sameCluster
+			if stale {
+				in = sameNode // --stale asks for the table of one particular server
+			}
+			p.findAdminSocket(cmd, in)
 			h, table, err := p.download(cmd.Context(), stale)
 			if err != nil {
 				return err

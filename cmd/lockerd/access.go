@@ -74,7 +74,8 @@ func (o *options) reload(node *cluster.Node, log hclog.Logger) {
 			errFile = fmt.Errorf("%s is empty, perhaps because it is being written: to remove all lock rules, restart lockerd", o.config)
 		}
 		if errFile == nil {
-			if o.access.Rules = fresh.access.Rules; allGone {
+			o.access.Rules = fresh.access.Rules
+			if allGone {
 				log.Warn("the configuration file has no lock rules any more: every client may use every lock", "file", o.config)
 			}
 		}

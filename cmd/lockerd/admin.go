@@ -28,6 +28,10 @@ type adminPort struct {
 	peers map[net.Conn]int // the pid of the process at the other end, or 0
 }
 
+func newAdminPort(ln net.Listener) *adminPort {
+	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}
+}
+
 // listenAdmin opens the admin socket. It returns nil if the option turns the socket off.
 func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	given := o.set["admin"]
@@ -47,7 +51,7 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	}
 	switch {
 	case err == nil:
-		return &adminPort{Listener: ln, peers: map[net.Conn]int{}}, nil
+		return newAdminPort(ln), nil
 	case given == "":
 		log.Warn("cannot open the default admin socket, so lockctl freeze does not find this node: give another path with --admin, or --admin off", "error", err)
 		return abstractAdmin()
@@ -65,7 +69,7 @@ func abstractAdmin() (*adminPort, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the admin socket: %w (give a path with --admin, or --admin off)", err)
 	}
-	return &adminPort{Listener: onlyAdmins{ln}, peers: map[net.Conn]int{}}, nil
+	return newAdminPort(onlyAdmins{ln}), nil
 }
 
 // onlyAdmins accepts only root and the user that lockerd runs as. An abstract socket has no file

@@ -35,7 +35,7 @@ func (o *options) becomeLocal(ctx context.Context) (err error) {
 }
 
 func (o *options) localListeners() listeners {
-	return listeners{client: o.server.Client, peer: o.server.Peer, admin: &adminPort{Listener: o.server.Admin, peers: map[net.Conn]int{}}}
+	return listeners{client: o.server.Client, peer: o.server.Peer, admin: newAdminPort(o.server.Admin)}
 }
 
 func (o *options) dialPeerSocket(ctx context.Context, _ string) (net.Conn, error) {
