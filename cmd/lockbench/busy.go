@@ -88,7 +88,7 @@ func (b *busy) lockAt(ctx context.Context, to port) error {
 	return nil
 }
 
-// load is a number of busy clients that run.
+// load is a group of running busy clients.
 type load struct {
 	clients []*busy
 	ctx     context.Context
@@ -111,7 +111,8 @@ func (l *load) stop() {
 	l.wg.Wait()
 }
 
-// mark makes each client record when the first LOCK that it sends from now on is granted.
+// mark makes each client record the time of its next grant. Only a LOCK that is sent after the mark
+// counts.
 func (l *load) mark() {
 	for _, b := range l.clients {
 		b.marked.Store(true)

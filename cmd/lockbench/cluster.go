@@ -37,7 +37,7 @@ func givenPorts(addrs []string) (ports []port, err error) {
 }
 
 // cluster has the servers that lockbench has started. Their clients ignore the credentials of
-// the environment, because these belong to another cluster.
+// the environment, which are for the user's own cluster.
 type cluster struct {
 	*farm.Farm
 	creds  *keys.Credentials // of the clients; nil without --keys

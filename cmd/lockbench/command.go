@@ -25,8 +25,8 @@ func (p *program) commandCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "command",
 		Short: "Measure lockersh with a command that does nothing, beside flock(1)",
-		Long: `lockersh and flock run the command true in turns, each under a free lock. Both
-run it with /bin/sh -c. Without flock, only lockersh is measured.`,
+		Long: `lockersh and flock take turns to run true(1), each under a free lock. Both run it
+with /bin/sh -c. If flock is not installed, only lockersh is measured.`,
 	}
 	f := c.Flags()
 	f.IntVar(&m.runs, "runs", 100, "run each this `many` times")

@@ -26,7 +26,7 @@ type conn struct {
 	proto        int
 	replyTimeout time.Duration // the timeout for an answer
 	single       bool          // the server closes the connection after the first answer
-	protoSent    bool          // put has stored the first request, which has the protocol version
+	protoSent    bool          // put has been called; only the first request carries the protocol version
 }
 
 // dialer connects one client to one server.
@@ -37,8 +37,8 @@ type dialer struct {
 	replyTimeout time.Duration // see conn
 }
 
-// perSource is how many clients share a source address. It is less than the number of ports
-// that the kernel has for one address (ip_local_port_range in ip(7)).
+// perSource is how many clients share a source address. Each client needs a source port, so
+// perSource must be less than the size of ip_local_port_range (ip(7)).
 const perSource = 20_000
 
 // dialerFor returns the dialer for client number i. On IPv4 loopback, each group of perSource

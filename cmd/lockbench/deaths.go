@@ -39,12 +39,12 @@ func (p *program) deathsCommand() *cobra.Command {
 lock. The process is killed with SIGKILL. The time is measured from just before
 kill(2) until the waiter has read its grant, both by the same clock.
 
-Only the death can free the lock. The holder is a process that does nothing. For it,
-lockbench sends a LOCK with its process number and start time, over a connection
-that stays open. lockbench does not reap the process before the grant.
+Only the death can free the lock. The holder is a process that does nothing.
+lockbench sends the LOCK with the holder's pid and start time, over a connection
+that stays open. lockbench does not reap the holder before the grant.
 
 If lockbench runs as root, each server gets its own host name. Then only one server
-watches the holder, as on real hosts. Each run uses another server. Without root,
+watches the holder, as on real hosts. The servers take turns at that. Without root,
 all servers watch the holder, and the first one that sees its death reports it.
 
 Goals: p50 under %v, p99 under %v.`, goalDeathMedian, goalDeathP99),
@@ -88,7 +88,7 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 	defer func() { err = errors.Join(err, f.Close()) }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Each node has two connections: the first is for holders, the second for waiters.
+	// Node i gets two connections: conns[i] for holders, and conns[m.servers+i] for waiters.
 	conns, err := connectAll(ctx, 2*m.servers, 2, f.ports(f.Nodes))
 	if err != nil {
 		return nil, err

@@ -28,8 +28,9 @@ func (p *program) electionsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "elections",
 		Short: "Count needless elections on a busy machine",
-		Long: `A cluster with a few calm clients runs beside busy loops, which use all processors
-completely. The cluster must keep its leader. Goal: no change of term.`,
+		Long: fmt.Sprintf(`A cluster runs beside busy loops, which use all processors completely. A few calm
+clients lock and unlock, with a pause of %v after each pair. The cluster must keep
+its leader. Goal: no change of term.`, lightPause),
 	}
 	f := c.Flags()
 	f.DurationVar(&m.time, "for", time.Minute, "watch for this `long`")

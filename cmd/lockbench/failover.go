@@ -40,9 +40,9 @@ func (p *program) failoverCommand() *cobra.Command {
 		Long: fmt.Sprintf(`The leader is killed with SIGKILL while clients lock and unlock, each its own
 lock. For every client, the time is measured from the kill until the client reads
 the grant of a LOCK that it sent after the kill. Then the node is started again.
-The next run begins when all nodes have the whole table and --every has passed: a
-node calls an early election at most once in 5 s. If leaders die more often, the
-normal election timeout counts.
+The next run begins when all nodes have the whole table and --every has passed.
+Keep --every above 5 s: a node calls an early election at most once in 5 s, and
+otherwise waits for Raft's normal timeout.
 
 There are two kinds of clients, --clients of each. Attached clients connect only to
 the other nodes, like the clients of agents. Walking clients know all nodes and are
@@ -214,7 +214,7 @@ func (m *failover) once(ctx context.Context, f *cluster) (attached, walking samp
 	return attached, walking, err
 }
 
-// rotate returns the list with its first elements moved to the end.
+// rotate returns a copy of list that begins at index by, and wraps around.
 func rotate[T any](list []T, by int) []T {
 	by %= len(list)
 	return slices.Concat(list[by:], list[:by])

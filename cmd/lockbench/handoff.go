@@ -24,10 +24,10 @@ func (p *program) handoffCommand() *cobra.Command {
 		Use:   "handoff",
 		Short: "Pass one lock through a queue",
 		Long: `One client holds a lock and many wait for it. Each releases the lock as soon as it
-gets it. A handoff takes from the sending of the UNLOCK until the next client has
-read its grant. If the queue gets empty before the time is over, it is filled
-again. The time for that does not count. When the time is over, the lock passes
-through the rest of the queue, so that it is free at the end.`,
+gets it. A handoff begins when the UNLOCK is sent, and ends when the next client has
+read its grant. If the queue is empty before --for has passed, the clients queue
+again. The time for queueing does not count. After --for, the lock passes through
+the rest of the queue, so that it is free at the end.`,
 	}
 	m.flags(c, p)
 	c.Flags().IntVar(&m.waiters, "waiters", 100, "this `many` clients wait, spread over the servers")
@@ -177,7 +177,7 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	}
 	return each(ctx, len(r.waiters)+1, len(r.waiters)+1, func(ctx context.Context, i int) error {
 		if i == len(r.waiters) {
-			// This call starts last, when the waiters already read or are about to.
+			// each starts this call last, when the waiters are reading or are about to read.
 			released.Store(int64(time.Since(began)))
 			return r.first.ask(&r.first.unlock)
 		}
@@ -206,7 +206,7 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 // their grants. See handoffResult.Swaps for what it means to overtake.
 func swaps(order []*waiter) int {
 	n := 0
-	var latest time.Time // the latest time at which a client before w sent its LOCK
+	var latest time.Time // when the last LOCK was sent among the clients that were granted before w
 	for _, w := range order {
 		if w.queued.Before(latest) {
 			n++

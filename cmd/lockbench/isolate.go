@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// insideEnv is set for the second lockbench, which runs in a network namespace of its own.
+// insideEnv names a variable that isolate sets for the second lockbench, which it starts.
 const insideEnv = "LOCKBENCH_ISOLATED"
 
 func isolated() bool { return os.Getenv(insideEnv) != "" }
@@ -25,8 +25,10 @@ func (e insideError) Error() string { return fmt.Sprintf("exit status %d", e.cod
 // isolate runs this command line again, in a second lockbench with an empty network namespace.
 // The kernel removes the namespace when its last process has ended. A second process is
 // necessary, because a thread cannot move the other threads of its process into another
-// namespace. isolate always returns an error. After a success it is an [insideError] with
-// code 0.
+// namespace.
+//
+// isolate never returns nil, because the caller has no result to print. If the second lockbench has
+// succeeded, the error is an [insideError] with code 0.
 func isolate(ctx context.Context, p *program) error {
 	c := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	c.Args[0] = os.Args[0]

@@ -49,9 +49,9 @@ func main() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	// Signals after the first one are ignored. The cleanup is short, and a second signal need not
-	// come from the user: if isolate has started this process, the kernel sends SIGTERM when the
-	// parent dies, and may send it more than once.
+	// Signals after the first one are ignored, so that the short cleanup always finishes. A second
+	// signal need not come from the user. If isolate has started this process, the kernel sends
+	// SIGTERM when the parent dies, and may send it more than once.
 	go func() { cancel(interrupted{(<-signals).(syscall.Signal)}) }()
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
@@ -71,7 +71,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	if inside := (insideError{}); errors.As(err, &inside) {
-		return inside.code // isolate has run lockbench a second time, and that process has already printed the reason
+		return inside.code // the lockbench that isolate has started has printed the result or the error
 	}
 	if by := (interrupted{}); errors.As(context.Cause(ctx), &by) {
 		fmt.Fprintln(stderr, "lockbench: interrupted")
@@ -166,7 +166,7 @@ type measurement interface {
 	run(ctx context.Context, p *program) (result, error)
 }
 
-// bind makes a command run a measurement. The command has no arguments besides its options.
+// bind makes the command c run the measurement m, and returns c. c takes options, but no arguments.
 func (p *program) bind(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {
@@ -199,7 +199,7 @@ func (p *program) judge(missed []string) error {
 // target has the options that pairs and handoff share.
 type target struct {
 	servers int      // how many servers to start
-	connect []string // or the addresses of running ones
+	connect []string // addresses of running servers; if not empty, none are started
 	time    time.Duration
 	proto   int // the protocol version
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reservedFiles is how many descriptors are kept for other uses than clients.
+// reservedFiles is the number of descriptors for everything other than client connections.
 const reservedFiles = 200
 
 // allowFiles raises the limit on open files so that n clients can connect. It fails if this

@@ -46,8 +46,8 @@ func (m millis) float() float64 {
 
 func (m millis) MarshalJSON() ([]byte, error) { return json.Marshal(m.float()) }
 
-// rate returns n divided by d, per second. It rounds a rate of 100 or more to a whole number, and
-// a lower rate to one decimal place.
+// rate returns the events per second, for n events in the time d. It rounds a rate of 100 or more to
+// a whole number, and a lower rate to one decimal place.
 func rate(n int, d time.Duration) float64 {
 	if d <= 0 {
 		return 0

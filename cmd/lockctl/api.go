@@ -59,8 +59,9 @@ func (p *program) decode(text []byte, v any) error {
 	return nil
 }
 
-// open sends a request. The error wraps errRefused if the node refused, and errNoAnswer if
-// there was no usable answer. The error for an invalid address or key file wraps neither of them.
+// open sends a request, and returns the response, whose body the caller must close. The error wraps
+// errRefused if the node refused, and errNoAnswer if there was no usable answer. The error for an
+// invalid address or key file wraps neither.
 func (p *program) open(ctx context.Context, path string, query url.Values, body any) (*http.Response, error) {
 	to, err := p.route()
 	if err != nil {
@@ -131,6 +132,9 @@ type unsent struct{ error }
 
 func (u unsent) Unwrap() error { return u.error }
 
+// noAnswer adds advice to the error of a failed connection or read. The result wraps errNoAnswer, or
+// errRefused if TLS or the permissions of the admin socket have kept lockctl out. It also wraps an
+// [unsent] if the node cannot have received the request.
 func (p *program) noAnswer(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause

@@ -20,16 +20,17 @@ import (
 )
 
 const (
-	// grace is how long the command may take to end after a thaw that came too early. Then it
-	// is killed.
+	// grace is the time between SIGTERM and SIGKILL when lockctl ends the command because the freeze
+	// has ended too early.
 	grace = 10 * time.Second
-	// The terminal sends a signal to all processes of a group, but the command's process may get
-	// it before lockctl does. If that process ends, lockctl waits signalLag for its own signal.
+	// signalLag is how long lockctl waits for a signal after the command's process has ended before
+	// the freeze. Ctrl-C goes to both processes, but may reach the command's process first.
 	signalLag = 100 * time.Millisecond
 )
 
-// freezeFor runs a command while everything is frozen. It writes nothing while the freeze
-// lasts, because the terminal may be frozen too.
+// freezeFor runs a command while everything is frozen. Its order is attached: the order ends when
+// lockctl's connection to the node closes. freezeFor writes nothing while the freeze lasts, because
+// the terminal may be frozen too.
 func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.OrderRequest, argv []string) error {
 	ctx = context.WithoutCancel(ctx) // signals go to the command, and do not end ctx
 	signals := job.Notify()
@@ -97,8 +98,8 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 	return nil
 }
 
-// awaitCommand returns nil when the channel done is closed. If the freeze ends before that, it
-// returns an error that says why.
+// awaitCommand returns nil when done is closed, which means that the command has ended. If the
+// freeze ends first, it returns an error that says why.
 func (s *orderStream) awaitCommand(done <-chan struct{}, id uint64) error {
 	for {
 		select {
@@ -151,8 +152,8 @@ func (p *program) printFrozen(o *order) {
 	}
 }
 
-// interrupts has the two things that can interrupt the wait for a freeze: a signal, or the
-// end of the process that will run the command.
+// interrupts has the two events that can interrupt the wait for a lock or a freeze: a signal, and
+// the end of the process that will run the command.
 type interrupts struct {
 	signals <-chan os.Signal
 	job     *job.Job // nil without a command
@@ -160,8 +161,8 @@ type interrupts struct {
 
 var errProcessEnded = fmt.Errorf("%w: the process that waited to execute the command has ended", errRefused)
 
-// do calls f and waits for it. A signal, or the end of the command's process, ends the context
-// of f; f must then return.
+// do calls f and returns its error. If an interrupt comes first, do cancels the context of f, waits
+// for f to return, and returns an [interrupted] or errProcessEnded.
 func (stop *interrupts) do(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -217,9 +218,9 @@ func (s *orderStream) awaitFrozen(ctx context.Context, stop *interrupts) (o orde
 // errOrderMayExist warns of an order that lockctl cannot end, because it lacks the order's number.
 var errOrderMayExist = errors.New("the order may exist, and then lasts until its timeout: see lockctl orders")
 
-// freezeAndLeave freezes, prints the order's number, and leaves everything frozen. If a step
-// fails, it thaws again: for example, if it cannot print the number, or cannot check
-// afterwards that the freeze still lasts.
+// freezeAndLeave freezes, prints the order's number, and leaves everything frozen. It thaws again
+// if any step fails. That includes printing the number, and the final check that the freeze still
+// lasts.
 func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.OrderRequest) error {
 	if p.out.IsClosed() {
 		return fmt.Errorf("%w: the standard output is closed, so the order's number would be lost; nothing was frozen", getopt.ErrOutput)
@@ -265,7 +266,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 		}
 	}
 	if err == nil {
-		// The write may have blocked until the thaw, so check that the freeze still lasts.
+		// Printing may have blocked until the thaw, so check that the freeze still lasts.
 		err = p.stillFrozen(ctx, o.ID)
 	}
 	if err != nil {
@@ -292,7 +293,8 @@ func (p *program) stillFrozen(ctx context.Context, id uint64) error {
 	return nil
 }
 
-// thawAfterFailure ends an order after a failure, unless the order has already ended.
+// thawAfterFailure ends the order o, unless it has already ended. If no state of the order has
+// arrived yet (o.ID is 0), it first reads the order's number from s.
 func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order) error {
 	if o.over() {
 		return nil
@@ -327,8 +329,9 @@ func (p *program) dryRun(ctx context.Context, req api.OrderRequest) error {
 	})
 }
 
-// runOrder makes nodes carry out an attached order. It calls the function end to close the
-// order, and then prints what each node says.
+// runOrder sends an attached order, and waits until all nodes have done their work. The nodes report
+// that as the state "frozen", even for a dry run, a checkpoint or a restart. runOrder then calls end
+// to close the order, and prints each node's report.
 func (p *program) runOrder(ctx context.Context, req api.OrderRequest, end func(context.Context, *orderStream, uint64) error) error {
 	ctx = context.WithoutCancel(ctx)
 	signals := job.Notify()

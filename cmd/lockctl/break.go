@@ -18,7 +18,7 @@ func (p *program) breakCommand() *cobra.Command {
 		Short: "End the current hold of a lock",
 		Long: `break ends the current holds of the named locks. The next waiters get the locks. The
 job that had a lock is not stopped, and may still run. With --fence, only the hold with
-this fence is broken. So you cannot break a later hold by mistake.`,
+this fence is broken, so that you cannot break a later hold by mistake.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, locks []string) error {
 			body := api.BreakRequest{Locks: transport.ListToUTF8(locks), By: transport.ToUTF8(by)}

@@ -24,18 +24,18 @@ func (p *program) checkpointCommand() *cobra.Command {
 		Use:   "checkpoint --node NODE (--pid PID|--lock NAME) --file FILE",
 		Short: "Write a job on a node to a file",
 		Long: `checkpoint writes a job, which is a process with all its descendants, to a file on a node.
-The process is that of --pid, or the one that holds the lock of --lock. The job runs on
+Name the process with --pid, or name a lock that it holds with --lock. The job keeps running
 afterwards, unless --stop or --kill is given.
 
 With --suspend the job is killed, and the cluster keeps its lock for it. No other process can
 get the lock until lockctl restart has started the job again, on this node or another one, or
 until lockctl break gives the job up. If the job was the command of a lockersh, that lockersh
-ends with status 79. Only one hold can be kept for a job, so a job with several is refused. It
-can have several locks in one hold (lockersh --all).
+ends with status 79. The cluster can keep only one hold for a job, so it refuses a job that has
+several holds. One hold may cover several locks (lockersh --all).
 
-If the checkpoint is refused or fails, the job runs on. The node must run with --executors
-checkpoint, and needs CRIU. docs/checkpoint.md says what can be saved. A command of lockersh
-must be started with --checkpointable.`,
+If the checkpoint is refused or fails, the job keeps running. The node must run with --executors
+checkpoint, and needs CRIU. docs/checkpoint.md says what can be saved. To save the command of a
+lockersh, start that lockersh with --checkpointable.`,
 		Example: `  lockctl checkpoint --node n1 --pid 4711 --file /var/jobs/render.ckpt
   lockctl checkpoint --node n1 --lock render --suspend --file /shared/render.ckpt
   lockctl restart --node n2 --file /shared/render.ckpt`,

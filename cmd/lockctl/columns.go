@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxColumn is the maximum width of a column, in characters, if cells are not shortened. A
-	// longer cell shifts only the rest of its own line.
+	// maxColumn is the maximum width of a column, in characters, in a table whose cells are not
+	// shortened. A longer cell does not widen the column: it shifts only the rest of its own line.
 	maxColumn = 60
 
 	// A table for a terminal is shortened to the terminal's width, but not below minScreen. No
@@ -23,7 +23,7 @@ const (
 	gap = 2 // between columns
 )
 
-// columns aligns lines of cells that end in tabs.
+// columns is a table. Write collects lines of tab-separated cells, and Flush prints them aligned.
 type columns struct {
 	out   io.Writer
 	width int // of the whole table; 0 means that no cell is shortened

@@ -19,7 +19,7 @@ import (
 // dialTime bounds the wait for a connection to a node, and for its TLS handshake.
 const dialTime = 5 * time.Second
 
-// credentials are what lockctl shows to a node's HTTP port.
+// credentials name the key and the token with which lockctl authenticates itself to a node.
 type credentials struct {
 	keyFile, tokenFile string // from the options
 }
@@ -27,7 +27,7 @@ type credentials struct {
 // files returns the files with keys and certificates.
 func (c credentials) files() keys.Files {
 	if c.keyFile != "" {
-		return keys.Files{Keys: c.keyFile} // and not the certificates in the environment
+		return keys.Files{Keys: c.keyFile} // --key-file overrides certificates in the environment too
 	}
 	return keys.FromEnvironment(os.Getenv)
 }
@@ -126,12 +126,13 @@ const (
 	sameCluster scope = true
 )
 
-// findAdminSocket switches to an admin socket on this host, if the user may use it. It tries the
-// path that the node at --addr reports, and then the default path. With sameNode, the socket must
-// lead to the node at --addr. With sameCluster, it may lead to any node of the same cluster.
+// findAdminSocket makes lockctl use an admin socket on this host instead of --addr, if the user may
+// use that socket. It tries the path that the node at --addr reports, and then the default path.
+// With sameNode, the socket must lead to the node at --addr. With sameCluster, it may lead to any
+// node of the same cluster.
 //
-// There is one exception: if the user gave no address and the default address does not answer,
-// any node at the default path is accepted.
+// If the user gave no address and the default address does not answer, there is no node to compare
+// with. findAdminSocket then accepts any node at the default path.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	if p.socket != "" || p.roleChosen() {
 		return

@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 )
 
-// Abilities of a host that doctor can check.
+// A purpose is something that a user wants to do on this host. doctor checks what each one needs.
 const (
 	forProcesses   = "freeze"
 	forFileSystems = "fsfreeze"
@@ -144,7 +144,7 @@ func (p *program) doctor(ctx context.Context, wanted []string) error {
 	return nil
 }
 
-// checks are the checks in the order in which they are shown.
+// checks returns all checks, in the order of the output.
 func (p *program) checks() []check {
 	return []check{
 		{Name: "root", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: checkRoot},
@@ -305,8 +305,8 @@ func (p *program) checkNode(ctx context.Context, c *check) {
 	}
 }
 
-// checkAdmin asks this host's node over its admin socket, through which freezes are ordered.
-// It also checks whether the node has executors for orders.
+// checkAdmin checks that this host's node answers at its admin socket, to which lockctl sends
+// orders. It also checks that the node has executors.
 func (p *program) checkAdmin(ctx context.Context, c *check) {
 	admin := *p
 	admin.socket = p.admin

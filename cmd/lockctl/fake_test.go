@@ -31,7 +31,7 @@ import (
 type fakeFreezer struct {
 	mu      sync.Mutex
 	orders  map[uint64]*fakeOrder
-	crashed bool // the connection of the next request to thaw breaks
+	crashed bool // break the connection at the next request to thaw
 }
 
 type fakeOrder struct {

@@ -34,7 +34,8 @@ func (t *freezeTime) Set(text string) error {
 		return errFreezeTime
 	}
 	if f, err := strconv.ParseFloat(text, 64); err == nil && f != 0 && t.SignedSeconds == 0 {
-		t.SignedSeconds = getopt.SignedSeconds(math.Copysign(1, f)) // less than 1 ns: must not become 0, which means the default
+		// A value below 1 ns was rounded to 0, which would select the default. Use 1 ns or -1 ns.
+		t.SignedSeconds = getopt.SignedSeconds(math.Copysign(1, f))
 	}
 	return nil
 }
@@ -73,7 +74,8 @@ func (t *workTime) milliseconds() int64 {
 	return (time.Duration(t.Seconds) + time.Millisecond - 1).Milliseconds()
 }
 
-// flagError returns the error for a wrong flag. For a bad number it uses plain words.
+// flagError improves pflag's errors. It suggests a similar name for an unknown flag, and replaces
+// strconv's message for a bad number.
 func flagError(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {

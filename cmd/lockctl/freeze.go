@@ -53,9 +53,9 @@ command's exit status. If lockctl is killed, the nodes thaw. Without a COMMAND, 
 the number of the order when everything is frozen, and ends. The freeze then lasts until a
 thaw with this number, or until --timeout.
 
-Either all the nodes freeze, or none. If a node fails or is disconnected, or at --timeout, all
-nodes thaw. If the command still runs then, it is ended, and the exit status is 76. Only
-administrators may freeze. The nodes must run with --executors.`
+Either all the nodes freeze, or none. All nodes thaw when one of them fails or is disconnected,
+or when --timeout has passed. If the command still runs then, lockctl ends it, and exits with
+76. Only administrators may freeze. The nodes must run with --executors.`
 
 func (p *program) freezeCommand() *cobra.Command {
 	var f freezeOptions
@@ -143,7 +143,8 @@ are frozen at the same time, so copies of their devices are consistent with each
 	return c
 }
 
-// processSpec and mountSpec are read by the nodes' executors.
+// processSpec and mountSpec are the Spec of an order to freeze processes and file systems,
+// respectively. The nodes' executors decode them.
 type processSpec struct {
 	Targets []freezer.Target `json:"targets"`
 	Partial bool             `json:"partial,omitempty"`
@@ -153,7 +154,8 @@ type mountSpec struct {
 	Mounts []string `json:"mounts"`
 }
 
-// runFreeze freezes. With a command, the freeze lasts until the command has ended.
+// runFreeze checks the options that freeze and fsfreeze share, and sends the order. With a command,
+// the freeze lasts until the command has ended.
 func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, action string, spec any, command []string) error {
 	switch {
 	case f.all == (len(f.nodes) > 0):

@@ -17,7 +17,8 @@ import (
 // the hold has autounlock, the cluster ends the hold when this process has ended.
 const releaseTime = 10 * time.Second
 
-// heldLock is the lock that is held while a freeze lasts. It is nil without --lock.
+// heldLock is the lock of --lock, which stays held while a freeze lasts. Without --lock, the
+// *heldLock is nil, and fence, handOver and release do nothing.
 type heldLock struct {
 	locker  *client.Locker
 	options client.Options
@@ -71,8 +72,9 @@ func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (
 	return h, nil
 }
 
-// lockServers returns the client address of the node that gets the order. It returns nil if
-// $IPCLOCKER_HOST names the lock servers, or if the node has no such address.
+// lockServers returns the address of the client port of the node that gets the order. It returns nil
+// if $IPCLOCKER_HOST is set, or if the node reports no client port. Package client then takes the
+// servers from the environment.
 func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if os.Getenv("IPCLOCKER_HOST") != "" {
 		return nil, nil
@@ -116,8 +118,8 @@ func (h *heldLock) handOver(ctx context.Context) error {
 		return fmt.Errorf("%w: hand the lock over to the order: %w", errNoAnswer, err)
 	}
 	if again.Fence() != h.locker.Fence() {
-		// The old hold has ended, and this is a new one. The caller thaws first, and then calls
-		// release.
+		// The old hold has ended, and the request has got a new one. Keep the new hold in h: the
+		// caller releases it after the thaw.
 		_ = h.locker.Close()
 		h.locker, h.options = again, o
 		return fmt.Errorf("%w: the lock was lost", errRefused)
@@ -147,8 +149,8 @@ func (h *heldLock) release(p *program) {
 	h.locker = nil
 }
 
-// unlock returns nil if the hold has ended. Without autounlock, nothing else would end the hold,
-// so unlock tries again until ctx ends.
+// unlock ends the hold, and also succeeds if the hold had ended before. If the hold has no
+// autounlock, nothing else would end it, so unlock retries until ctx ends.
 func (h *heldLock) unlock(ctx context.Context) error {
 	var failed error
 	for {

@@ -44,7 +44,7 @@ func (p *program) locksCommand() *cobra.Command {
 			if stale {
 				q.Set("stale", "1")
 			}
-			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
+			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			t, err := show(cmd, p, "/v1/locks", q, nil, func(t api.Locks) {
 				p.printTable(t)
 				if t.Paused != nil {
@@ -63,7 +63,7 @@ func (p *program) locksCommand() *cobra.Command {
 	return c
 }
 
-// suggestLock names a held lock whose name is like the typed one, if the table is small.
+// suggestLock prints a hint if a held lock has a name similar to typed. See maxCompared.
 func (p *program) suggestLock(ctx context.Context, typed string) {
 	var s api.Status
 	var all api.Locks

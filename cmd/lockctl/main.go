@@ -50,8 +50,8 @@ type exitStatus int
 
 func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
-// interrupted is the error for a signal. The signal has either interrupted lockctl while it waited
-// for an answer, or ended the command that lockctl ran.
+// interrupted is the error for a signal that has interrupted lockctl's wait for an answer, or has
+// ended the command that lockctl ran.
 type interrupted struct{ syscall.Signal }
 
 func (i interrupted) Error() string { return i.String() }
@@ -218,7 +218,7 @@ signal n ended the command. Otherwise:
 		if given("admin") {
 			p.socket = p.admin
 		}
-		filters := cmd.Name() == "locks" || cmd.Name() == "watch" // an empty filter selects all locks
+		filters := cmd.Name() == "locks" || cmd.Name() == "watch" // there, an empty --lock selects all locks
 		if given("lock") && !filters && cmd.Flags().Lookup("lock").Value.String() == "" {
 			return errors.New("--lock: the name of the lock is empty")
 		}

@@ -168,7 +168,7 @@ func TestExitCodes(t *testing.T) {
 	}
 	refusing := dead.Addr().String()
 	dead.Close()
-	other := serve(t, http.NotFoundHandler()) // an HTTP server that is no lockerd
+	other := serve(t, http.NotFoundHandler()) // an HTTP server that is not a lockerd
 	garbage := serve(t, &fake{code: 200, body: "<html>"})
 	for _, c := range []struct {
 		addr, args string

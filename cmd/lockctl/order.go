@@ -19,8 +19,8 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 )
 
-// Each node has a cause for its thaw, which [api.OrderNode] explains. The order as a whole has a
-// reason for its end. The reason is reasonThawed if a user has asked for the thaw.
+// An order that has ended has one reason, and each of its nodes has a cause for its own thaw. See
+// [api.OrderReasons] and [api.OrderNode]. reasonThawed means that a user has asked for the thaw.
 const (
 	causeAsked   = "asked"
 	causeGuard   = "guard"
@@ -78,7 +78,7 @@ func (p *program) endOrder(ctx context.Context, id uint64) error {
 
 func (o *order) over() bool { return o.State == api.OrderThawing || o.State == api.OrderClosed }
 
-// partial reports whether a node has reported a freeze although some processes still ran.
+// partial reports whether some node has left processes unfrozen, as --partial allows.
 func (o *order) partial() bool {
 	return slices.ContainsFunc(o.Nodes, func(n api.OrderNode) bool { return strings.Contains(n.Text, freezer.PartialText) })
 }
@@ -118,9 +118,9 @@ func (o *order) frozenUntilThaw() error {
 // frozenUntilRequest checks an order after a request to thaw it. It returns nil if everything
 // was frozen until that request.
 //
-// The parameter "before" is the state that the order had just before the request. That state is
-// empty if the order was not listed then, because the order had ended or did not exist yet. The
-// parameter byID says whether the user named the order by its number.
+// The parameter "before" is the state that the order had just before the request. It is empty if the
+// order was closed then, or did not exist yet. byID says whether the user named the order by its
+// number. If so, the order must have existed, and an empty state means that it was closed.
 func (o *order) frozenUntilRequest(before string, byID bool) error {
 	switch {
 	case o.Reason != reasonThawed, before == api.OrderThawing, before == api.OrderClosed, before == "" && byID:
@@ -169,8 +169,8 @@ func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *int
 	defer timer.Stop()
 	var resp *http.Response
 	err := stop.do(ctx, func(wait context.Context) (err error) {
-		// The stream outlives this wait if the wait succeeds. It is cancelled only if the wait
-		// is interrupted.
+		// The request uses ctx and not wait, because the stream must outlive this function. But an
+		// interrupt must cancel the request as long as the function runs.
 		defer context.AfterFunc(wait, func() { s.cancel(context.Cause(wait)) })()
 		resp, err = p.open(ctx, "/v1/orders", nil, req)
 		return err
@@ -203,6 +203,6 @@ func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *int
 
 func (s *orderStream) close() {
 	s.cancel(nil)
-	for range s.orders { // until the reader has gone
+	for range s.orders { // wait for the goroutine of openOrder to end
 	}
 }

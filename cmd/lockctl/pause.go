@@ -22,9 +22,9 @@ func (p *program) pauseCommand() *cobra.Command {
 	return p.addPauseAction(false, &cobra.Command{
 		Use:   "pause NAME|'PREFIX*'",
 		Short: "Stop new grants of locks, while running jobs finish",
-		Long: `pause stops new grants of one lock. If the argument ends in *, it stops those of all locks whose
-names begin with the rest; '*' alone means all locks. Holds go on. Requests wait as for a busy
-lock, and keep their places. The pause lasts until lockctl resume, also over restarts.`,
+		Long: `pause stops new grants of one lock. 'PREFIX*' pauses all locks whose names begin with PREFIX, and
+'*' pauses all locks. Existing holds continue. Requests wait as for a busy lock, and keep their
+places. The pause survives restarts, and lasts until lockctl resume.`,
 		Example: `  lockctl pause deploy --reason "release freeze"
   lockctl pause 'db/*' --wait && ./maintain-database
   lockctl resume 'db/*'`,
@@ -110,7 +110,7 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
 		// If a member's host is just "n7", Covering accepts the name "n7.DOMAIN" with any domain,
-		// even a mistyped one. To rule that out, the name must not be longer than the host.
+		// even a mistyped one. To rule that out, name must not be longer than m.Host.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil
@@ -125,7 +125,7 @@ func memberNames(members []api.Member) (list []string) {
 	return list
 }
 
-// awaitHolds waits until a pause covers no hold.
+// awaitHolds waits until all holds that the pause covers have ended.
 func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 	for {
 		var all api.Pauses
@@ -137,8 +137,8 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		case i < 0:
 			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
 		case all.Pauses[i].Holds == 0 && all.SettleMS == 0:
-			// SettleMS is above 0 for a while after a restore or a recovery. In that time, jobs
-			// that the cluster does not know may still run.
+			// Holds == 0 alone is not enough. While a restored or recovered cluster settles
+			// (SettleMS > 0), jobs whose holds it does not know may still run.
 			return nil
 		}
 		select {
@@ -183,7 +183,7 @@ func (p *program) pausesCommand() *cobra.Command {
 		Short: "List the paused locks and the drained hosts",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
+			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			_, err := show(cmd, p, "/v1/pauses", nil, nil, p.printPauses)
 			return err
 		},

@@ -15,10 +15,10 @@ func (p *program) removeCommand() *cobra.Command {
 		Use:   "remove NODE",
 		Short: "Remove a server from the cluster permanently",
 		Long: `remove removes the server NODE from the cluster. NODE is a name, an id or the address of a
-peer port, as lockctl status --json shows them. The server need not run. If it is the leader, another
-server takes over first. If it runs, it ends when it learns of its removal, and cannot start
-with its old data again. After its data is deleted, it can join as a new server. Holds and
-queues do not change.
+peer port, as lockctl status --json shows them. The server need not run. If it is the leader,
+another server takes over first. The removed server exits when it learns of its removal, and
+cannot start with its old data again. After its data is deleted, it can join as a new server.
+Holds and queues do not change.
 
 The removal is refused if too few of the remaining servers are connected: without a majority
 of them, no lock is granted or released.`,

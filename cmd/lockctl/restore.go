@@ -38,9 +38,9 @@ func (n *newCluster) addFlags(c *cobra.Command, dirHelp string) {
 	}
 }
 
-// becomeOwner switches to the user who owns the directory, if lockctl runs as root. If root wrote
-// the new files, lockerd could not read them, because lockerd runs as the owner. The owner could
-// also trick root into following a symbolic link.
+// becomeOwner switches from root to the user who owns the data directory, for two reasons. lockerd
+// runs as that user, and could not read files that root has written. And that user could trick root
+// into following a symbolic link.
 func (n *newCluster) becomeOwner() error {
 	var st syscall.Stat_t
 	if os.Geteuid() != 0 || syscall.Stat(n.dir, &st) != nil || st.Uid == 0 {
@@ -73,11 +73,11 @@ func (p *program) restoreCommand() *cobra.Command {
 		Long: `restore puts a backup into an empty data directory. At its next start, lockerd creates a new
 cluster from it, which other servers can join. Stop all servers of the old cluster first.
 
-The new cluster has the holds of the backup. It lacks those that were granted later, so it grants
+The new cluster has the holds of the backup, but not the holds that were granted later. So it grants
 nothing at first (--settle). In that time, the jobs that have lost their holds learn of the loss,
-and end. The new cluster's fences are higher than all that the old cluster has granted.
+and end. The new cluster's fences are higher than all fences of the old cluster.
 
-If a server still has its data, lockctl recover loses less.`,
+If a server still has its data, prefer lockctl recover: that data is usually newer than a backup.`,
 		Example: `  lockctl snapshot restore /backup/locks.backup --data-dir /var/lib/lockerd`,
 		Args:    oneFile,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -108,13 +108,13 @@ func (p *program) recoverCommand() *cobra.Command {
 		Short: "Continue with one server after the majority is lost for good",
 		Long: `recover turns the data of one stopped server into a new cluster, which other servers can join.
 Use it only if a majority of the servers will never come back with their data. Stop all servers
-that still run first. If several have their data, run recover on each, answer no, and choose the
-one with the highest term, and then the highest entry.
+that still run first. If several servers have their data, run recover on each and answer no, to see
+its last log entry. Choose the server with the highest term; if terms are equal, the highest entry.
 
 The new cluster may lack the last grants before the loss, so it grants nothing at first
 (--settle). In that time, the jobs that have lost their holds learn of the loss, and end. The new
-cluster's fences are higher than all that the old cluster has granted. Agents join the new cluster
-by themselves.`,
+cluster's fences are higher than all fences of the old cluster. Agents join the new cluster by
+themselves.`,
 		Example: `  lockctl recover --data-dir /var/lib/lockerd`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -145,8 +145,8 @@ func (p *program) printMembers(list []api.Member) {
 	}
 }
 
-// printRotation prints a line for each key: how many nodes have the key, and which nodes use it.
-// It prints nothing unless there are several keys.
+// printRotation shows the progress of a key rotation. For each key, it prints how many nodes have
+// the key, and which nodes use it. It prints nothing unless there are several keys.
 func (p *program) printRotation(list []api.Member) {
 	having, using := make(map[string]int), make(map[string][]string)
 	for _, m := range list {

@@ -33,9 +33,9 @@ func (p *program) saveCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Write a backup of the lock table to a file",
-		Long: `save asks any node for the whole lock table of one moment, checks it, and writes it to FILE.
+		Long: `save asks any node for a consistent copy of the lock table, checks it, and writes it to FILE.
 FILE is replaced only by a complete backup. With - for FILE, the backup goes to the standard
-output. The cluster works on meanwhile. Only administrators can save.`,
+output. The cluster keeps serving meanwhile. Only administrators can save.`,
 		Example: `  lockctl snapshot save /backup/locks.backup`,
 		Args:    oneFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -74,7 +74,7 @@ func oneFile(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// download gets a backup from the node. It may take any time, as long as bytes keep coming.
+// download gets a backup from the node. --timeout limits each wait for data, not the whole download.
 func (p *program) download(ctx context.Context, stale bool) (backup.Header, *fsm.Machine, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -140,7 +140,7 @@ no node. The exit status is 1 if the backup cannot be restored.`,
 	return c
 }
 
-// printBackup says what a backup has.
+// printBackup prints a summary of a backup.
 func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 	c := table.Counts()
 	digest := fmt.Sprintf("%016x", table.Snapshot().HoldsDigest())

@@ -111,8 +111,8 @@ func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 		}
 		return nil
 	}
-	// If a freeze ended too early, the error that says so decides the exit status, even if
-	// there are other errors.
+	// The returned error decides the exit status. Prefer an error that reports an early thaw, and
+	// print the other errors here.
 	decisive := max(0, slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, errThawed) }))
 	for _, err := range slices.Delete(slices.Clone(errs), decisive, decisive+1) {
 		fmt.Fprintf(p.errs, "lockctl: %v\n", err)

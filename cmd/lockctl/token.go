@@ -98,8 +98,9 @@ func (p *program) revokeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID|FILE",
 		Short: "Make all nodes refuse a token from now on",
-		Long: `revoke makes all nodes refuse the token with this id, or the token in this file. The log of a
-node names the token of each command that has changed something. Only an administrator can revoke a token.`,
+		Long: `revoke makes all nodes refuse the token with this id, or the token in this file. When a command
+with a token changes something, the node logs the token's id. Only an administrator can revoke a
+token.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := keys.ParseTokenID(strings.TrimSpace(args[0]))

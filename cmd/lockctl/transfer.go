@@ -13,8 +13,8 @@ func (p *program) transferCommand() *cobra.Command {
 		Use:   "transfer [NODE]",
 		Short: "Make another server the leader",
 		Long: `transfer makes the server NODE the leader. NODE is a name, an id or the address of a peer
-port, as lockctl status shows them. Without NODE, the leader chooses the best of the other
-servers. transfer returns when the new server leads. Clients notice only a short delay.`,
+port, as lockctl status --json shows them. Without NODE, the leader chooses the server with the
+longest log. transfer returns when the new leader serves. Clients notice only a short delay.`,
 		Example: `  lockctl transfer
   lockctl transfer lock2`,
 		Args: cobra.MaximumNArgs(1),

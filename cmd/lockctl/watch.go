@@ -22,8 +22,8 @@ import (
 var maxSilence = 35 * time.Second
 
 const (
-	silenceChecks = 7       // checks within maxSilence
-	maxEvent      = 1 << 20 // bytes of a line
+	silenceChecks = 7       // how often readLines checks for silence within maxSilence
+	maxEvent      = 1 << 20 // maximum length of a line, in bytes
 )
 
 func (p *program) watchCommand() *cobra.Command {
@@ -35,7 +35,7 @@ func (p *program) watchCommand() *cobra.Command {
 releases of locks, and freezes and thaws of orders. With --json, each line is a JSON object.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p.findAdminSocket(cmd, sameNode) // a lock rule may hide locks, but not at the admin socket
+			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			return p.watch(cmd.Context(), lock)
 		},
 	}
@@ -74,11 +74,11 @@ func (p *program) watch(ctx context.Context, lock string) error {
 func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc, stream io.Reader, f func(line []byte) error) error {
 	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxEvent)
-	// Silence is counted in ticks. If this process is stopped for a while, that adds one tick at
-	// most, because a ticker drops the ticks that nobody receives. Only the wait for a line counts
-	// as silence. While f runs, the counter is set to busy, which is far below the limit.
+	// Delays of lockctl itself must not count as silence of the node. So silence is counted in ticks,
+	// not by the clock: if this process is stopped for a while, the ticker drops all ticks but one.
+	// And while f runs, the counter is set to busy, from where it cannot reach the limit.
 	const busy = math.MinInt32
-	var checks atomic.Int32 // since the wait for the next line began
+	var checks atomic.Int32 // ticks since the wait for the next line began
 	done := make(chan struct{})
 	defer close(done)
 	go func() {
@@ -106,7 +106,7 @@ func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc,
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
-		var last api.Failure // the last line of a stream that the node ended
+		var last api.Failure // a node that ends the stream says why in a last line
 		if err := p.decode(line, &last); err != nil {
 			return err
 		}

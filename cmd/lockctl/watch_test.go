@@ -11,7 +11,7 @@ import (
 
 // Sometimes lockctl itself reads nothing for a long time, for example while its output is
 // blocked. That does not count as silence of the node.
-func TestOnlyTheNodeCanBeSilent(t *testing.T) {
+func TestBlockedOutputIsNotSilenceOfTheNode(t *testing.T) {
 	limit := maxSilence
 	defer func() { maxSilence = limit }()
 	maxSilence = 100 * time.Millisecond

@@ -63,7 +63,8 @@ func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.L
 	}
 }
 
-// reload handles SIGHUP.
+// reload handles SIGHUP: it reads the lock rules, keys and certificates again. If a file cannot be
+// used, its old content stays in use.
 func (o *options) reload(node *cluster.Node, log hclog.Logger) {
 	var errFile error
 	if o.config != "" {
@@ -90,7 +91,7 @@ func (o *options) reload(node *cluster.Node, log hclog.Logger) {
 // ruleKey is the name of the tables with lock rules in the configuration file.
 const ruleKey = "rule"
 
-// readRules converts the tables [[rule]].
+// readRules converts the decoded [[rule]] tables of the configuration file to lock rules.
 func readRules(v any) (rules []cluster.Rule, err error) {
 	tables, ok := v.([]map[string]any)
 	if !ok {

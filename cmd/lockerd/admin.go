@@ -32,7 +32,8 @@ func newAdminPort(ln net.Listener) *adminPort {
 	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}
 }
 
-// listenAdmin opens the admin socket. It returns nil if the option turns the socket off.
+// listenAdmin opens the admin socket. It returns nil for --admin off. If o.admin is off only because
+// there is no default path, it opens an abstract socket instead.
 func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	given := o.set["admin"]
 	if o.admin == off && given != "" {
@@ -62,8 +63,8 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 }
 
 // abstractAdmin opens an abstract admin socket, which has no file (unix(7)). It is the fallback if
-// the default path is unknown or cannot be used. Without this socket, an administrator would need
-// a key. lockctl learns the socket's name from the node's status.
+// there is no default path, or if that path cannot be used. Without any admin socket, an
+// administrator would need a key. lockctl learns the socket's name from the node's status.
 func abstractAdmin() (*adminPort, error) {
 	ln, err := net.Listen("unix", "@lockerd-admin-"+rand.Text())
 	if err != nil {
@@ -90,8 +91,7 @@ func (l onlyAdmins) Accept() (net.Conn, error) {
 	}
 }
 
-// notePeer records which processes are connected. It is made for http.Server.ConnState: the
-// server calls it when the state of a connection changes.
+// notePeer is a hook for http.Server.ConnState. It records which processes are connected.
 func (a *adminPort) notePeer(c net.Conn, state http.ConnState) {
 	u, ok := c.(*net.UnixConn)
 	if !ok {

@@ -27,8 +27,8 @@ import (
 
 const (
 	defaultPort = 1751
-	maxFile     = 1 << 20 // bytes of a configuration file
-	maxExpect   = 9       // servers of a cluster
+	maxFile     = 1 << 20 // maximum size of a configuration file, in bytes
+	maxExpect   = 9       // maximum of --bootstrap-expect
 )
 
 // fromFile fills in options from a TOML file whose keys are the options' names.
@@ -82,8 +82,8 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 	return nil
 }
 
-// kindOf returns the type of an option's value. The result is a key of the map named wants. Ports
-// have a type of their own, because a port may be a number or a name.
+// kindOf returns the type of an option's value, as a key of [wants]. Ports have a type of their own,
+// because a port may be a number or a name.
 func kindOf(f *pflag.Flag) string {
 	if f.Name == "port" || f.Name == "pidstat-port" {
 		return "port"
@@ -246,7 +246,7 @@ func (o *options) validateExecutors(uid int) error {
 }
 
 // maxHookTimeout is the maximum of --hook-timeout. A node has a limited time to prepare for an
-// order, and the hooks must leave some of that time for the other steps.
+// order, and running the hooks is only one step of that preparation.
 const maxHookTimeout = 30 * time.Second
 
 // validateReach checks the addresses for other nodes. It returns an error if other nodes would
@@ -286,7 +286,7 @@ func (o *options) validateReach(ctx context.Context) error {
 	return nil
 }
 
-// splitAddress checks host:port, where the host may be empty and the port is a number.
+// splitAddress parses host:port. The host may be empty, and the port must be a number.
 func splitAddress(addr string) (host string, port uint16, err error) {
 	host, p, err := net.SplitHostPort(addr)
 	if err != nil {

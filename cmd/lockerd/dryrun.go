@@ -8,7 +8,8 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 )
 
-// dryRun is the dry run of a freeze. It only reports what would be frozen.
+// dryRun is the [cluster.Prepared] for the dry run of a freeze. Its Freeze only returns a text that
+// says what would be frozen.
 type dryRun struct {
 	text string
 	once sync.Once

@@ -19,8 +19,8 @@ import (
 // action.
 type executors struct {
 	freezer     *freezer.Executor
-	checkpoints *executor.Executor // nil if they are off
-	closing     chan struct{}      // closed by Close
+	checkpoints *executor.Executor // nil without --executors checkpoint
+	closing     chan struct{}      // closed when Close begins
 }
 
 var errNoCheckpoints = errors.New("this node makes no checkpoints: start its lockerd with --executors checkpoint")
@@ -64,7 +64,8 @@ func (x executors) Close() error {
 	return err
 }
 
-// taskLocks gives the checkpoints access to the lock table.
+// taskLocks adapts [cluster.TaskLocks] to the interface through which the checkpoint executor uses
+// the lock table.
 type taskLocks struct{ *cluster.TaskLocks }
 
 func (l taskLocks) Holds(ctx context.Context, lock string) ([]executor.Hold, error) {

@@ -42,7 +42,9 @@ type options struct {
 	hooks, admin       string
 	hookTimeout        time.Duration
 
-	set map[string]string // the source of each given option, for messages
+	// set maps the name of each given option to its source, such as "--port", "LOCKERD_PORT" or
+	// "port in FILE". Later sources skip these options, and error messages name the source.
+	set map[string]string
 }
 
 // off is the value of an option that turns a port or socket off.
@@ -58,8 +60,8 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.port, "port", "", "`port` for clients, a number or a service name (default $IPCLOCKER_PORT, the service lockerd, or 1751)")
 	fs.StringVar(&o.path, "path", "", "UNIX `socket` for clients, instead of a port")
 	fs.StringVar(&o.pidstat, "pidstat-port", "", "UDP `port` of pidstat, a number or a service name. The node answers there which processes of this host are alive, and asks other hosts at the same port. 0 turns both off (default the service pidstatd, or 1752)")
-	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only its machine id and boot ids there. For an agent, the default path ends in -agent")
-	fs.StringVar(&o.logStore, "log-store", cluster.LogStoreWAL, "`format` of the log on disk: wal, or bolt, which is slower and which the first release can open. lockerd converts the log when this changes")
+	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only its machine id, its boot ids and records of checkpoints there. For an agent, the default path ends in -agent")
+	fs.StringVar(&o.logStore, "log-store", cluster.LogStoreWAL, "`format` of the log on disk: wal or bolt. bolt is slower, but the first release can open it. lockerd converts the log when this option changes")
 	fs.StringVar(&o.name, "name", "", "`name` of the node, unique in the cluster (default the host's name)")
 	fs.BoolVar(&o.agent, "agent", false, "run an agent: it serves clients, but has no vote and no log. Needs --join")
 	fs.IntVar(&o.expect, "bootstrap-expect", 0, "form a new cluster when this `number` of servers have found each other (default 1 without --join)")
@@ -151,8 +153,8 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	return o, fs, o.checkEmpty()
 }
 
-// preferPort marks --path as set if --port has a value. So a path from a later source cannot
-// override the port.
+// preferPort marks --path as set if --port has a value, so that later sources cannot set a path. A
+// path wins over a port: without the mark, a path in the file would override --port.
 func (o *options) preferPort() {
 	if o.set["path"] == "" && o.port != "" {
 		o.set["path"] = o.set["port"]
@@ -160,8 +162,8 @@ func (o *options) preferPort() {
 }
 
 // mayBeEmpty lists the options that may have an empty value on the command line, because existing
-// units may pass one. For --port, --path and --join, checkEmpty decides later. The defaults of the
-// other options cannot send clients to another lock table.
+// systemd units may pass one. An empty value selects the default. That is harmless except for
+// --port, --path and --join, which checkEmpty checks later.
 func (o *options) mayBeEmpty() []string {
 	names := []string{"admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect"}
 	if !o.local {
@@ -170,8 +172,9 @@ func (o *options) mayBeEmpty() []string {
 	return names
 }
 
-// checkEmpty refuses an empty --port, --path or --join if the default could give clients a
-// second lock table. It runs after all sources have been read.
+// checkEmpty refuses an empty --port, --path or --join if the default could lead clients to another
+// lock table. For example, a new server with an empty --join would form a cluster of its own.
+// checkEmpty runs after all sources have been read.
 func (o *options) checkEmpty() error {
 	given := func(name string) bool { return o.set[name] == "--"+name }
 	for _, name := range []string{"port", "path"} {
@@ -241,8 +244,8 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 
 // otherVariables has the LOCKERD_* variables that are not options of lockerd, without the
 // prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU.
-// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. Hooks and the commands of
-// lockersh --checkpoint inherit the others.
+// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. The others are set for hooks, for
+// the command of lockctl freeze, or for the command of lockersh --checkpoint.
 var otherVariables = map[string]bool{
 	"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
 	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
@@ -297,8 +300,8 @@ func expandHome(path *string, getenv func(string) string) error {
 }
 
 // adminSocket returns the default path of the admin socket, or off if there is no runtime
-// directory. lockctl has the same default, except that lockctl ignores $RUNTIME_DIRECTORY. So
-// the two paths may differ if that variable names a directory other than /run/lockerd.
+// directory. lockctl's function of this name ignores $RUNTIME_DIRECTORY. So the two defaults may
+// differ if that variable names a directory other than /run/lockerd.
 func adminSocket(uid int, getenv func(string) string) string {
 	dir, _, _ := strings.Cut(getenv("RUNTIME_DIRECTORY"), ":") // systemd.exec(5)
 	switch {
@@ -336,14 +339,15 @@ Usage: lockerd [OPTION]...
 Without options, lockerd is a cluster of one node, which serves this host.
 Locks survive a restart, because they are stored in the data directory.
 
-The node also answers pidstat's questions: which processes of this host are
-alive? So the host needs no pidstatd. If a pidstatd already uses the port, the
-node leaves the answers to it. In a container, process ids may differ from
-those of the host, so there the node answers only if --pidstat-port is given.
-While the node leads the cluster, it also asks the pidstatd on each host
-without a node whether the processes that hold locks are alive. --pidstat-port
-0 turns both off. Then, if a process on a host without a node ends while it
-holds a lock, somebody has to break the lock by hand.
+The node also tells pidstat which processes of this host are alive, so the host
+needs no pidstatd. If a pidstatd already uses the port, the node leaves the
+answers to it. In a container, process ids may differ from those of the host,
+so there the node answers only if --pidstat-port is given.
+
+Locks may be held by processes on hosts without a node. The leader asks the
+pidstatd of these hosts whether the holders are alive. With --pidstat-port 0,
+the node neither answers nor asks. The lock of a dead holder on such a host
+then stays held until somebody breaks it.
 
 With --executors, lockctl freeze and lockctl fsfreeze can freeze processes and
 file systems on this host, also from other nodes. They thaw when the time limit
@@ -364,10 +368,11 @@ and the environment overrides the file.
 
 lockerd stays in the foreground and logs to stderr. Under systemd it reports
 when it is ready (Type=notify). SIGTERM and SIGINT stop it within 5 s. It first
-thaws this host, hands leadership to another server, and sends its clients to
-other nodes. If --hooks run after the thaw, it waits until they have ended. A
-second signal ends this wait. SIGHUP makes lockerd read its keys, certificates
-and lock rules again. The rules are tables [[rule]] in the file of --config.
+thaws this host, sends its clients to other nodes, and hands leadership to
+another server. If --hooks run after the thaw, it waits until they have ended.
+A second signal ends this wait. SIGHUP makes lockerd read its keys,
+certificates and lock rules again. The rules are the [[rule]] tables in the
+file of --config.
 
 Exit status:
    0  stopped by a signal, or idle with --local
@@ -376,7 +381,8 @@ Exit status:
   70  internal error, or lockerd did not stop cleanly
   74  the disk failed
   78  the server was removed, or a restored cluster has replaced its cluster:
-      delete its data to join again
+      delete its data to join again. Also if the server is a restored copy,
+      and the old cluster still works
   98  a port or socket is in use
 
 Examples:

@@ -42,7 +42,8 @@ func (o *options) dialPeerSocket(ctx context.Context, _ string) (net.Conn, error
 	return new(net.Dialer).DialContext(ctx, "unix", o.server.Peer.Addr().String())
 }
 
-// idleWatch decides when the local server ends.
+// idleWatch decides when the local server ends. The server is idle while it has no holds and no
+// waiters, and applies no log entries.
 type idleWatch struct {
 	applied uint64    // the index of the last applied log entry
 	since   time.Time // when the server was last seen in use

@@ -46,15 +46,15 @@ const (
 	exitInUse    = int(syscall.EADDRINUSE)
 )
 
-// maxWeb is the maximum number of connections to the HTTP port. The maximum is needed because
-// these connections and those of the lock clients count against the same limit on open files.
+// maxWeb is the maximum number of connections to the HTTP port. Without a maximum, these connections
+// could use up the open files that the lock clients need.
 const maxWeb = 512
 
 func main() {
 	freezer.AtGuard()
 	checkpoint.AtStage()
 	executor.AtParent()
-	// If the reader of the log has ended, the node must go on.
+	// The log may be a pipe. The node must keep running if the reader of that pipe has ended.
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
@@ -155,7 +155,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 }
 
 // serve serves the node's HTTP port and admin socket until a signal comes or the node ends by
-// itself. Then it stops them and the node.
+// itself. Then it stops the node and the HTTP server, and returns the exit code.
 func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor cluster.Executor, signals <-chan os.Signal, notifySocket string, log hclog.Logger) int {
 	web := cluster.NewHTTPServer(node, log.Named("http"), o.webNames()...)
 	defer servePidstat(ports.pidstat, log)()
@@ -216,8 +216,8 @@ type webLimit struct {
 	silent  []net.Conn // connections to the HTTP port before their first request, oldest first
 }
 
-// keptSilent is the number of the newest silent connections that webLimit never closes. Their
-// requests may be on the way.
+// webLimit never closes the keptSilent newest silent connections, because their requests may be on
+// the way.
 const keptSilent = 32
 
 func (l *webLimit) note(c net.Conn, s http.ConnState) {

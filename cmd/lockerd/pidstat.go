@@ -34,8 +34,8 @@ func (o *options) pidstatPort(ctx context.Context) (uint16, error) {
 const hostNamespace = "/4026531836"
 
 // listenPidstat opens the port on which the node answers pidstat's questions. If --pidstat-port
-// is not given and the port cannot be opened, the node runs without it, and listenPidstat
-// returns nil. Most likely a pidstatd uses the port.
+// is not given and the port cannot be opened, most likely a pidstatd uses the port. listenPidstat
+// then only warns, and returns nil. The parameter here is the result of pidprobe.Here.
 //
 // In a container, listenPidstat opens the port only if the option is given. A container may
 // have the address of its host, but other process ids. If the node answered there, it would
@@ -59,7 +59,7 @@ func (o *options) listenPidstat(ctx context.Context, port uint16, here string, l
 	case errors.Is(err, syscall.EADDRINUSE):
 		advice := fmt.Sprintf("leave %s out, or give another port", given)
 		if usual, _ := pidprobe.Port(ctx, ""); port != usual {
-			// Without the option, the node would ask other hosts on the usual port.
+			// Leaving the option out is not enough: the node would ask other hosts on the usual port.
 			advice = fmt.Sprintf("make %d/udp the port of pidstatd in /etc/services, and leave %s out", port, given)
 		}
 		return nil, fmt.Errorf("%w (does a pidstatd or another lockerd run here? It already answers for this host: %s)", err, advice)

@@ -24,17 +24,18 @@ const (
 // stopping has what is needed to stop the node.
 type stopping struct {
 	limit   time.Duration    // how long the node may take to stop, not counting hooks
-	closing <-chan struct{}  // closed when the node has stopped, and only the executor still has to close; nil without an executor
+	closing <-chan struct{}  // closed when the node has stopped and begins to close its executor; nil without one
 	signals <-chan os.Signal // a second signal ends the wait for hooks
 	extend  func()           // tells systemd that stopping takes longer
 	log     hclog.Logger
 }
 
-// stop ends the node and its HTTP port, with a time limit. Within this limit, everything that
-// is frozen on this host is thawed. stop also waits for the hooks that run after the thaw.
-// They have a time limit of their own, because a hook may need longer to start a service
-// again.
+// stop calls node and then web, which close the node and its HTTP server. The node has s.limit to
+// thaw this host and to stop. Once s.closing is closed, that limit no longer applies, and stop waits
+// for the hooks that run after the thaw. The hooks have a timeout of their own, because a hook that
+// restarts a service may need longer than s.limit.
 func (s stopping) stop(node func(context.Context) error, web func() error) error {
+	// End ctx a little before the limit, so that the node has time to return its own error.
 	ctx, cancel := context.WithTimeout(context.Background(), s.limit-s.limit/25)
 	defer cancel()
 	done := make(chan error, 1)

@@ -64,8 +64,8 @@ func TestRunningDaemon(t *testing.T) {
 		}
 	})
 
-	// The server's timeout for a header also frees the slots, so only an earlier answer counts.
-	// A busy machine may be too slow for that, so the test tries several times.
+	// The server's header timeout closes silent connections too, so /readyz must answer before that
+	// timeout. A busy machine may be too slow for that, so the test tries several times.
 	t.Run("silent connections do not block readyz", func(t *testing.T) {
 		const headerTimeout = 5 * time.Second
 		for range 10 {
