@@ -37,7 +37,7 @@ type options struct {
 }
 
 func main() {
-	// Signals after the first one are ignored, because the servers are being removed then.
+	// Signals after the first one are ignored, so that they cannot interrupt the removal of the servers.
 	ctx, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	o, err := parse(os.Args[1:])
 	if errors.Is(err, pflag.ErrHelp) {
@@ -85,7 +85,8 @@ func parse(args []string) (*options, error) {
 	return &o, o.findPeers()
 }
 
-// findPeers looks for the installed products if the command line names none.
+// findPeers checks the options for the other products (the peers). If the command line names no
+// peer, it looks for the installed ones.
 func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
@@ -167,7 +168,7 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 }
 
 // measure starts the peers, connects the clients of all systems, and lets the systems take turns.
-// Each round begins with another system. The first cluster is the one without keys.
+// Each round begins with a different system. clusters[0] must be the lockerd cluster without keys.
 func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 	ctx := d.ctx
 	var systems []*system

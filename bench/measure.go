@@ -24,7 +24,7 @@ type locker interface {
 	Unlock(context.Context) error
 }
 
-// system is a way to take locks.
+// system is one contestant: a product together with one of its kinds of client, such as "etcd Mutex".
 type system struct {
 	name    string
 	ours    bool // lockerd, not a peer
@@ -56,12 +56,12 @@ func (s *system) connectAll(ctx context.Context, clients, waiters int) error {
 	return g.Wait()
 }
 
-// turn has the figures of one measurement, at the indexes rate, p50 and p99.
+// turn is the result of one measurement of one system. Its indexes are rate, p50 and p99.
 type turn [3]float64
 
 const (
 	rate = iota // pairs of Lock and Unlock, or handoffs, per second
-	p50         // how long one took, in milliseconds
+	p50         // median time of a pair or a handoff, in milliseconds
 	p99
 )
 

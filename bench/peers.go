@@ -46,7 +46,7 @@ func (p *peer) find() (path string, err error) {
 
 // daemons are the running servers of all peers.
 type daemons struct {
-	ctx     context.Context // ends when a server ends
+	ctx     context.Context // ends when any server ends, and at a signal
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 	dir     string // for their data
@@ -62,7 +62,7 @@ func newDaemons(ctx context.Context) (*daemons, error) {
 	return d, nil
 }
 
-// run runs a server until the context ends.
+// run starts a server in the background. The server is killed when d.ctx ends.
 func (d *daemons) run(program string, args ...string) error {
 	var log bytes.Buffer
 	cmd := exec.CommandContext(d.ctx, program, args...)
@@ -81,8 +81,8 @@ func (d *daemons) run(program string, args ...string) error {
 	return nil
 }
 
-// reason finds the line of a server's output that says why the server has ended: the first one
-// with an error, or else the last one.
+// reason finds the line of a server's output that says why the server has ended. That is the first
+// line that mentions an error, or else the last line.
 func reason(log string) string {
 	lines := strings.Split(strings.TrimSpace(log), "\n")
 	i := slices.IndexFunc(lines, func(l string) bool {

@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// startRedis starts a server that has each change on disk before it answers, as the other systems
-// do. By default, Redis keeps locks in memory only.
+// startRedis starts a server that writes each change to disk before it answers, as the other systems
+// do. By default, Redis answers without waiting for the disk.
 func startRedis(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error) {
 	a := addrs[0]
 	err = d.run(program, "--bind", a.Host, "--port", fmt.Sprint(a.Port), "--dir", filepath.Clean(d.dir),

@@ -39,8 +39,8 @@ func medians(turns []turn) (m turn) {
 	return m
 }
 
-// ratio divides our rate by the other system's, round by round, and returns the median. Other
-// work on the machine disturbs both systems of a round about equally.
+// ratio divides our rate by the other system's, round by round, and returns the median. It compares
+// within a round because other load on the machine then slows both systems about equally.
 func ratio(ours, other []turn) float64 {
 	var values []float64
 	for i := range ours {

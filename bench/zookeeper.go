@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// zooKeeper is an ensemble of servers with default options.
+// zooKeeper is an ensemble of servers. They have no admin server, and no limit on connections.
 type zooKeeper struct{ servers []string }
 
 func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error) {
@@ -55,7 +55,7 @@ func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version s
 	return version, []*system{{name: "ZooKeeper", connect: z.lock, waiting: z.waiting}}, err
 }
 
-// serves returns the version of a server. It fails unless the server leads or has a leader.
+// serves asks a server for its version. It fails until the server serves clients.
 func serves(ctx context.Context, at string) (version string, err error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", at)
 	if err != nil {
@@ -120,8 +120,8 @@ func (l zkLock) Unlock(ctx context.Context) error {
 	return l.lock.Unlock()
 }
 
-// waiting counts the clients that wait for the shared lock. Each of them has a node, and so has
-// the holder.
+// waiting counts the clients that wait for the shared lock. The lock has a child znode for each
+// waiter, and one for the holder.
 func (z zooKeeper) waiting(ctx context.Context) (int, error) {
 	c, err := z.connect(ctx)
 	if err != nil {
