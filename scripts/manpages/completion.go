@@ -7,7 +7,7 @@ import (
 
 // shells lists the shells that get completions. The field file is the path of the completion
 // script, relative to the argument SHARE; %s stands for the program's name. The function script
-// makes the script for a program without subcommands. Other programs print their own scripts.
+// makes the script for a program without subcommands. Programs with subcommands print their own.
 var shells = []struct {
 	name, file string
 	script     func(*help) string

@@ -6,7 +6,7 @@
 // SHARE is a directory such as /usr/share. Each PROGRAM is the path of a program that runs on this
 // machine.
 //
-// Invariant: a page has all the text of its help, except cobra's hint to run --help.
+// Invariant: a page has the whole output of --help, except cobra's hint to run --help.
 package main
 
 import (
