@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// These variables ask for larger runs.
+// These environment variables make the tests use more holds and more kills.
 const (
 	backupHoldsEnv = "SYSTEST_BACKUP_HOLDS"
 	backupKillsEnv = "SYSTEST_BACKUP_KILLS"
@@ -141,7 +141,8 @@ func TestRestoredCopyNeverReplacesAWorkingCluster(t *testing.T) {
 		t.Fatalf("the copy has ended with %d, want 78 and the reason", code)
 	}
 
-	// With --settle 0, the copy keeps running. Nodes that restart must still find their own cluster.
+	// With --settle 0, the copy keeps running. A node that restarts must still rejoin the working
+	// cluster, and not the copy.
 	v.expect(0, "", "rm -r copy; lockctl snapshot restore real.backup --data-dir copy --settle 0")
 	must(t, copied.Start())
 	v.awaitOutput("warning: servers of another cluster are in the gossip: "+copied.Name, "lockctl status")

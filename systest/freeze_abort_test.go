@@ -279,7 +279,7 @@ type delayed struct {
 	on      *farm.Node
 	from    time.Time
 	to      time.Time
-	certain bool // if everything was frozen at the fault, this certainly waited for the thaw
+	certain bool // counts as delayed by the freeze, however short, if everything was frozen at the fault
 }
 
 func (s *site) watch(f *freezeCommands, e ending, processes []frozenTarget) *watcher {

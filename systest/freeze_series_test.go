@@ -237,7 +237,7 @@ func (p *tally) add(e ending, o outcome) {
 	}
 }
 
-// err returns an error if a series does not show enough. For each way to abort a freeze,
+// err returns an error if a series has proved too little. For each way to abort a freeze,
 // everything must have been frozen at the fault at least once, and a file system and a process
 // must have been seen to thaw.
 func (p *tally) err() error {

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// gapTime is a little longer than the 30 s that every waiter must survive. A busy machine may
-	// lengthen the gap by 20 s, because both sides keep a connection for transport.ClientSilence.
+	// gapTime is a little longer than the 30 s that every waiter must survive. The test still passes
+	// if a busy machine lengthens the gap by 20 s, because both sides keep a silent connection for
+	// transport.ClientSilence.
 	gapTime = 31 * time.Second
 
 	// turnTime limits the wait for a grant after a gap. A client that has found no server for

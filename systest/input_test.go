@@ -43,7 +43,7 @@ func TestHostileClients(t *testing.T) {
 	}{
 		{"lines without a meaning", func(t *testing.T, w *wire) {
 			must(t, w.send("%s", strings.Repeat("HELO there\nLOCKS\n user\nUNLOCKED 5\n", 1000)))
-			// The node skips them, and the connection can still be used.
+			// The node skips these lines, and the connection can still be used.
 			must(t, w.lock("garbage", "garbage", grantTime))
 		}},
 		{"a megabyte without a newline", func(t *testing.T, w *wire) {

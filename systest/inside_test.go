@@ -17,8 +17,8 @@ const (
 	// programsEnv names the directory with the programs that the first run has built.
 	programsEnv = "SYSTEST_PROGRAMS"
 
-	// pidTaken is in the output of a run that has to be repeated. The test needed a certain
-	// pid, but a new thread of another process has it.
+	// A run prints pidTaken if the test needs a certain pid, but a new thread of another process has
+	// taken it. Such a run is repeated.
 	pidTaken    = "a thread has the process number"
 	insideTries = 5
 )

@@ -41,7 +41,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		broken.want(127, "lockersh: .*\n")
 		runner.shows("ran\n")
 		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGCONT))
-		stopped.want(0, "") // it skips its command while runner's command still runs
+		stopped.want(0, "") // --once makes it skip its command, although runner's command still runs
 		u.start(a, "touch end").want(0, "")
 		runner.want(0, "ran\n")
 	})

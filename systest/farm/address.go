@@ -28,9 +28,9 @@ func (a Address) HTTP() string { return a.port(4) }
 
 func (a Address) port(i int) string { return net.JoinHostPort(a.Host, fmt.Sprint(a.Port+i)) }
 
-// Loopback finds addresses for n nodes: the same ports at neighbouring addresses, as real
-// hosts have them. The ports are outside the usual ip_local_port_range (ip(7)). The addresses
-// are random, so that farms that start at the same time do not collide.
+// Loopback finds free addresses for n nodes. As on real hosts, each node has its own IP address,
+// and all have the same ports. The ports are outside the usual ip_local_port_range (ip(7)). The
+// addresses are random, so that farms that start at the same time do not collide.
 func Loopback(n int) ([]Address, error) {
 	for range 100 {
 		net, base := fmt.Sprintf("127.%d.%d", 1+rand.IntN(250), 1+rand.IntN(250)), 10_000+5*rand.IntN(4_000)
@@ -47,7 +47,7 @@ func Loopback(n int) ([]Address, error) {
 	return nil, errors.New("no free ports on loopback")
 }
 
-// free says whether all ports could be opened just now.
+// free reports whether all five ports are free. It opens and closes each of them.
 func (a Address) free() bool {
 	for i := range 5 {
 		l, err := net.Listen("tcp", a.port(i))

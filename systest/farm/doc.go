@@ -1,12 +1,14 @@
-// Package farm runs a cluster of real lockerd processes on this host, and makes
-// its nodes fail: for the system tests and for measurements.
+// Package farm runs a cluster of real lockerd processes on this host, for the system tests and for
+// measurements. It can kill, signal and disconnect the nodes.
 //
 // A farm does not disturb other programs. Its data is in a temporary directory of its own. Its
 // nodes have loopback addresses and ports that no other program uses. The ports are outside
-// the range that the kernel gives to outgoing connections. So a node finds its ports free when
-// it starts again. With [Options].Hosts, each node has a network namespace, and a bridge joins
-// them. A node can then be cut off: all its packets are dropped, and the other nodes are not
-// told. With [Options].Named, nodes share a network, but each has a host name of its own.
+// the range that the kernel gives to outgoing connections, so they are still free when a node
+// starts again.
+//
+// With [Options].Hosts, each node has a network namespace, and a bridge joins them. A node can then
+// be cut off: all its packets are dropped, and the other nodes are not told. With [Options].Named,
+// nodes share a network, but each has a host name of its own.
 //
 // [Farm.Close] ends and removes everything. If the program itself is killed, the
 // kernel ends the nodes, and with them their namespaces.

@@ -13,7 +13,7 @@ import (
 
 // Options say what cluster to run. The zero value is one server.
 type Options struct {
-	Binary  string // of lockerd; empty means the one beside the running program
+	Binary  string // path of lockerd; if empty, the lockerd in the directory of the running program
 	Servers int    // 0 means 1
 	Agents  int
 	// Hosts gives each node a network namespace. The program itself must run in a new network
@@ -39,8 +39,8 @@ type Options struct {
 
 const (
 	maxNodes = 9
-	startup  = time.Minute           // for a cluster to become ready
-	poll     = 10 * time.Millisecond // between two looks at a condition
+	startup  = time.Minute           // timeout for a cluster to become ready
+	poll     = 10 * time.Millisecond // time between two checks of Await
 )
 
 // Farm is a running cluster. Its methods are for one goroutine at a time.
@@ -165,8 +165,8 @@ func (f *Farm) start(ctx context.Context) error {
 			return err
 		}
 	}
-	// Include the nodes that have already ended: the error then shows the last line of their
-	// log.
+	// Wait for all nodes, not only the running ones. If a node has already ended, the error then
+	// shows the last line of its log.
 	return f.awaitReady(ctx, f.Nodes)
 }
 

@@ -29,7 +29,8 @@ type host struct {
 // namespaces.
 const network = "10.83.0."
 
-// newBridge makes n hosts. It refuses to touch a network that is in use.
+// newBridge makes a bridge with n hosts. To protect a real network, it fails if any interface other
+// than loopback is up.
 func newBridge(n int) (bridge, error) {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -109,7 +110,7 @@ func (h *host) enter() error {
 	return nil
 }
 
-// rename gives this thread another host name. Nothing else changes.
+// rename gives this thread another host name, in a new UTS namespace. Other threads keep theirs.
 func rename(name string) error {
 	err := unix.Unshare(unix.CLONE_NEWUTS)
 	if err == nil {
@@ -147,7 +148,7 @@ func onOwnThread(f func() error) error {
 	err := f()
 	for _, home := range homes {
 		if back := unix.Setns(int(home.Fd()), 0); back != nil {
-			// Nothing else may ever run on this thread: it stays locked.
+			// The thread is in the wrong namespace. Keep it locked, so that no other goroutine uses it.
 			return errors.Join(err, fmt.Errorf("go back to our host: %w", back))
 		}
 	}

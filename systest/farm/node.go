@@ -101,8 +101,8 @@ func (n *Node) Within(f func() error) error {
 	})
 }
 
-// Hostname returns the name of the node's host. With [Options].Named, no other node has that
-// name, and no name server is asked for it.
+// Hostname returns the name of the node's host. With [Options].Named, each node has a different
+// name, for which lockerd asks no name server.
 func (n *Node) Hostname() string {
 	if n.named {
 		return n.Name + ".test" // RFC 6761; lockerd does not look up a name with a dot
@@ -192,8 +192,8 @@ func (n *Node) Log() string {
 	return string(b[max(0, len(b)-most):])
 }
 
-// Memory is the resident memory of the process and the most it ever was, in bytes:
-// VmRSS and VmHWM of proc_pid_status(5).
+// Memory returns the current and the peak resident memory of the process, in bytes. These are VmRSS
+// and VmHWM of proc_pid_status(5).
 func (n *Node) Memory() (now, most int64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	if err != nil {

@@ -56,7 +56,7 @@ func alive(path string, until int64, bare bool) error {
 			return err
 		}
 	}
-	// The file has another name until it is locked and has a time in it.
+	// The file gets its final name only when it is locked and contains a time.
 	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
