@@ -383,7 +383,8 @@ func Load(dir string) (in check.Input, err error) {
 	if in.Events, err = history.ReadFile[history.Event](filepath.Join(dir, eventsFile)); err != nil {
 		return in, err
 	}
-	return in, readJSON(filepath.Join(dir, endFile), &in.End)
+	err = readJSON(filepath.Join(dir, endFile), &in.End)
+	return in, err
 }
 
 // LoadConfig reads the configuration of a stored run.
@@ -405,12 +406,14 @@ func SaveResults(dir string, results []check.Result, sum Summary) error {
 
 // LoadSummary reads the figures of a run.
 func LoadSummary(dir string) (s Summary, err error) {
-	return s, readJSON(filepath.Join(dir, sumFile), &s)
+	err = readJSON(filepath.Join(dir, sumFile), &s)
+	return s, err
 }
 
 // LoadResults reads the verdicts of a run.
 func LoadResults(dir string) (results []check.Result, err error) {
-	return results, readJSON(filepath.Join(dir, resultFile), &results)
+	err = readJSON(filepath.Join(dir, resultFile), &results)
+	return results, err
 }
 
 func writeJSON(path string, v any) error {

@@ -206,7 +206,8 @@ func hear(said *bufio.Reader, word string) (n int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("the command ended before it sent %q: %w", word, err)
 	}
-	return n, parseLine(line, word, &n)
+	err = parseLine(line, word, &n)
+	return n, err
 }
 
 // stopsHere counts a read, and says whether to stop its holder.

@@ -135,9 +135,11 @@ func (e *Env) dial(ctx context.Context, addr string) (c net.Conn, err error) {
 		return err
 	}
 	if e.Far != nil {
-		return c, e.Far(connect)
+		err = e.Far(connect)
+	} else {
+		err = connect()
 	}
-	return c, connect()
+	return c, err
 }
 
 // settingsOf returns the lines that describe a request.
