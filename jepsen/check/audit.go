@@ -26,7 +26,6 @@ type audit struct {
 
 // segment is a stretch of one node's event stream that has no gap.
 type segment struct {
-	node   string
 	fences map[uint64]bool
 	final  bool // the node's last segment
 }
@@ -44,7 +43,7 @@ func splitAtGaps(events []history.Event) (all []segment) {
 			}
 			i = len(all)
 			current[e.Node], last[e.Node] = i, 0
-			all = append(all, segment{node: e.Node, fences: map[uint64]bool{}, final: true})
+			all = append(all, segment{fences: map[uint64]bool{}, final: true})
 		}
 		if e.Kind == "granted" {
 			all[i].fences[e.Fence] = true
@@ -140,9 +139,6 @@ func newAudit(events []history.Event, last uint64) *audit {
 	a.complete = last > 0 && a.missing == 0 // if last is 0, the number of grants is unknown
 	return a
 }
-
-// grantsTo lists the grants to a user.
-func (a *audit) grantsTo(user string) []history.Event { return a.byOwner[user] }
 
 // streams checks that the servers report the same events. In each stream the fences rise, and
 // all streams say the same about a fence.
@@ -250,11 +246,10 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 // Each stream is checked by itself, from one gap to the next. A node that is sent a snapshot
 // skips events, so a jump in its fences or tickets also counts as a gap. The function streams
 // compares the streams with each other.
-func queue(in Input, a *audit) Result {
+func queue(events []history.Event) Result {
 	r := Result{Verdict: Pass}
-	type queued struct{ ticket uint64 }
 	type nodeLock struct{ node, lock string }
-	waiting := map[nodeLock][]queued{}
+	waiting := map[nodeLock][]uint64{} // tickets, in the order of the queue
 	fence, ticket := map[string]uint64{}, map[string]uint64{}
 	forget := func(node string) {
 		for s := range waiting {
@@ -263,7 +258,7 @@ func queue(in Input, a *audit) Result {
 			}
 		}
 	}
-	for _, e := range in.Events {
+	for _, e := range events {
 		if e.Gap {
 			forget(e.Node)
 			delete(fence, e.Node)
@@ -279,21 +274,21 @@ func queue(in Input, a *audit) Result {
 		}
 		s := nodeLock{e.Node, e.Locks[0]}
 		q := waiting[s]
-		i := slices.IndexFunc(q, func(w queued) bool { return w.ticket == e.Ticket })
+		i := slices.Index(q, e.Ticket)
 		switch e.Kind {
 		case "queued":
-			waiting[s] = append(q, queued{e.Ticket})
+			waiting[s] = append(q, e.Ticket)
 		case "away":
 			if i >= 0 {
 				waiting[s] = slices.Delete(q, i, i+1)
 			}
 		case "back":
 			if i < 0 {
-				at := slices.IndexFunc(q, func(w queued) bool { return w.ticket > e.Ticket })
+				at := slices.IndexFunc(q, func(t uint64) bool { return t > e.Ticket })
 				if at < 0 {
 					at = len(q)
 				}
-				waiting[s] = slices.Insert(q, at, queued{e.Ticket})
+				waiting[s] = slices.Insert(q, at, e.Ticket)
 			}
 		case "withdrawn", "superseded":
 			if i >= 0 && (e.Kind == "withdrawn" || e.Cause != "") {
@@ -304,8 +299,8 @@ func queue(in Input, a *audit) Result {
 			// A request for any of several locks was skipped above when it was queued, so it is
 			// not in q. But its grant names only one lock, and arrives here. That grant is legal
 			// if its ticket is lower than the first ticket in q.
-			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0].ticket) {
-				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0].ticket)
+			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0]) {
+				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0])
 			}
 			if i >= 0 {
 				waiting[s] = slices.Delete(q, i, i+1)

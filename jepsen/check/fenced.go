@@ -17,7 +17,7 @@ func fenced(pairs []history.Pair, a *audit) []history.Pair {
 		if p.Call.F == history.Acquire && p.Type() != history.OK {
 			continue
 		}
-		switch g := a.grantsTo(p.Call.Owner); {
+		switch g := a.byOwner[p.Call.Owner]; {
 		case len(g) == 1 && p.Call.F == history.Release:
 			p.Call.Fence, p.Return.Fence = g[0].Fence, g[0].Fence
 		case len(g) == 1:

@@ -223,7 +223,7 @@ func acquire(p history.Pair, a *audit, told map[uint64]bool, calls map[string]hi
 	default:
 		calls[p.Call.Owner] = p.Call
 		seen := false
-		for _, e := range a.grantsTo(p.Call.Owner) {
+		for _, e := range a.byOwner[p.Call.Owner] {
 			seen = seen || !told[e.Fence]
 		}
 		if seen || a.complete {

@@ -276,7 +276,7 @@ const pollEvery = 20 * time.Millisecond
 
 // AwaitReady waits until the node can read the newest table.
 func (n *Node) AwaitReady(ctx context.Context) error {
-	return await(ctx, n.Name+" to be ready", func() error {
+	return Await(ctx, n.Name+" to be ready", func() error {
 		if !n.Running() {
 			return fmt.Errorf("%s has ended: %s", n.Name, n.Exit())
 		}
@@ -284,7 +284,9 @@ func (n *Node) AwaitReady(ctx context.Context) error {
 	})
 }
 
-func await(ctx context.Context, what string, check func() error) error {
+// Await calls check until it returns nil, or until ctx ends. The error then says "wait for",
+// followed by what.
+func Await(ctx context.Context, what string, check func() error) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	for {

@@ -273,7 +273,7 @@ func (t *Tail) setLive(node string, live bool) {
 
 // AwaitLive waits until the streams of all nodes are open.
 func (t *Tail) AwaitLive(ctx context.Context, c *Cluster) error {
-	return await(ctx, "the event streams", func() error {
+	return Await(ctx, "the event streams", func() error {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for _, n := range c.Nodes {

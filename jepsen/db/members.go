@@ -59,7 +59,7 @@ func (c *Cluster) Voters(ctx context.Context) ([]Server, error) {
 
 // AwaitServers waits until all nodes have a vote, and no other server has one.
 func (c *Cluster) AwaitServers(ctx context.Context) error {
-	return await(ctx, "every node to have a vote", func() error {
+	return Await(ctx, "every node to have a vote", func() error {
 		voters, err := c.Voters(ctx)
 		if err == nil && len(voters) != len(c.Nodes) {
 			err = fmt.Errorf("the voters are %v", voters)
@@ -71,9 +71,4 @@ func (c *Cluster) AwaitServers(ctx context.Context) error {
 		}
 		return err
 	})
-}
-
-// Await waits until check returns nil.
-func Await(ctx context.Context, what string, check func() error) error {
-	return await(ctx, what, check)
 }

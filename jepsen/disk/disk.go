@@ -131,18 +131,16 @@ func (d *Disk) Close() error {
 // kernelTimeout limits operations for which the kernel may need a moment.
 const kernelTimeout = 5 * time.Second
 
-func (d *Disk) unmount() error { return unmount(d.Dir) }
-
 // unmount waits until no process uses the file system, and unmounts it.
-func unmount(dir string) error {
+func (d *Disk) unmount() error {
 	var err error
 	for end := time.Now().Add(kernelTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err = unix.Unmount(dir, 0); !errors.Is(err, unix.EBUSY) {
+		if err = unix.Unmount(d.Dir, 0); !errors.Is(err, unix.EBUSY) {
 			break
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("unmount %s: %w", dir, err)
+		return fmt.Errorf("unmount %s: %w", d.Dir, err)
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
@@ -77,7 +76,7 @@ func clockRate(ctx context.Context, e *Env, rng *rand.Rand) (string, func() erro
 // believes that it leads, long after the others have elected a new one.
 func slowLeader(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	lead := e.leader(ctx, rng)
-	others := slices.DeleteFunc(slices.Clone(e.Cluster.Nodes), func(n *db.Node) bool { return n == lead })
+	others := e.allBut(lead)
 	did, resetLeader, err := e.setClocks([]*db.Node{lead}, 1.0/Fastest, 0)
 	if err != nil {
 		return did, resetLeader, err

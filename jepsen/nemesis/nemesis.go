@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -200,6 +201,10 @@ func (e *Env) pickNodes(ctx context.Context, rng *rand.Rand) []*db.Node {
 	return shuffled[:n/2+1]
 }
 
+func (e *Env) allBut(one *db.Node) []*db.Node {
+	return slices.DeleteFunc(slices.Clone(e.Cluster.Nodes), func(n *db.Node) bool { return n == one })
+}
+
 func (e *Env) shuffled(rng *rand.Rand) []*db.Node {
 	all := slices.Clone(e.Cluster.Nodes)
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -218,12 +223,9 @@ func each(nodes []*db.Node, do func(*db.Node) error) error {
 }
 
 func namesOf(nodes []*db.Node) string {
-	s := ""
-	for i, n := range nodes {
-		if i > 0 {
-			s += " "
-		}
-		s += n.Name
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
 	}
-	return s
+	return strings.Join(names, " ")
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
@@ -50,7 +49,7 @@ func partition(_ context.Context, e *Env, rng *rand.Rand) (string, func() error,
 // clients as well.
 func isolate(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	lead := e.leader(ctx, rng)
-	others := slices.DeleteFunc(slices.Clone(e.Cluster.Nodes), func(n *db.Node) bool { return n == lead })
+	others := e.allBut(lead)
 	did := "leader " + lead.Name
 	err := e.separate([]*db.Node{lead}, others)
 	if err == nil && rng.IntN(2) == 0 {
@@ -88,7 +87,7 @@ func ring(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, erro
 // oneway drops all packets from the other nodes to one node, or from that node to the others.
 func oneway(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
-	others := slices.DeleteFunc(slices.Clone(e.Cluster.Nodes), func(n *db.Node) bool { return n == one })
+	others := e.allBut(one)
 	if rng.IntN(2) == 0 {
 		return one.Name + " is deaf", e.healNetwork, one.Host.Cut(ips(others)...)
 	}
@@ -104,12 +103,7 @@ func clientCut(ctx context.Context, e *Env, rng *rand.Rand) (string, func() erro
 // reset makes a node answer TCP packets of clients and other nodes with resets.
 func reset(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
-	from := []string{netns.Clients}
-	for _, n := range e.Cluster.Nodes {
-		if n != one {
-			from = append(from, n.Host.IP)
-		}
-	}
+	from := append([]string{netns.Clients}, ips(e.allBut(one))...)
 	return one.Name, e.healNetwork, one.Host.Reset(from...)
 }
 

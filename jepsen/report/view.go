@@ -7,6 +7,7 @@ import (
 	"html"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/check"
@@ -103,7 +104,7 @@ func (v *view) begin(b *bytes.Buffer, h int, title string) {
 	fmt.Fprintf(b, `<rect width="%d" height="%d" fill="white"/><text x="%d" y="14" font-size="13">%s</text>`+"\n", width, h, left, html.EscapeString(title))
 	for _, f := range v.faults {
 		fmt.Fprintf(b, `<rect x="%.1f" y="20" width="%.1f" height="%d" fill="%s"><title>%s</title></rect>`+"\n", v.x(f.from), max(1, v.x(f.to)-v.x(f.from)), h-bottom-20, faultColour, html.EscapeString(f.name))
-		kind, _, _ := splitName(f.name)
+		kind, _, _ := strings.Cut(f.name, ":")
 		fmt.Fprintf(b, `<text x="%.1f" y="30" fill="#a55" font-size="9">%s</text>`+"\n", v.x(f.from)+1, html.EscapeString(kind))
 	}
 	for _, l := range v.led {
@@ -114,15 +115,6 @@ func (v *view) begin(b *bytes.Buffer, h int, title string) {
 	for t := time.Duration(0); t <= v.end; t += step {
 		fmt.Fprintf(b, `<text x="%.1f" y="%d" text-anchor="middle">%gs</text>`+"\n", v.x(t), h-bottom+26, t.Seconds())
 	}
-}
-
-func splitName(s string) (kind, rest string, ok bool) {
-	for i := range len(s) {
-		if s[i] == ':' {
-			return s[:i], s[i+1:], true
-		}
-	}
-	return s, "", false
 }
 
 func niceStep(d time.Duration) time.Duration {

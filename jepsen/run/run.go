@@ -137,9 +137,7 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 	before := s.usage(ctx)
 	err = s.faultsAndClients(ctx, &end)
 	if err == nil {
-		err = s.conclude(ctx, &end)
-	}
-	if err == nil {
+		s.conclude(ctx, &end)
 		end.Growth = s.growth(ctx, before)
 	}
 	end.Set = s.env.Register.Set()
@@ -234,7 +232,7 @@ func (s *session) recovered(ctx context.Context, end *check.End) error {
 }
 
 // conclude records what is left when all clients have stopped.
-func (s *session) conclude(ctx context.Context, end *check.End) error {
+func (s *session) conclude(ctx context.Context, end *check.End) {
 	ctx, cancel := context.WithTimeout(ctx, cleanTime+agreeTime)
 	defer cancel()
 	var err error
@@ -255,7 +253,6 @@ func (s *session) conclude(ctx context.Context, end *check.End) error {
 			break
 		}
 	}
-	return nil
 }
 
 // digests asks all nodes for the digests of their tables, and says whether all have the same

@@ -91,7 +91,7 @@ func (r CounterReport) Print(w io.Writer) error {
 		row := func(name string, value func(*Count) string) {
 			cells := []string{"  " + name}
 			for _, c := range r.Columns {
-				cells = append(cells, says(c.Missing, value(of(c))))
+				cells = append(cells, cmp.Or(c.Missing, value(of(c))))
 			}
 			rows = append(rows, cells)
 		}
@@ -117,7 +117,7 @@ func (r CounterReport) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "\nThe test ran these systems, one after the other:\n")
 	for _, c := range r.Columns {
-		fmt.Fprintf(w, "  %s: %s\n", c.Title, says(c.Missing, c.About))
+		fmt.Fprintf(w, "  %s: %s\n", c.Title, cmp.Or(c.Missing, c.About))
 	}
 	fmt.Fprintf(w, "  %s\n", r.Machine)
 	_, why := r.Verdict()
@@ -133,8 +133,6 @@ file compares nothing.
 `, why)
 	return err
 }
-
-func says(missing, about string) string { return cmp.Or(missing, about) }
 
 // aligned writes a table. The parameter left is the number of columns that are aligned to the
 // left. The others are aligned to the right.
@@ -225,7 +223,7 @@ func (r DeathReport) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "\nThe test ran these systems, one after the other:\n")
 	for _, s := range r.Systems {
-		fmt.Fprintf(w, "  %s: %s\n", s.Title, says(s.Missing, s.About))
+		fmt.Fprintf(w, "  %s: %s\n", s.Title, cmp.Or(s.Missing, s.About))
 	}
 	fmt.Fprintf(w, "  %s\n", r.Machine)
 	_, why := r.Verdict()

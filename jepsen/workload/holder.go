@@ -74,10 +74,9 @@ func Holder(args []string, in io.Reader, out io.Writer) error {
 	}
 	end, cancelEnd := context.WithTimeout(context.Background(), opTime)
 	defer cancelEnd()
-	switch err := l.Unlock(end); {
-	case err == nil:
+	if l.Unlock(end) == nil {
 		fmt.Fprintln(out, "released")
-	default:
+	} else {
 		fmt.Fprintln(out, "lost")
 	}
 	return nil

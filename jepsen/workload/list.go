@@ -13,26 +13,17 @@ import (
 var All = []Workload{
 	{
 		Name: "mutex", About: "lock, hold, unlock; some clients do not wait, some only ask for the owner",
-		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			if a.Read {
-				return c.read(c.env.lockNames(a.Locks[:1])[0])
-			}
-			return c.hold(ctx, a, func(*client.Options) {})
-		},
+		Act: readOrHold,
 	},
 	{
 		Name: "fifo", About: "all clients wait for one lock, and get it in the order of their requests",
 		Mix: func(m *gen.Mix) { m.Locks, m.Try, m.Read, m.Hold = 1, 0, 0, 5*time.Millisecond },
-		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(*client.Options) {})
-		},
+		Act: plainHold,
 	},
 	{
 		Name: "anyof", About: "lock any one of up to four",
 		Mix: func(m *gen.Mix) { m.Names, m.Read = 4, 0 },
-		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(*client.Options) {})
-		},
+		Act: plainHold,
 	},
 	{
 		Name: "allof", About: "lock all of up to three at once",
@@ -58,12 +49,7 @@ var All = []Workload{
 	{
 		Name: "status", About: "ask for the owners of locks while these change",
 		Mix: func(m *gen.Mix) { m.Read, m.Hold = 0.6, 5*time.Millisecond },
-		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			if a.Read {
-				return c.read(c.env.lockNames(a.Locks[:1])[0])
-			}
-			return c.hold(ctx, a, func(*client.Options) {})
-		},
+		Act: readOrHold,
 	},
 	{
 		Name: "timeout", About: "holds with limits, half of them short; some clients keep a lock beyond its limit", Loses: true,
@@ -106,7 +92,7 @@ var All = []Workload{
 			case a.Read:
 				return c.read(Lock(a.Locks[0]))
 			}
-			return c.hold(ctx, a, func(*client.Options) {})
+			return plainHold(ctx, c, a)
 		},
 	},
 	{
@@ -127,14 +113,11 @@ var All = []Workload{
 		Name: "break", About: "some clients break the holds of others", Loses: true,
 		Mix: func(m *gen.Mix) { m.Hold = 50 * time.Millisecond },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			switch {
-			case a.Roll < 0.15:
+			if a.Roll < 0.15 {
 				c.breakLock(c.env.lockNames(a.Locks[:1])[0])
 				return nil
-			case a.Read:
-				return c.read(c.env.lockNames(a.Locks[:1])[0])
 			}
-			return c.hold(ctx, a, func(*client.Options) {})
+			return readOrHold(ctx, c, a)
 		},
 	},
 	{
@@ -150,7 +133,7 @@ var All = []Workload{
 			if c.number < freezeClients {
 				return c.freeze(ctx, a)
 			}
-			return c.hold(ctx, a, func(*client.Options) {})
+			return plainHold(ctx, c, a)
 		},
 	},
 	{
@@ -176,6 +159,19 @@ func Named(name string) (Workload, bool) {
 		}
 	}
 	return Workload{}, false
+}
+
+// readOrHold asks for the owner of a lock if the action is a read. Otherwise it calls plainHold.
+func readOrHold(ctx context.Context, c *Client, a gen.Action) error {
+	if a.Read {
+		return c.read(c.env.lockNames(a.Locks[:1])[0])
+	}
+	return plainHold(ctx, c, a)
+}
+
+// plainHold is Client.hold with the default options.
+func plainHold(ctx context.Context, c *Client, a gen.Action) error {
+	return c.hold(ctx, a, func(*client.Options) {})
 }
 
 // hold takes the locks of an action, keeps them for its time, and releases them.

@@ -64,9 +64,18 @@ type command func(ctx context.Context, args []string, out io.Writer) (int, error
 
 var commands = map[string]command{
 	"run": cmdRun, "ci": cmdCI, "all": cmdAll, "soak": cmdSoak, "check": cmdCheck, "replay": cmdReplay,
-	insideCommand: cmdInside, workload.HolderCommand: cmdHolder, workload.ProberCommand: cmdProber, workload.RelayCommand: cmdRelay, "selftest": cmdSelftest, "serve": cmdServe, "sweep": cmdSweep, "list": cmdList, "table": cmdTable,
-	"versus": cmdVersus, versusInside: cmdVersusInside, versus.IncrementCommand: commandOf(versus.Increment),
-	versus.HoldCommand: commandOf(versus.Hold), versus.StampCommand: commandOf(versus.Stamp),
+	"selftest": cmdSelftest, "versus": cmdVersus, "serve": cmdServe, "table": cmdTable, "sweep": cmdSweep,
+	"list": cmdList,
+
+	// These commands are not for users: jx starts them itself, directly or through a lock client.
+	insideCommand:           cmdInside,
+	versusInside:            cmdVersusInside,
+	workload.HolderCommand:  helperCommand(workload.Holder),
+	workload.ProberCommand:  helperCommand(workload.Prober),
+	workload.RelayCommand:   helperCommand(workload.Relay),
+	versus.IncrementCommand: versusCommand(versus.Increment),
+	versus.HoldCommand:      versusCommand(versus.Hold),
+	versus.StampCommand:     versusCommand(versus.Stamp),
 }
 
 func main() {

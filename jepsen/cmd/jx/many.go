@@ -310,7 +310,7 @@ func (m *manyRuns) run(c run.Config, together bool) {
 	if together {
 		out = &said
 	}
-	code, err := oneTo(c, out)
+	code, err := runOne(c, out)
 	m.mu.Lock()
 	_, _ = said.WriteTo(m.out)
 	m.mu.Unlock()

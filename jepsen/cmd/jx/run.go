@@ -83,7 +83,7 @@ func cmdRun(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if err := o.prepare(ctx); err != nil {
 		return exitHarness, err
 	}
-	return one(o.Config)
+	return runOne(o.Config, os.Stdout)
 }
 
 // prepare completes the configuration: the program under test, the seed and the directory.
@@ -224,10 +224,8 @@ func commit(ctx context.Context) string {
 	return strings.TrimSpace(string(b))
 }
 
-// one does a single run, in a sandbox.
-func one(c run.Config) (int, error) { return oneTo(c, os.Stdout) }
-
-func oneTo(c run.Config, out io.Writer) (int, error) {
+// runOne does a single run in a sandbox, and returns its exit status.
+func runOne(c run.Config, out io.Writer) (int, error) {
 	if err := run.SaveConfig(c); err != nil {
 		return exitHarness, err
 	}
@@ -273,19 +271,11 @@ func cmdInside(ctx context.Context, args []string, out io.Writer) (int, error) {
 	return judge(c, in, out)
 }
 
-// cmdHolder is a process that holds a lock. The fenced workload starts it.
-func cmdHolder(_ context.Context, args []string, out io.Writer) (int, error) {
-	return exitPass, workload.Holder(args, os.Stdin, out)
-}
-
-// cmdProber is a process that may be frozen. The freeze workload starts it.
-func cmdProber(_ context.Context, args []string, out io.Writer) (int, error) {
-	return exitPass, workload.Prober(args, os.Stdin, out)
-}
-
-// cmdRelay is a process that carries one connection to an admin socket; see workload.Relay.
-func cmdRelay(_ context.Context, args []string, out io.Writer) (int, error) {
-	return exitPass, workload.Relay(args, os.Stdin, out)
+// helperCommand turns a helper process of package workload into a subcommand of jx.
+func helperCommand(f func(args []string, in io.Reader, out io.Writer) error) command {
+	return func(_ context.Context, args []string, out io.Writer) (int, error) {
+		return exitPass, f(args, os.Stdin, out)
+	}
 }
 
 // judge checks a history, and then stores and prints the verdicts.

@@ -88,9 +88,10 @@ func catch(ctx context.Context, o options, m overlay.Mutant, out io.Writer) (boo
 		if err := o.prepare(ctx); err != nil {
 			return false, err
 		}
-		code, said, err := quietly(o.Config)
+		var said bytes.Buffer
+		code, err := runOne(o.Config, &said)
 		if err != nil {
-			return false, fmt.Errorf("mutant %s: %w: %s", m.Name, err, said)
+			return false, fmt.Errorf("mutant %s: %w: %s", m.Name, err, &said)
 		}
 		spent += o.Time
 		switch code {
@@ -111,7 +112,7 @@ func catch(ctx context.Context, o options, m overlay.Mutant, out io.Writer) (boo
 			others = append(others, by...)
 		case exitPass, exitUndecided:
 		default:
-			return false, fmt.Errorf("mutant %s: status %d: %s", m.Name, code, said)
+			return false, fmt.Errorf("mutant %s: status %d: %s", m.Name, code, &said)
 		}
 	}
 	by := "MISSED: "
@@ -121,13 +122,6 @@ func catch(ctx context.Context, o options, m overlay.Mutant, out io.Writer) (boo
 	}
 	fmt.Fprintf(out, catchRow, m.Name, m.Check, fmt.Sprint(spent.Seconds()), by, m.About)
 	return false, nil
-}
-
-// quietly does one run, and returns its output instead of printing it.
-func quietly(c run.Config) (int, string, error) {
-	var said bytes.Buffer
-	code, err := oneTo(c, &said)
-	return code, said.String(), err
 }
 
 // failed lists the checks that a stored run has failed.

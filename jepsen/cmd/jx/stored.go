@@ -94,7 +94,7 @@ func cmdReplay(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if err := o.prepare(ctx); err != nil {
 		return exitHarness, err
 	}
-	return one(o.Config)
+	return runOne(o.Config, os.Stdout)
 }
 
 // cmdSweep cleans up after runs that were killed together with their parents. It thaws file

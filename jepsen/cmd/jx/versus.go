@@ -218,9 +218,9 @@ func versusReport(r interface {
 	return map[versus.Verdict]int{versus.Pass: exitPass, versus.Fail: exitFail, versus.Undecided: exitUndecided}[verdict], nil
 }
 
-// commandOf turns a function of package versus into a subcommand of jx. In the tests, lockersh
+// versusCommand turns a function of package versus into a subcommand of jx. In the tests, lockersh
 // and etcdctl run these subcommands while they hold a lock.
-func commandOf(f func(args []string) error) command {
+func versusCommand(f func(args []string) error) command {
 	return func(_ context.Context, args []string, _ io.Writer) (int, error) {
 		if err := f(args); err != nil {
 			return exitHarness, err
