@@ -68,9 +68,9 @@ type End struct {
 	Agree    bool          `json:"agree"` // the digests were compared at the same log index
 }
 
-// shortest converts a duration on the servers' clocks to the shortest real time that it may
+// minRealTime converts a duration on the servers' clocks to the shortest real time that it may
 // take. The servers' clocks may run fast.
-func (e End) shortest(span time.Duration) time.Duration {
+func (e End) minRealTime(span time.Duration) time.Duration {
 	return time.Duration(float64(span) / max(e.Hasten, 1))
 }
 

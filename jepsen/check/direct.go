@@ -34,9 +34,9 @@ func fences(pairs []history.Pair) Result {
 	return r
 }
 
-// order checks that fences grow with time. If one acquire returned before another was called,
+// fenceOrder checks that fences grow with time. If one acquire returned before another was called,
 // the earlier one has the lower fence. There is one sequence of fences for all locks.
-func order(pairs []history.Pair) Result {
+func fenceOrder(pairs []history.Pair) Result {
 	r := Result{Verdict: Pass}
 	var g []history.Pair
 	for _, p := range pairs {
@@ -123,10 +123,10 @@ func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
 			to = t
 		}
 		if p.Call.Limit > 0 {
-			to = min(to, p.Call.Time+in.End.shortest(p.Call.Limit))
+			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Limit))
 		}
 		if p.Call.Lease > 0 {
-			to = min(to, p.Call.Time+in.End.shortest(p.Call.Lease)) // a fault may block the renewals
+			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Lease)) // a fault may block the renewals
 		}
 		if t, ok := died[p.Call.Owner]; ok {
 			to = min(to, t)
@@ -220,7 +220,7 @@ func unlawfulEnd(end End, p history.Pair, e history.Event, died map[string]time.
 		if p.Call.Limit == 0 {
 			return "but it had no limit"
 		}
-		if e.Time < p.Call.Time+end.shortest(p.Call.Limit) {
+		if e.Time < p.Call.Time+end.minRealTime(p.Call.Limit) {
 			return fmt.Sprintf("but it was requested at %v with a limit of %v", p.Call.Time, p.Call.Limit)
 		}
 	case "process":
@@ -231,7 +231,7 @@ func unlawfulEnd(end End, p history.Pair, e history.Event, died map[string]time.
 		if p.Call.Lease == 0 {
 			return "but it had no lease"
 		}
-		if e.Time < p.Call.Time+end.shortest(p.Call.Lease) {
+		if e.Time < p.Call.Time+end.minRealTime(p.Call.Lease) {
 			return fmt.Sprintf("but it was requested at %v with a lease of %v", p.Call.Time, p.Call.Lease)
 		}
 	case "undelivered", "node":

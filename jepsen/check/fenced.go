@@ -2,13 +2,13 @@ package check
 
 import "github.com/lockerd/lockerd/jepsen/history"
 
-// fenced adds the missing fences to operations of IPC::Locker's original protocol, which has no
+// addFences adds the missing fences to operations of IPC::Locker's original protocol, which has no
 // fences. The clients use a new user for each such hold, so the user identifies the grant in the
 // servers' events.
 //
 // If the events do not have exactly one grant to the user, the operation stays without a fence.
 // If the events are also incomplete, its outcome counts as unknown.
-func fenced(pairs []history.Pair, a *audit) []history.Pair {
+func addFences(pairs []history.Pair, a *audit) []history.Pair {
 	for i := range pairs {
 		p := &pairs[i]
 		if p.Call.Proto != 1 || p.Call.F != history.Acquire && p.Call.F != history.Release {

@@ -180,7 +180,7 @@ func (f *freezes) early() Result {
 			continue
 		}
 		r.Looked++
-		until, why := f.until(o)
+		until, why := f.earliestThaw(o)
 		if why != "" {
 			r.problem(o.index, "the order of op %d should not have ended: %s", o.index, why)
 			continue
@@ -195,12 +195,12 @@ func (f *freezes) early() Result {
 	return r
 }
 
-// until returns the earliest time at which the targets of the order may have run again. If the
+// earliestThaw returns the earliest time at which the targets of the order may have run again. If the
 // order should not have ended, the second result says what is wrong. Otherwise it is empty.
-func (f *freezes) until(o freezeOrder) (until time.Duration, why string) {
+func (f *freezes) earliestThaw(o freezeOrder) (until time.Duration, why string) {
 	// The servers start to count the time limit after the call, so their deadline is no earlier
 	// than the one computed here.
-	deadline := o.call + f.in.End.shortest(o.limit)
+	deadline := o.call + f.in.End.minRealTime(o.limit)
 	faulty := f.in.End.Nemesis || slices.ContainsFunc(f.guards, func(at time.Duration) bool { return o.call <= at && at <= o.end })
 	switch {
 	case o.ended == history.OK && o.reason == "thawed" && o.selfThawed == "":

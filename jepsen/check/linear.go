@@ -26,7 +26,7 @@ func judge(all []part, missing int) Result {
 		r.Looked += len(p.ops)
 		switch p.check() {
 		case porcupine.Illegal:
-			n := p.shortest()
+			n := p.shortestIllegal()
 			r.problem(n.index, "%s: no order explains the %d operations until %v; the last one is %s", p.name, n.count, n.until, n.last)
 		case porcupine.Unknown:
 			undecided = append(undecided, fmt.Sprintf("%s: undecided within %v (%d operations, %d fences unseen)", p.name, checkTime, len(p.ops), missing))
@@ -47,7 +47,7 @@ func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok 
 		if p.check() != porcupine.Illegal {
 			continue
 		}
-		_, info := porcupine.CheckOperationsVerbose(p.model, knownAt(p.ops, p.shortest().until), checkTime)
+		_, info := porcupine.CheckOperationsVerbose(p.model, knownAt(p.ops, p.shortestIllegal().until), checkTime)
 		return p.model, info, true
 	}
 	return m, info, false
@@ -70,8 +70,8 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 	told := map[uint64]bool{}           // fences of grants that clients were told of
 	asked := map[uint64]time.Duration{} // by fence: when its acquire was called
 	ended := map[uint64]bool{}          // fences whose end is already an operation
-	byName := map[string]bool{}         // names of breakers whose break is already an operation
-	calls := map[string]history.Op{}    // by user: the acquire with an unknown outcome
+	breakers := map[string]bool{}       // names of breakers whose break is already an operation
+	unknown := map[string]history.Op{}  // by user: the acquire with an unknown outcome
 	broken := map[uint64]bool{}         // fences of holds whose break was confirmed to a client
 	for _, p := range pairs {
 		if granted(p) {
@@ -86,7 +86,7 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 	for _, p := range pairs {
 		switch p.Call.F {
 		case history.Acquire:
-			acquire(p, a, told, calls, queues, add)
+			addAcquire(p, a, told, unknown, queues, add)
 		case history.Release:
 			e, seen := a.ends[p.Call.Fence]
 			in := model.Input{Kind: model.Release, Client: p.Call.Owner, Token: p.Call.Fence}
@@ -113,7 +113,7 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 			}
 			add(p, p.Call.Locks, in, out, end)
 		case history.Break:
-			breaks(p, a, broken, ended, byName, add)
+			addBreak(p, a, broken, ended, breakers, add)
 		case history.Read:
 			if p.Type() == history.OK {
 				add(p, p.Call.Locks[:1], model.Input{Kind: model.Read}, model.Output{Owner: p.Return.Owner}, p.End())
@@ -124,13 +124,13 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 	// servers ended.
 	for f, e := range a.grants {
 		if !told[f] {
-			from := calls[e.Owner].Time // 0 if there was no call
+			from := unknown[e.Owner].Time // 0 if there was no call
 			asked[f] = from
-			p := history.Pair{Call: history.Op{Process: server, Time: from}}
+			p := history.Pair{Call: history.Op{Process: serverProcess, Time: from}}
 			in := model.Input{Kind: model.Acquire, Client: e.Owner}
 			in.All = len(e.Locks) > 1
 			named := e.Locks
-			if c, ok := calls[e.Owner]; ok {
+			if c, ok := unknown[e.Owner]; ok {
 				in.Mode, in.Slots, in.All, named = c.Mode, c.Slots, c.All, c.Locks
 			}
 			add(p, named, in, model.Output{Token: f, Locks: e.Locks}, max(e.Time, from))
@@ -151,23 +151,23 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 			return !a.sawAllBetween(p.Return.Fence, next)
 		})
 		if !reported {
-			at := history.Pair{Call: history.Op{Process: server, Time: p.Call.Time}}
+			at := history.Pair{Call: history.Op{Process: serverProcess, Time: p.Call.Time}}
 			in := model.Input{Kind: model.Expire, Client: "unseen", Token: p.Return.Fence, Owner: p.Call.Owner}
 			add(at, p.Return.Locks, in, model.Output{Status: model.Unknown}, history.Forever)
 		}
 	}
 	for f, e := range a.ends {
-		if ended[f] || e.By != "" && byName[e.By] {
+		if ended[f] || e.By != "" && breakers[e.By] {
 			continue
 		}
-		p := history.Pair{Call: history.Op{Process: server, Time: min(asked[f], e.Time)}}
+		p := history.Pair{Call: history.Op{Process: serverProcess, Time: min(asked[f], e.Time)}}
 		add(p, e.Locks, model.Input{Kind: model.Expire, Client: e.Cause, Token: f, Owner: e.Owner}, model.Output{}, e.Time)
 	}
 	return ops
 }
 
-// server is the process number of operations that no client did.
-const server = 1 << 30
+// serverProcess is the process number of operations that no client did.
+const serverProcess = 1 << 30
 
 type adder func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration)
 
@@ -205,7 +205,7 @@ func mayHaveQueue(p history.Pair, queues map[string][]queueWait) bool {
 	})
 }
 
-func acquire(p history.Pair, a *audit, told map[uint64]bool, calls map[string]history.Op, queues map[string][]queueWait, add adder) {
+func addAcquire(p history.Pair, a *audit, told map[uint64]bool, unknown map[string]history.Op, queues map[string][]queueWait, add adder) {
 	in := model.Input{
 		Kind: model.Acquire, Client: p.Call.Owner, Mode: p.Call.Mode, Slots: p.Call.Slots,
 		All: p.Call.All, First: p.Call.Try && !p.Call.All,
@@ -221,7 +221,7 @@ func acquire(p history.Pair, a *audit, told map[uint64]bool, calls map[string]hi
 		in.Queue = in.All && mayHaveQueue(p, queues)
 		add(p, p.Call.Locks, in, model.Output{Status: model.Busy}, p.End())
 	default:
-		calls[p.Call.Owner] = p.Call
+		unknown[p.Call.Owner] = p.Call
 		seen := false
 		for _, e := range a.byOwner[p.Call.Owner] {
 			seen = seen || !told[e.Fence]
@@ -233,7 +233,7 @@ func acquire(p history.Pair, a *audit, told map[uint64]bool, calls map[string]hi
 	}
 }
 
-func breaks(p history.Pair, a *audit, broken, ended map[uint64]bool, byName map[string]bool, add adder) {
+func addBreak(p history.Pair, a *audit, broken, ended map[uint64]bool, breakers map[string]bool, add adder) {
 	if f := p.Call.Fence; f != 0 {
 		in := model.Input{Kind: model.Expire, Client: "janitor", Token: f, Owner: p.Call.Owner}
 		end, out := p.End(), model.Output{}
@@ -257,7 +257,7 @@ func breaks(p history.Pair, a *audit, broken, ended map[uint64]bool, byName map[
 	}
 	in := model.Input{Kind: model.Break, Client: p.Call.Value}
 	if p.Type() == history.OK {
-		byName[p.Call.Value] = true
+		breakers[p.Call.Value] = true
 		add(p, p.Call.Locks[:1], in, model.Output{Owner: p.Return.Owner}, p.End())
 	}
 	// If the outcome is unknown, but the break took effect, the servers' events report the

@@ -186,7 +186,7 @@ type prefix struct {
 	index int // of the last operation
 }
 
-// shortest finds the earliest moment at which an illegal history is already illegal. It
+// shortestIllegal finds the earliest moment at which an illegal history is already illegal. It
 // returns the prefix up to that moment.
 //
 // A prefix has the operations that had returned by some moment. Operations that were still open
@@ -194,7 +194,7 @@ type prefix struct {
 // taken effect, but only with the fence and the locks of that grant. Open reads are left out, and
 // so are open requests that were refused later: they change nothing. So every prefix of a legal
 // history is legal.
-func (p part) shortest() prefix {
+func (p part) shortestIllegal() prefix {
 	ops := p.ops
 	var moments []int64 // when operations returned
 	for _, op := range ops {

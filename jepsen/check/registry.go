@@ -24,7 +24,7 @@ type runData struct {
 
 func newRunData(in Input) *runData {
 	a := newAudit(in.Events, in.End.Fence)
-	return &runData{Input: in, pairs: fenced(history.Pairs(in.Ops), a), audit: a}
+	return &runData{Input: in, pairs: addFences(history.Pairs(in.Ops), a), audit: a}
 }
 
 // Linearizable is the name of the check by porcupine.
@@ -35,7 +35,7 @@ var Checks = []Check{
 	{Name: "fences are unique", needsData: true, judge: func(s *runData) Result { return fences(s.pairs) }},
 	{Name: "servers tell one story", needsData: true, judge: func(s *runData) Result { return streams(s.Events, s.audit) }},
 	{Name: "faults were injected", needsData: true, judge: func(s *runData) Result { return faults(s.Input) }},
-	{Name: "fences grow", judge: func(s *runData) Result { return order(s.pairs) }},
+	{Name: "fences grow", judge: func(s *runData) Result { return fenceOrder(s.pairs) }},
 	{Name: "what was released is over", judge: func(s *runData) Result { return usedAfterRelease(s.pairs) }},
 	{Name: "holds exclude each other", judge: func(s *runData) Result { return exclusion(s.Input, s.pairs) }},
 	{Name: "no hold is lost", judge: func(s *runData) Result { return losses(s.Input, s.pairs, s.audit) }},

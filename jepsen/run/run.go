@@ -151,11 +151,11 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 // has to recover, and the clients work for a while longer.
 func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	background, stop := context.WithCancel(ctx)
-	var behind sync.WaitGroup
-	defer func() { stop(); behind.Wait() }()
-	behind.Go(func() { s.watchLeader(background) })
-	behind.Go(func() { s.janitor(background) })
-	behind.Go(func() { s.watchClocks(background) })
+	var watchers sync.WaitGroup
+	defer func() { stop(); watchers.Wait() }()
+	watchers.Go(func() { s.watchLeader(background) })
+	watchers.Go(func() { s.janitor(background) })
+	watchers.Go(func() { s.watchClocks(background) })
 
 	clients, stopClients := context.WithCancel(ctx)
 	defer stopClients()
@@ -173,40 +173,40 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	if err == nil {
 		<-faults.Done()
 		end.Healed = s.rec.Now()
-		err = s.recovered(ctx, end)
+		err = s.awaitRecovery(ctx, end)
 	}
 	if err == nil {
-		s.goOn(ctx, end.Healed)
+		s.keepWorking(ctx, end.Healed)
 	}
 	stopClients()
 	return errors.Join(err, <-worked, ctx.Err())
 }
 
-// goOn lets the clients work for a while after the last heal. They get more time in two cases:
+// keepWorking lets the clients work for a while after the last heal. They get more time in two cases:
 //
 //   - The history still lacks the kind of operation that the workload tests; see check.Worked. A
 //     short run may have had no moment for a rare action, such as an order to all nodes.
 //   - No lock was granted since the heal. Dead processes may hold all locks until their deaths are
 //     noticed.
-func (s *session) goOn(ctx context.Context, healed time.Duration) {
+func (s *session) keepWorking(ctx context.Context, healed time.Duration) {
 	_ = sleep(ctx, minWorkTime)
-	for until := time.Now().Add(workTime); !s.done(healed) && time.Now().Before(until) && ctx.Err() == nil; {
+	for until := time.Now().Add(workTime); !s.workedEnough(healed) && time.Now().Before(until) && ctx.Err() == nil; {
 		_ = sleep(ctx, lookEvery)
 	}
 }
 
-// done says whether the workload has done its part, and a client got a lock after the last
+// workedEnough says whether the workload has done its part, and a client got a lock after the last
 // heal.
-func (s *session) done(healed time.Duration) bool {
+func (s *session) workedEnough(healed time.Duration) bool {
 	ops := s.rec.Ops()
 	return check.Worked(s.Workload, ops) && slices.ContainsFunc(ops, func(op history.Op) bool {
 		return op.F == history.Acquire && op.Type == history.OK && op.Time > healed
 	})
 }
 
-// recovered waits until all nodes serve. If they do not, that is a result of the run and not an
+// awaitRecovery waits until all nodes serve. If they do not, that is a result of the run and not an
 // error.
-func (s *session) recovered(ctx context.Context, end *check.End) error {
+func (s *session) awaitRecovery(ctx context.Context, end *check.End) error {
 	wait, cancel := context.WithTimeout(ctx, recoverTime)
 	defer cancel()
 	var err error

@@ -9,11 +9,11 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// TestClientsGoOnUntilALockIsGot: the faults may end while dead processes still hold all
+// TestClientsContinueUntilALockIsGranted: the faults may end while dead processes still hold all
 // locks. Their deaths are noticed only after some seconds. If the clients stopped before that,
 // no lock would be granted after the last heal, and the run would fail although the cluster
 // works.
-func TestClientsGoOnUntilALockIsGot(t *testing.T) {
+func TestClientsContinueUntilALockIsGranted(t *testing.T) {
 	const never = time.Hour
 	tests := []struct {
 		name  string
@@ -45,7 +45,7 @@ func TestClientsGoOnUntilALockIsGot(t *testing.T) {
 					s.rec.Add(history.Op{Process: 1, Type: history.Info, F: history.Death, Owner: "u1"})
 				})
 				defer time.AfterFunc(tt.gets, get).Stop()
-				s.goOn(t.Context(), healed)
+				s.keepWorking(t.Context(), healed)
 				if took := s.rec.Now() - healed; took < tt.least || took > tt.most {
 					t.Errorf("clients went on for %v, want %v to %v", took, tt.least, tt.most)
 				}

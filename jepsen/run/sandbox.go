@@ -56,17 +56,17 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
 	defer os.Remove(dir) // empty, since the sandbox had its files on its own tmpfs
-	told, tell, err := os.Pipe()
+	reports, reportsEnd, err := os.Pipe()
 	if err != nil {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
-	defer told.Close()
+	defer reports.Close()
 
 	cmd := exec.Command("/proc/self/exe", args...)
 	cmd.Args[0] = os.Args[0]
 	cmd.Env = append(proc.Environ(), insideVar+"="+dir)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.ExtraFiles = []*os.File{tell}
+	cmd.ExtraFiles = []*os.File{reportsEnd}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWNS,
 		Pdeathsig:  syscall.SIGKILL,
@@ -79,7 +79,7 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
 	err = cmd.Start()
-	_ = tell.Close()
+	_ = reportsEnd.Close()
 	if err != nil {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
@@ -87,7 +87,7 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	guarded := make(chan struct{})
 	go func() {
 		defer close(guarded)
-		guard(told, cmd.Process.Pid)
+		guard(reports, cmd.Process.Pid)
 	}()
 	waited := make(chan error, 1)
 	go func() { waited <- cmd.Wait() }()
@@ -115,13 +115,13 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 // guard thaws the file systems that the sandbox leaves frozen. Without guard they would stay
 // frozen for ever, and keep their loop devices.
 //
-// The sandbox reports each freeze and thaw through a pipe, the parameter told. guard holds a
+// The sandbox reports each freeze and thaw through a pipe, the parameter reports. guard holds a
 // descriptor of each frozen file system, and thaws them all when the pipe closes. That happens when
 // the sandbox's first process exits. guard must not wait for the whole sandbox to end, because a
 // node that is blocked on a frozen disk cannot die before the thaw.
-func guard(told io.Reader, pid int) {
+func guard(reports io.Reader, pid int) {
 	open := map[string]*os.File{}
-	lines := bufio.NewScanner(told)
+	lines := bufio.NewScanner(reports)
 	for lines.Scan() {
 		what, dir, _ := strings.Cut(lines.Text(), " ")
 		if f := open[dir]; f != nil {
@@ -143,9 +143,9 @@ func guard(told io.Reader, pid int) {
 // IoctlThaw is FITHAW of linux/fs.h.
 const IoctlThaw = 0xc0045878
 
-// tellFD is the descriptor on which the program inside the sandbox reports the file systems
+// reportFD is the descriptor on which the program inside the sandbox reports the file systems
 // that it freezes.
-const tellFD = 3
+const reportFD = 3
 
 // Enter prepares the sandbox from inside. It returns the sandbox's directory, which is a tmpfs,
 // and a function that must be called before a file system is frozen, and after it is thawed.
@@ -165,8 +165,8 @@ func Enter() (dir string, freezing func(dir string, frozen bool), err error) {
 	if err != nil {
 		return "", nil, fmt.Errorf("prepare the sandbox: %w", err)
 	}
-	pipe := os.NewFile(tellFD, "guard")
-	unix.CloseOnExec(tellFD)
+	pipe := os.NewFile(reportFD, "guard")
+	unix.CloseOnExec(reportFD)
 	freezing = func(dir string, frozen bool) {
 		what := "thaw"
 		if frozen {

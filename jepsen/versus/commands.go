@@ -21,18 +21,18 @@ const (
 	StampCommand     = "versus-stamp"     // arguments: SOCKET PID
 )
 
-// helperTime is how long a command waits for an answer from the test.
-const helperTime = 10 * time.Minute
+// commandTime is how long a command waits for an answer from the test.
+const commandTime = 10 * time.Minute
 
 var errArguments = errors.New("this command is for lock clients that jx versus starts")
 
-// talk connects the command with the test.
-func talk(socket string) (net.Conn, *bufio.Reader, error) {
+// dialTest connects the command with the test.
+func dialTest(socket string) (net.Conn, *bufio.Reader, error) {
 	c, err := net.DialTimeout("unix", socket, 10*time.Second)
 	if err != nil {
 		return nil, nil, err
 	}
-	_ = c.SetDeadline(time.Now().Add(helperTime)) // the command also ends if the test hangs
+	_ = c.SetDeadline(time.Now().Add(commandTime)) // the command also ends if the test hangs
 	return c, bufio.NewReader(c), nil
 }
 
@@ -42,7 +42,7 @@ func Increment(args []string) error {
 	if len(args) != 2 {
 		return errArguments
 	}
-	c, answers, err := talk(args[0])
+	c, answers, err := dialTest(args[0])
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func Hold(args []string) error {
 	if len(args) != 1 {
 		return errArguments
 	}
-	c, answers, err := talk(args[0])
+	c, answers, err := dialTest(args[0])
 	if err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func Stamp(args []string) error {
 	if err != nil {
 		return err
 	}
-	alive := lives(before)
-	c, answers, err := talk(args[0])
+	alive := isAlive(before)
+	c, answers, err := dialTest(args[0])
 	if err != nil {
 		return err
 	}
@@ -166,11 +166,11 @@ func (l listener) accept(ctx context.Context, c *client, limit time.Duration) (n
 	conn, err := l.Accept()
 	switch {
 	case err == nil:
-		_ = conn.SetDeadline(time.Now().Add(helperTime))
+		_ = conn.SetDeadline(time.Now().Add(commandTime))
 		return conn, bufio.NewReader(conn), nil
 	case ctx.Err() != nil:
 		return nil, nil, context.Cause(ctx)
-	case c.over():
+	case c.hasEnded():
 		return nil, nil, fmt.Errorf("%w: its lock client ended with %v", errNever, c.cmd.ProcessState)
 	}
 	return nil, nil, fmt.Errorf("%w within %v: %w", errNever, limit, err)

@@ -39,13 +39,13 @@ func (t Counter) WithDefaults() Counter {
 // Validate returns what is wrong with the test, or nil.
 func (t Counter) Validate() error {
 	return errors.Join(
-		within("--processes", t.Processes, 2, maxProcesses), within("--times", t.Times, 1, maxTimes),
-		within("--pauses", t.Pauses, 0, min(maxPauses, t.Processes*t.Times)),
+		checkRange("--processes", t.Processes, 2, maxProcesses), checkRange("--times", t.Times, 1, maxTimes),
+		checkRange("--pauses", t.Pauses, 0, min(maxPauses, t.Processes*t.Times)),
 		validTTL(t.TTL), pauseAbove(t.Pause, t.TTL),
 	)
 }
 
-func within(what string, n, least, most int) error {
+func checkRange(what string, n, least, most int) error {
 	if n < least || n > most {
 		return fmt.Errorf("%s %d: it can be %d to %d", what, n, least, most)
 	}
@@ -77,9 +77,9 @@ type Count struct {
 	Seconds    float64 `json:"seconds"`
 }
 
-// points returns the reads after which the holder is stopped, spread evenly over the run. The
+// stopPoints returns the reads after which the holder is stopped, spread evenly over the run. The
 // first read has number 1.
-func points(reads, pauses int) map[int]bool {
+func stopPoints(reads, pauses int) map[int]bool {
 	at := map[int]bool{}
 	for i := range pauses {
 		at[(i+1)*reads/(pauses+1)+1] = true
@@ -98,7 +98,7 @@ type counting struct {
 	l     *locker
 	dir   string
 	file  string
-	at    map[int]bool // reads after which the holder is stopped; see points
+	at    map[int]bool // reads after which the holder is stopped; see stopPoints
 	limit time.Duration
 
 	mu    sync.Mutex
@@ -109,7 +109,7 @@ type counting struct {
 // count runs the test once.
 func (t Counter) count(ctx context.Context, p Programs, l *locker, dir string, pauses int) (Count, error) {
 	c := &counting{
-		Counter: t, l: l, dir: dir, at: points(t.Processes*t.Times, pauses),
+		Counter: t, l: l, dir: dir, at: stopPoints(t.Processes*t.Times, pauses),
 		file:  filepath.Join(dir, fmt.Sprintf("number-%d", pauses)),
 		limit: clientTime + time.Duration(pauses)*t.Pause,
 	}
@@ -177,7 +177,7 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if _, err := hear(said, "read"); err != nil {
+	if _, err := readValue(said, "read"); err != nil {
 		return err
 	}
 	if c.stopsHere() {
@@ -192,7 +192,7 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 	} else {
 		fmt.Fprintln(conn, "write")
 	}
-	if _, err := hear(said, "wrote"); err != nil {
+	if _, err := readValue(said, "wrote"); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -201,7 +201,7 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 	return nil
 }
 
-func hear(said *bufio.Reader, word string) (n int, err error) {
+func readValue(said *bufio.Reader, word string) (n int, err error) {
 	line, err := said.ReadString('\n')
 	if err != nil {
 		return 0, fmt.Errorf("the command ended before it sent %q: %w", word, err)
@@ -234,7 +234,7 @@ func (t Counter) Run(ctx context.Context, p Programs) (CounterReport, error) {
 		systems = append(systems, func(dir string) *locker { return etcd(p, dir, t.TTL) })
 	}
 	for i, system := range systems {
-		dir, err := p.place(fmt.Sprint("system-", i))
+		dir, err := p.makeDir(fmt.Sprint("system-", i))
 		if err != nil {
 			return r, err
 		}

@@ -19,7 +19,7 @@ const maxRuns = 10_000
 
 // Validate returns what is wrong with the test, or nil.
 func (t Death) Validate() error {
-	errs := []error{within("--runs", t.Runs, 1, maxRuns)}
+	errs := []error{checkRange("--runs", t.Runs, 1, maxRuns)}
 	if len(t.TTLs) == 0 {
 		errs = append(errs, errors.New("--ttl: give at least one"))
 	}
@@ -83,7 +83,7 @@ func (t Death) Run(ctx context.Context, p Programs) (DeathReport, error) {
 	}
 	var measured []DeathSystem
 	for i, s := range systems {
-		dir, err := p.place(fmt.Sprint("system-", i))
+		dir, err := p.makeDir(fmt.Sprint("system-", i))
 		if err != nil {
 			return r, err
 		}
@@ -108,7 +108,7 @@ func (t Death) system(ctx context.Context, p Programs, l *locker, dir string, le
 		beside := 0
 		for i := range t.Runs {
 			x := death{Programs: p, l: l, dir: dir, from: i, lock: fmt.Sprintf("%c-%d", v.name[0], len(d.Rows)*t.Runs+i), lease: lease}
-			took, still, err := x.die(ctx, v)
+			took, still, err := x.measure(ctx, v)
 			if ctx.Err() != nil {
 				return d, context.Cause(ctx)
 			}
@@ -137,9 +137,9 @@ type death struct {
 	lease time.Duration
 }
 
-// die kills a holder while another client waits for its lock. It returns the time until the
+// measure kills a holder while another client waits for its lock. It returns the time until the
 // waiter's command began, and whether the holder's command was still running then.
-func (x death) die(ctx context.Context, v victim) (took time.Duration, beside bool, err error) {
+func (x death) measure(ctx context.Context, v victim) (took time.Duration, beside bool, err error) {
 	holders, err := listen("jx-versus-holder")
 	if err != nil {
 		return 0, false, err
@@ -158,19 +158,19 @@ func (x death) die(ctx context.Context, v victim) (took time.Duration, beside bo
 	var dead []int // all processes of the holder, except the lock client
 	defer func() {
 		dead = append(dead, family(holder.pid())[1:]...)
-		if !holder.over() {
+		if !holder.hasEnded() {
 			kill(holder.pid())
 		}
 		kill(dead...)
 		<-holder.ended
-		bury(dead)
+		reap(dead)
 	}()
 	conn, said, err := holders.accept(ctx, holder, clientTime)
 	if err != nil {
 		return 0, false, err
 	}
 	defer conn.Close()
-	command, err := hear(said, "hold")
+	command, err := readValue(said, "hold")
 	if err != nil {
 		return 0, false, err
 	}

@@ -35,8 +35,8 @@ func parseStat(b []byte) (state byte, parent int, ok bool) {
 	return f[0][0], parent, err == nil
 }
 
-// lives says whether a process exists and is no zombie.
-func lives(pid int) bool {
+// isAlive says whether a process exists and is no zombie.
+func isAlive(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
@@ -117,9 +117,9 @@ func kill(pids ...int) {
 	}
 }
 
-// bury reaps killed processes that became our children when their parents died. For other
+// reap reaps killed processes that became our children when their parents died. For other
 // processes it does nothing.
-func bury(pids []int) {
+func reap(pids []int) {
 	for _, pid := range pids {
 		for {
 			if _, err := unix.Wait4(pid, nil, 0, nil); !errors.Is(err, unix.EINTR) {

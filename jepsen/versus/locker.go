@@ -32,7 +32,7 @@ const (
 	startTime = 30 * time.Second // until a cluster is ready
 	pollEvery = 5 * time.Millisecond
 	askTime   = 5 * time.Second
-	largest   = 1 << 20 // size limit for an HTTP answer, in bytes
+	maxAnswer = 1 << 20 // size limit for an HTTP answer, in bytes
 )
 
 // Programs has the paths of the programs to run. If etcd or etcdctl is not installed, its path
@@ -207,7 +207,7 @@ func ask(ctx context.Context, method, url, body string) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, largest))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s: %s", url, resp.Status)
 	}
@@ -257,7 +257,7 @@ func (l *locker) run(dir string, from int, lock string, command ...string) (*cli
 
 func (c *client) pid() int { return c.cmd.Process.Pid }
 
-func (c *client) over() bool {
+func (c *client) hasEnded() bool {
 	select {
 	case <-c.ended:
 		return true
@@ -277,13 +277,13 @@ func (c *client) end(ctx context.Context, limit time.Duration) error {
 	case <-t.C:
 	case <-ctx.Done():
 	}
-	if c.over() {
+	if c.hasEnded() {
 		return nil
 	}
 	all := family(c.pid())
 	kill(all...)
 	<-c.ended
-	bury(all[1:])
+	reap(all[1:])
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -317,8 +317,8 @@ func Prepare() error {
 	return nil
 }
 
-// place creates the directory for the files of one cluster and its clients.
-func (p Programs) place(name string) (string, error) {
+// makeDir creates the directory for the files of one cluster and its clients.
+func (p Programs) makeDir(name string) (string, error) {
 	dir := filepath.Join(p.Dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return "", err

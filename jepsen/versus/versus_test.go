@@ -118,7 +118,7 @@ func TestPausesAreSpreadOverTheRun(t *testing.T) {
 		{160, 3, []int{41, 81, 121}},
 		{4, 4, []int{1, 2, 3, 4}},
 	} {
-		if got := slices.Sorted(maps.Keys(points(c.reads, c.pauses))); !slices.Equal(got, c.want) {
+		if got := slices.Sorted(maps.Keys(stopPoints(c.reads, c.pauses))); !slices.Equal(got, c.want) {
 			t.Errorf("%d of %d: %v, want %v", c.pauses, c.reads, got, c.want)
 		}
 	}

@@ -95,7 +95,7 @@ func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 	user, locks := c.user, h.locks
 	for end := time.Now().Add(freedTimeout); time.Now().Before(end); time.Sleep(pollEvery) {
 		// If the hold never ends, a check reports it at the end of the run.
-		if owner, err := c.readOnce(locks[0], h.proto); err == nil && owner != user {
+		if owner, err := c.wireRead(locks[0], h.proto); err == nil && owner != user {
 			return nil
 		}
 	}

@@ -82,7 +82,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		note.Limit = o.HoldLimit
 	}
 	if c.env.Raw {
-		return c.lockOnce(o, note, 2)
+		return c.wireLock(o, note, 2)
 	}
 	process := c.process
 	o.Hooks.Waiting = func(string) {
@@ -143,7 +143,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 // release releases a hold.
 func (c *Client) release(h *Hold) {
 	if h.locker == nil {
-		c.unlockOnce(h)
+		c.wireUnlock(h)
 		return
 	}
 	c.end(h, 0, h.locker.Unlock)
@@ -186,7 +186,7 @@ func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) 
 // read asks for the owner of a lock.
 func (c *Client) read(lock string) error {
 	if c.env.Raw {
-		_, _ = c.readOnce(lock, 2) // the history has the result
+		_, _ = c.wireRead(lock, 2) // the history has the result
 		return nil
 	}
 	o := c.options([]string{lock})

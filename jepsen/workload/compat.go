@@ -14,7 +14,7 @@ import (
 func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 	lock := c.env.lockNames(a.Locks)
 	if a.Read {
-		_, _ = c.readOnce(lock[0], 1) // the history has the result
+		_, _ = c.wireRead(lock[0], 1) // the history has the result
 		return nil
 	}
 	c.newIdentity()
@@ -31,7 +31,7 @@ func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 
 // lockOriginal takes a lock with the protocol of IPC::Locker.
 func (c *Client) lockOriginal(o client.Options) (*Hold, error) {
-	return c.lockOnce(o, history.Op{
+	return c.wireLock(o, history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User, Try: o.Try, Node: o.Hosts[0],
 	}, 1)
 }

@@ -99,7 +99,7 @@ func (c *Client) startHolder(lock string) (*holder, error) {
 	cmd := exec.Command("/proc/self/exe", append([]string{HolderCommand, c.user, lock}, o.Hosts...)...)
 	cmd.Env = append(os.Environ(), "IPCLOCKER_KEY_FILE="+o.KeyFile)
 	cmd.Stdout = w
-	say, err := cmd.StdinPipe()
+	stdin, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
@@ -108,7 +108,7 @@ func (c *Client) startHolder(lock string) (*holder, error) {
 		_ = r.Close()
 		return nil, fmt.Errorf("start a holder: %w", err)
 	}
-	return &holder{cmd: cmd, out: bufio.NewScanner(r), pipe: r, in: say}, nil
+	return &holder{cmd: cmd, out: bufio.NewScanner(r), pipe: r, in: stdin}, nil
 }
 
 // next reads the holder's next step. ok is false if the holder has ended.

@@ -65,12 +65,12 @@ func DialRelay(socket string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start a relay: %w", err)
 	}
-	ours, its := os.NewFile(uintptr(pair[0]), "relay"), os.NewFile(uintptr(pair[1]), "relay")
+	ours, theirs := os.NewFile(uintptr(pair[0]), "relay"), os.NewFile(uintptr(pair[1]), "relay")
 	defer ours.Close()
 	cmd := exec.Command("/proc/self/exe", RelayCommand, socket)
-	cmd.Stdin, cmd.Stdout = its, its
+	cmd.Stdin, cmd.Stdout = theirs, theirs
 	err = cmd.Start()
-	_ = its.Close() // now a read from ours ends as soon as the relay exits
+	_ = theirs.Close() // now a read from ours ends as soon as the relay exits
 	if err != nil {
 		return nil, fmt.Errorf("start a relay: %w", err)
 	}

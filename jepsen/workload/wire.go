@@ -169,8 +169,8 @@ func settingsOf(o client.Options, host string) []string {
 	return lines
 }
 
-// lockOnce sends one LOCK request, with protocol version proto.
-func (c *Client) lockOnce(o client.Options, note history.Op, proto int) (*Hold, error) {
+// wireLock sends one LOCK request, with protocol version proto.
+func (c *Client) wireLock(o client.Options, note history.Op, proto int) (*Hold, error) {
 	note.Proto = proto
 	w := c.wire(proto)
 	process := c.process
@@ -212,8 +212,8 @@ func (c *Client) lockOnce(o client.Options, note history.Op, proto int) (*Hold, 
 	return nil, nil
 }
 
-// unlockOnce sends one UNLOCK request.
-func (c *Client) unlockOnce(h *Hold) {
+// wireUnlock sends one UNLOCK request.
+func (c *Client) wireUnlock(h *Hold) {
 	note := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
 		Locks: h.locks, Owner: c.user, Fence: h.Fence, Proto: h.proto,
@@ -243,8 +243,8 @@ func (c *Client) unlockOnce(h *Hold) {
 	}
 }
 
-// readOnce sends one STATUS request, and returns the owner of a lock.
-func (c *Client) readOnce(lock string, proto int) (owner string, err error) {
+// wireRead sends one STATUS request, and returns the owner of a lock.
+func (c *Client) wireRead(lock string, proto int) (owner string, err error) {
 	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Read, Locks: []string{lock}, Proto: proto}
 	c.env.Rec.Add(note)
 	r, err := c.wire(proto).request(context.Background(), []string{"user " + c.user + "-looks", "locks " + lock}, "STATUS")

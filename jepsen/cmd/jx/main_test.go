@@ -12,11 +12,11 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// If the environment variable brokenOff is set, this program exits with 2, as after a panic.
-const brokenOff = "JX_TEST_BROKEN_OFF"
+// If the environment variable crashVar is set, this program exits with 2, as after a panic.
+const crashVar = "JX_TEST_CRASH"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(brokenOff) != "" {
+	if os.Getenv(crashVar) != "" {
 		os.Exit(2)
 	}
 	testscript.Main(m, map[string]func(){"jx": main})
@@ -67,7 +67,7 @@ func TestCommandLines(t *testing.T) {
 	}
 }
 
-func TestRunThatBreaksOffIsNotAPass(t *testing.T) {
+func TestCrashedRunIsNotAPass(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a sandbox needs root")
 	}
@@ -76,7 +76,7 @@ func TestRunThatBreaksOffIsNotAPass(t *testing.T) {
 	if err := run.SaveResults(dir, nil, run.Summary{Runs: 1}); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv(brokenOff, "1")
+	t.Setenv(crashVar, "1")
 	var out bytes.Buffer
 	m := manyRuns{out: &out}
 	m.run(run.Config{Store: dir}, false)

@@ -226,7 +226,7 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 	var all sync.WaitGroup
 	for i, j := range jobs {
 		free <- struct{}{}
-		if ctx.Err() != nil || m.over(stop) {
+		if ctx.Err() != nil || m.shouldStop(stop) {
 			break
 		}
 		next := *o
@@ -352,8 +352,8 @@ func (m *manyRuns) ended(code int, err error) {
 	}
 }
 
-// over says whether to start no more runs.
-func (m *manyRuns) over(stop bool) bool {
+// shouldStop says whether to start no more runs.
+func (m *manyRuns) shouldStop(stop bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.worst == exitHarness || stop && m.worst != exitPass

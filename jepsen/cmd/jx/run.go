@@ -42,11 +42,11 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Binary, "lockerd", o.Binary, "test this `program`; default: built from this source tree")
 	fs.BoolVar(&o.Snapshots, "snapshots", o.Snapshots, "build servers that take a snapshot after every 16 KiB of log")
 	fs.BoolVar(&o.Keys, "keys", o.Keys, "give the nodes a cluster key, and let the Go clients use TLS")
-	o.loadFlags(fs)
+	o.commonFlags(fs)
 }
 
-// loadFlags defines the options that do not choose the cluster.
-func (o *options) loadFlags(fs *pflag.FlagSet) {
+// commonFlags defines the options that do not choose the cluster.
+func (o *options) commonFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Clients, "clients", o.Clients, "`number` of clients")
 	fs.IntVar(&o.Locks, "locks", o.Locks, "`number` of locks")
 	fs.Float64Var(&o.Rate, "rate", o.Rate, "actions per second that all clients together try to do")
@@ -124,12 +124,12 @@ func (o *options) prepare(ctx context.Context) error {
 		}
 	}
 	o.Commit = commit(ctx)
-	return o.place()
+	return o.makeRunDir()
 }
 
-// place creates the directory of a run.
-func (o *options) place() error {
-	name := fmt.Sprintf("%s-%s-%s-%d", time.Now().Format("20060102-150405"), o.Workload, brief(o.Nemesis), o.Seed)
+// makeRunDir creates the directory of a run.
+func (o *options) makeRunDir() error {
+	name := fmt.Sprintf("%s-%s-%s-%d", time.Now().Format("20060102-150405"), o.Workload, faultsLabel(o.Nemesis), o.Seed)
 	o.Store = filepath.Join(o.root, name)
 	if err := os.MkdirAll(o.Store, 0o755); err != nil {
 		return fmt.Errorf("create a directory for the run: %w", err)
@@ -137,7 +137,7 @@ func (o *options) place() error {
 	return nil
 }
 
-func brief(kinds []string) string {
+func faultsLabel(kinds []string) string {
 	switch len(kinds) {
 	case 0:
 		return "none"
@@ -262,7 +262,7 @@ func cmdInside(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if c.Keys {
 		with = " with keys"
 	}
-	fmt.Fprintf(out, "%s%s under %s, seed %d, %v ... ", c.Workload, with, brief(c.Nemesis), c.Seed, c.Time)
+	fmt.Fprintf(out, "%s%s under %s, seed %d, %v ... ", c.Workload, with, faultsLabel(c.Nemesis), c.Seed, c.Time)
 	in, err := run.Run(ctx, c)
 	if err != nil {
 		fmt.Fprintln(out, "broken off")

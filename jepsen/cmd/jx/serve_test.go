@@ -71,7 +71,7 @@ func TestServeFinishesDownloadsBeforeItEnds(t *testing.T) {
 	}
 }
 
-func TestRunWithoutVerdictMayBeGoingOn(t *testing.T) {
+func TestRunWithoutVerdictMayStillBeRunning(t *testing.T) {
 	root := t.TempDir()
 	now := filepath.Join(root, "now")
 	if err := errors.Join(os.Mkdir(now, 0o700), run.SaveConfig(run.Config{Store: now})); err != nil {

@@ -19,7 +19,7 @@ import (
 // seeds of its runs, in bold for runs that did not pass.
 func cmdTable(_ context.Context, args []string, out io.Writer) (int, error) {
 	fs := newFlags("table", "[OPTION]... RUN...", out)
-	brief := fs.Bool("sum", false, "print only the total figures, without the table")
+	sumOnly := fs.Bool("sum", false, "print only the total figures, without the table")
 	if err := parse(fs, args, 1, maxStored); err != nil {
 		return exitPass, err
 	}
@@ -53,11 +53,11 @@ func cmdTable(_ context.Context, args []string, out io.Writer) (int, error) {
 		if check.Overall(results) != check.Pass {
 			cell = "**" + cell + "**"
 		}
-		col := strings.Join(c.Nemesis, " ")
-		if cells[col] == nil {
-			cells[col] = map[string][]string{}
+		row := strings.Join(c.Nemesis, " ")
+		if cells[row] == nil {
+			cells[row] = map[string][]string{}
 		}
-		cells[col][c.Workload] = append(cells[col][c.Workload], cell)
+		cells[row][c.Workload] = append(cells[row][c.Workload], cell)
 		workloads[c.Workload], commits[c.Commit] = true, true
 	}
 	for _, why := range left {
@@ -69,16 +69,16 @@ func cmdTable(_ context.Context, args []string, out io.Writer) (int, error) {
 	if len(left) > 0 {
 		fmt.Fprintln(out)
 	}
-	if *brief {
+	if *sumOnly {
 		fmt.Fprintf(out, "%v; commits %s\n", sum, strings.Join(slices.Sorted(maps.Keys(commits)), ", "))
 		return exitPass, nil
 	}
-	rows := slices.Sorted(maps.Keys(workloads))
-	fmt.Fprintf(out, "| faults | %s |\n|---|%s\n", strings.Join(rows, " | "), strings.Repeat("---|", len(rows)))
-	for _, col := range slices.Sorted(maps.Keys(cells)) {
-		fmt.Fprintf(out, "| %s |", cmp.Or(col, "none"))
-		for _, w := range rows {
-			fmt.Fprintf(out, " %s |", strings.Join(cells[col][w], " "))
+	columns := slices.Sorted(maps.Keys(workloads))
+	fmt.Fprintf(out, "| faults | %s |\n|---|%s\n", strings.Join(columns, " | "), strings.Repeat("---|", len(columns)))
+	for _, row := range slices.Sorted(maps.Keys(cells)) {
+		fmt.Fprintf(out, "| %s |", cmp.Or(row, "none"))
+		for _, w := range columns {
+			fmt.Fprintf(out, " %s |", strings.Join(cells[row][w], " "))
 		}
 		fmt.Fprintln(out)
 	}
