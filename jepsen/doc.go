@@ -16,10 +16,11 @@
 //	info  unknown; it may take effect at any later time, or never
 //
 // The checks use each ok and each fail exactly as the client recorded it, with one exception.
-// IPC::Locker's original protocol has no fences, so the checks take them from the servers' event
-// streams. If the streams have gaps and do not show the fence, the operation counts as info.
+// IPC::Locker's original protocol has no fences, so the checks take the fences from the servers'
+// event streams (/v1/events). If the streams have gaps and do not show the fence, the operation
+// counts as info.
 //
-// The streams also show what became of info operations. They are checked, too: against what
+// The streams also show what became of info operations. The streams are checked, too: against what
 // clients were told, against each other, and for gaps in the fences. A stream with gaps cannot
 // prove that something did not happen.
 //
@@ -27,8 +28,8 @@
 //
 // # What a run leaves behind
 //
-// Nothing but its results. A run has its own network, mount and pid namespaces. Its disks are
-// files in memory without a directory entry. Its other temporary files are on a tmpfs that
-// only the run has mounted. So the kernel removes everything together with the process. Only a
-// frozen file system could survive. The parent process thaws it, or else "jx sweep" does.
+// Nothing but its results. A run has its own network, mount and pid namespaces. Its disks are files
+// in memory without a directory entry. Its other temporary files are on a tmpfs that only the run
+// has mounted. So the kernel removes everything together with the process. Only a frozen file
+// system could survive. The parent process thaws it. If the parent was killed too, "jx sweep" does.
 package jepsen

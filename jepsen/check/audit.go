@@ -10,16 +10,16 @@ import (
 
 // audit combines the event streams of all servers.
 type audit struct {
-	grants     map[uint64]history.Event   // by fence, first seen
-	ends       map[uint64]history.Event   // by fence, first seen
-	passedOver map[waiterKey][]fenceRange // grants that could lawfully pass a waiter
+	grants     map[uint64]history.Event   // by fence: the earliest "granted" event
+	ends       map[uint64]history.Event   // by fence: the earliest "released" event
+	passedOver map[waiterKey][]fenceRange // fences that may overtake each waiter
 
 	byLock  map[string][]uint64        // fences in rising order
 	byOwner map[string][]history.Event // grants in rising order of fences
 	// complete says that the streams contain every fence ever granted. Then a fence that is
 	// missing here was not granted.
 	complete  bool
-	missing   int
+	missing   int // number of fences that no stream reported
 	segments  []segment
 	lastFence uint64 // the highest fence in any stream
 }
@@ -30,8 +30,8 @@ type segment struct {
 	final  bool // the node's last segment
 }
 
-// splitAtGaps divides each node's events where some may be missing: where the stream began
-// anew, and where it skipped fences. A node skips fences when it is sent a snapshot.
+// splitAtGaps splits each node's stream wherever events may be missing: where the stream was
+// reopened, and where it skipped fences. A node skips fences when it receives a snapshot.
 func splitAtGaps(events []history.Event) (all []segment) {
 	current, last := map[string]int{}, map[string]uint64{} // by node: index into all; last fence
 	for _, e := range events {
@@ -53,9 +53,9 @@ func splitAtGaps(events []history.Event) (all []segment) {
 	return all
 }
 
-// sawAllBetween says whether some node's stream has no gap between two grants, which are given
-// by their fences. Such a stream has reported every release in between. If next is 0, the stream
-// must have no gap from the first of these grants to the end of the run.
+// sawAllBetween says whether some node's stream has no gap between the grants of fence and next.
+// That stream has reported every release in between. If next is 0, the stream must have no gap from
+// the grant of fence to the end of the run.
 func (a *audit) sawAllBetween(fence, next uint64) bool {
 	return slices.ContainsFunc(a.segments, func(s segment) bool {
 		switch {
@@ -82,8 +82,7 @@ func (a *audit) nextFence(lock string, fence uint64) uint64 {
 	return all[i]
 }
 
-// grantsOf returns the grants, by fence, that the servers reported and that may belong to the
-// acquire p.
+// grantsOf returns the reported grants that may belong to the acquire p, by fence.
 func (a *audit) grantsOf(p history.Pair) map[uint64]history.Event {
 	all := map[uint64]history.Event{}
 	if granted(p) {
@@ -100,6 +99,7 @@ func (a *audit) grantsOf(p history.Pair) map[uint64]history.Event {
 	return all
 }
 
+// newAudit indexes the events. last is the last fence that the cluster granted, or 0 if unknown.
 func newAudit(events []history.Event, last uint64) *audit {
 	a := &audit{
 		grants: map[uint64]history.Event{}, ends: map[uint64]history.Event{}, passedOver: passedOverRanges(events),
@@ -202,9 +202,9 @@ type waiterKey struct{ owner, lock string }
 // fenceRange is a range of granted fences, including both ends.
 type fenceRange struct{ first, last uint64 }
 
-// passedOverRanges finds the fences that were granted while a waiter was passed over because its
-// node was disconnected. A stream yields no range if it has a gap during the disconnection, or
-// between the last grant and the disconnection.
+// passedOverRanges finds the fences that were granted while a waiter's node was disconnected. These
+// grants may overtake the waiter. A stream contributes a range only if it has no gap from the last
+// grant before the disconnection until the disconnection ends.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string
@@ -240,12 +240,12 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 }
 
 // queue checks that the waiters for one exclusive lock are served in the order of the queue. A
-// waiter may only be passed while its node is disconnected, which the events "away" and "back"
-// show.
+// waiter may be overtaken only while its node is disconnected, between the events "away" and
+// "back".
 //
-// Each stream is checked by itself, from one gap to the next. A node that is sent a snapshot
-// skips events, so a jump in its fences or tickets also counts as a gap. The function streams
-// compares the streams with each other.
+// Each stream is checked by itself, from one gap to the next. A node that receives a snapshot skips
+// events, so a jump in its fences or tickets also counts as a gap. The function streams compares
+// the streams with each other.
 func queue(events []history.Event) Result {
 	r := Result{Verdict: Pass}
 	type nodeLock struct{ node, lock string }
@@ -269,7 +269,8 @@ func queue(events []history.Event) Result {
 			forget(e.Node)
 		}
 		if len(e.Locks) != 1 || e.Mode != "exclusive" {
-			// Requests for several locks, and those that share a lock, may pass each other.
+			// Requests for several locks, shared requests and requests for slots may overtake each
+			// other.
 			continue
 		}
 		s := nodeLock{e.Node, e.Locks[0]}
@@ -310,7 +311,8 @@ func queue(events []history.Event) Result {
 	return r
 }
 
-// skips says whether n is not the successor of the node's last number, and stores n.
+// skips says whether n differs from last[node]+1, and then stores n in last. The first number of a
+// node is no skip.
 func skips(last map[string]uint64, node string, n uint64) bool {
 	was := last[node]
 	last[node] = n

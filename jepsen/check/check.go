@@ -20,10 +20,10 @@ const (
 type Result struct {
 	Check    string   `json:"check"`
 	Verdict  Verdict  `json:"verdict"`
-	Looked   int      `json:"looked"` // things examined; if 0, the run may be undecided
+	Looked   int      `json:"looked"` // number of things examined; see Check.needsData
 	Problems []string `json:"problems,omitempty"`
 	More     int      `json:"more,omitempty"`  // problems beyond those listed
-	First    int      `json:"first,omitempty"` // index of the first bad operation, for pictures
+	First    int      `json:"first,omitempty"` // index of the first offending operation, for the report
 }
 
 // maxProblems is how many problems a result lists. The others are only counted.
@@ -51,21 +51,21 @@ type Input struct {
 // End is the state that was found after all faults were healed and all clients had stopped.
 type End struct {
 	Workload string        `json:"workload"`
-	Loses    bool          `json:"loses,omitempty"` // holds may end without a release by their owners
-	Guard    bool          `json:"guard,omitempty"`
-	Hasten   float64       `json:"hasten,omitempty"`  // servers' clocks ran at most this many times faster or slower than ours; 0 means 1
+	Loses    bool          `json:"loses,omitempty"`   // holds may end without a release by their owners
+	Guard    bool          `json:"guard,omitempty"`   // the protected set refuses old fences
+	Hasten   float64       `json:"hasten,omitempty"`  // clocks ran fast or slow by at most this factor; 0 means 1
 	Nemesis  bool          `json:"nemesis,omitempty"` // faults were requested
 	Healed   time.Duration `json:"healed"`            // when the last fault was healed
 	Recover  time.Duration `json:"recover"`           // from Healed until all nodes served; 0 = never
 	Fence    uint64        `json:"fence"`             // the last fence granted
-	Kept     []string      `json:"kept,omitempty"`    // users that still hold or wait although they have gone
+	Kept     []string      `json:"kept,omitempty"`    // holds and waiters that are left in the table
 	Digests  []Digest      `json:"digests,omitempty"`
 	Set      []int         `json:"set,omitempty"`   // content of the protected set
 	Ended    []string      `json:"ended,omitempty"` // processes that ended unexpectedly
 	Logs     []string      `json:"logs,omitempty"`  // log lines of panics and data races
 	Growth   []Growth      `json:"growth,omitempty"`
-	Installs int           `json:"snapshot_installs,omitempty"`
-	Agree    bool          `json:"agree"` // the digests were compared at the same log index
+	Installs int           `json:"snapshot_installs,omitempty"` // snapshots that servers received
+	Agree    bool          `json:"agree"`                       // the digests were compared at the same log index
 }
 
 // minRealTime converts a duration on the servers' clocks to the shortest real time that it may
@@ -81,8 +81,8 @@ type Digest struct {
 	Digest string `json:"digest"`
 }
 
-// purpose returns a filter for the operations that a workload exists to produce, or nil if any
-// operation will do.
+// purpose returns a filter for the operations that a workload must produce to test anything, such
+// as deaths for "autounlock". It returns nil if the workload needs no particular operation.
 func purpose(workload string) func(history.Op) bool {
 	switch workload {
 	case "set", "fenced":
@@ -101,13 +101,12 @@ func purpose(workload string) func(history.Op) bool {
 	return nil
 }
 
-// purposeMet counts the operations that the workload exists to produce. A run without any is
-// undecided.
+// purposeMet counts the operations that match purpose. A run without any is undecided.
 func purposeMet(in Input) Result {
 	return Result{Verdict: Pass, Looked: countPurpose(in.End.Workload, in.Ops)}
 }
 
-// Worked says whether the run contains what its workload exists to produce.
+// Worked says whether ops has an operation of the kind that the workload is meant to test.
 func Worked(workload string, ops []history.Op) bool {
 	return purpose(workload) == nil || countPurpose(workload, ops) > 0
 }

@@ -80,12 +80,12 @@ func TestEventsShowTheOutcomeOfAnUnknownAcquire(t *testing.T) {
 	s.event("granted", "l", "a", 1, "")
 	s.op(0, history.Info, history.Acquire, "l", "a", 0)
 	s.op(1, history.Invoke, history.Acquire, "l", "b", 0)
-	s.op(1, history.OK, history.Acquire, "l", "b", 2) // the user a has it; only the events show that
+	s.op(1, history.OK, history.Acquire, "l", "b", 2) // user "a" holds the lock, but only the events show that
 	s.event("granted", "l", "b", 2, "")
 	if v := verdictOf(t, s, "linearizable (porcupine)"); v != Fail {
 		t.Errorf("a grant during a hold that only the events show: got %s, want fail", v)
 	}
-	s.events = nil // now nothing shows whether the user a got it
+	s.events = nil // now nothing shows whether user "a" got the lock
 	if v := verdictOf(t, s, "linearizable (porcupine)"); v != Pass {
 		t.Errorf("an unknown acquire that may have had no effect: got %s, want pass", v)
 	}
@@ -102,9 +102,9 @@ func verdictOf(t *testing.T, s *script, check string) Verdict {
 	return ""
 }
 
-// If all streams have a gap, a lease may have ended in it, so the next grant is no violation. If
-// any stream has no gap, the next grant is a violation, because that stream would show the end of
-// the hold. It is also a violation if holds can only end by a release.
+// If all streams have a gap, a lease may have ended in the gap, so the next grant is legal. The
+// next grant is a violation if some stream has no gap, because that stream would show the end of
+// the hold. It is also a violation if holds can end only by a release.
 func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -139,7 +139,8 @@ func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
 	}
 }
 
-// Even where holds may end without a release, an end needs a cause that the history shows.
+// Even in a workload whose holds may end without a release, an end needs a cause that the history
+// shows.
 func TestUnexplainedReleaseFails(t *testing.T) {
 	for _, cause := range []string{"broken", "owner"} {
 		s := newScript()

@@ -12,7 +12,7 @@ import (
 
 func granted(p history.Pair) bool { return p.Call.F == history.Acquire && p.Type() == history.OK }
 
-// fences checks that each grant has a fence of its own, and that it is not 0.
+// fences checks that each grant has a unique fence other than 0.
 func fences(pairs []history.Pair) Result {
 	r := Result{Verdict: Pass}
 	seen := map[uint64]history.Pair{}
@@ -45,7 +45,7 @@ func fenceOrder(pairs []history.Pair) Result {
 		}
 	}
 	slices.SortFunc(g, func(a, b history.Pair) int { return cmp.Compare(a.Return.Fence, b.Return.Fence) })
-	var last history.Pair // of the grants with lower fences, the one that was called last
+	var last history.Pair // the most recently called acquire among those with lower fences
 	for i, p := range g {
 		r.Looked++
 		if i > 0 && p.Return.Time < last.Call.Time {
@@ -134,7 +134,8 @@ func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
 		for _, l := range p.Return.Locks {
 			end := to
 			for _, b := range broken[l] {
-				// A break may end this hold unless it returned before the acquire was called.
+				// A break may end this hold, unless the break returned before the acquire was
+				// called.
 				if b.from >= p.Call.Time || b.to > p.Call.Time {
 					end = min(end, max(b.from, p.Call.Time))
 				}
@@ -199,8 +200,8 @@ func losses(in Input, pairs []history.Pair, a *audit) Result {
 	return r
 }
 
-// unlawfulEnd compares the end of a hold, as the servers report it, with the history. If this
-// end was not allowed, unlawfulEnd returns the reason. Otherwise it returns "".
+// unlawfulEnd says why the history does not allow the event e, which ended the hold of the acquire
+// p. It returns "" if the end is allowed.
 func unlawfulEnd(end End, p history.Pair, e history.Event, died map[string]time.Duration, requested map[endRequest]time.Duration) string {
 	switch e.Cause {
 	case "owner":
@@ -240,8 +241,8 @@ func unlawfulEnd(end End, p history.Pair, e history.Event, died map[string]time.
 	return ""
 }
 
-// endRequest identifies a request to end a hold: a release by the owner, with its fence, or a
-// break.
+// endRequest identifies a request to end a hold. A release is identified by its owner and fence, a
+// break by the name that the breaker gave.
 type endRequest struct {
 	f     string
 	who   string
@@ -270,6 +271,7 @@ func firstEndRequests(ops []history.Op) map[endRequest]time.Duration {
 	return first
 }
 
+// deaths returns when the process of each owner was killed.
 func deaths(ops []history.Op) map[string]time.Duration {
 	died := map[string]time.Duration{}
 	for _, op := range ops {
@@ -304,13 +306,13 @@ func digests(end End) Result {
 	}
 	for _, d := range end.Digests[1:] {
 		if o := end.Digests[0]; d.Digest != o.Digest {
-			r.problem(0, "at index %d the digest of %s is %s, but that of %s is %s", d.Index, o.Node, o.Digest, d.Node, d.Digest)
+			r.problem(0, "at index %d, %s has the digest %s, but %s has %s", d.Index, o.Node, o.Digest, d.Node, d.Digest)
 		}
 	}
 	return r
 }
 
-// leftovers checks that the clients that have gone hold no locks, and wait for none.
+// leftovers checks that no hold and no waiter is left after all clients have stopped.
 func leftovers(end End) Result {
 	r := Result{Verdict: Pass, Looked: 1}
 	for _, k := range end.Kept {

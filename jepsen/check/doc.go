@@ -1,7 +1,7 @@
-// Package check judges the history of a run. Each direct check looks for one kind of
-// violation, in little more than linear time. Porcupine gives a second opinion. It compares
-// what clients were told with a model. The servers' events only add what the clients do not
-// know.
+// Package check judges the history of a run. Most checks look for one kind of violation, in little
+// more than linear time. The linearizability checker porcupine gives a second opinion: it compares
+// what clients were told with a model of a lock. The servers' events only add what the clients do
+// not know.
 //
 // # Certain holds
 //
@@ -13,12 +13,12 @@
 //   - the death of its process,
 //   - the end of its limit or lease, counted from the call of the acquire.
 //
-// If two certain holds exclude each other and overlap, that is a violation, whatever the
+// Two certain holds that overlap although they exclude each other are a violation, whatever the
 // servers say.
 //
 // # Proof that a check can fail
 //
-// Each check has a made-up history in a test, and must reject this history. Each check of the
-// servers also has a deliberate fault of the server (package overlay), and must find this
-// fault. TestEachCheckFindsItsFault makes sure that no check lacks them.
+// Each check must reject a made-up history in a test. Each check that judges the servers must also
+// catch a mutant: a server with a deliberate fault (see package overlay).
+// TestEachCheckFindsItsFault makes sure that no check lacks its history or its mutant.
 package check

@@ -3,8 +3,8 @@ package check
 import "github.com/lockerd/lockerd/jepsen/history"
 
 // addFences adds the missing fences to operations of IPC::Locker's original protocol, which has no
-// fences. The clients use a new user for each such hold, so the user identifies the grant in the
-// servers' events.
+// fences. Clients of that protocol use a new user for each hold, so the user identifies the grant
+// in the servers' events.
 //
 // If the events do not have exactly one grant to the user, the operation stays without a fence.
 // If the events are also incomplete, its outcome counts as unknown.

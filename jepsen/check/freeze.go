@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// freezeSlack is how long after a deadline a target may stay frozen, on top of the delay
-	// that the machine itself causes.
+	// freezeSlack is how long after a deadline a target may stay frozen. The checks add
+	// slowestControl to it.
 	freezeSlack = time.Second
 	// prepareWithin limits the time from the acceptance of an order until all its targets are
 	// frozen.
 	prepareWithin = 90 * time.Second
 )
 
-// probe is a question to a target and its answer. The target ran at some moment between the
-// two.
+// probe is a question to a target (a process or a file system) and its answer. If there is an
+// answer, the target was not frozen at some moment between from and to.
 type probe struct {
 	index    int
 	from, to time.Duration
@@ -32,9 +32,9 @@ type freezeOrder struct {
 	targets    []string
 	limit      time.Duration
 	call       time.Duration
-	frozen     time.Duration // when its client was told that all is frozen; 0 = never
-	thaw       time.Duration // when its client began to end the freeze
-	end        time.Duration // when its client was told that the order is closed
+	frozen     time.Duration // when the requester was told that all targets are frozen; 0 = never
+	thaw       time.Duration // when the requester began to end the freeze
+	end        time.Duration // when the requester was told that the order is closed
 	ended      history.Type
 	reason     string
 	selfThawed string // nodes that thawed without being asked, and why
@@ -93,9 +93,9 @@ func (o *freezeOrder) mayCover(target string, from, to time.Duration) bool {
 }
 
 // thawedBy returns the time by which all targets of the order must have thawed. Normally that is
-// when the order was closed. In two cases, the end of the order's time limit counts instead: if
-// the client never heard that the order was closed, or if the leader gave up on a node. Such a
-// node may hang.
+// when the order was closed. The order's timeout counts instead if the requester never heard that
+// the order was closed, or if the leader gave up on a node. That node may hang, and thaw only at
+// the timeout.
 func (o *freezeOrder) thawedBy() time.Duration {
 	switch {
 	case o.end < history.Forever && !strings.Contains(o.selfThawed, "gone"):
@@ -117,9 +117,8 @@ func (f *freezes) slowestControl(from, to time.Duration) (most time.Duration) {
 	return most
 }
 
-// late checks that nothing stays frozen beyond its order's time limit, or after its order is
-// closed. The limit counts from the moment of the freeze, so no probe may wait longer than the
-// limit.
+// late checks that nothing stays frozen beyond its order's timeout, or after its order is closed.
+// The timeout counts from the moment of the freeze, so no probe may wait longer than the timeout.
 func (f *freezes) late() Result {
 	r := Result{Verdict: Pass}
 	f.each(func(target string, p probe) {
@@ -170,9 +169,9 @@ func (f *freezes) each(do func(target string, p probe)) {
 	}
 }
 
-// early checks that nothing thaws before the requester asks for it or the time limit ends. A
-// requester relies on this: if the cluster reports first "frozen", and then "thawed" on
-// request, the targets must have been frozen for all the time between.
+// early checks that nothing thaws before the requester asks for it or the timeout expires. A
+// requester relies on this: if the cluster reports first "frozen", and then "thawed" on request,
+// the targets must have been frozen for all the time between.
 func (f *freezes) early() Result {
 	r := Result{Verdict: Pass}
 	for _, o := range f.orders {
@@ -195,11 +194,11 @@ func (f *freezes) early() Result {
 	return r
 }
 
-// earliestThaw returns the earliest time at which the targets of the order may have run again. If the
-// order should not have ended, the second result says what is wrong. Otherwise it is empty.
+// earliestThaw returns the earliest time at which the targets of the order were allowed to thaw. If
+// the order should not have ended, why says what is wrong.
 func (f *freezes) earliestThaw(o freezeOrder) (until time.Duration, why string) {
-	// The servers start to count the time limit after the call, so their deadline is no earlier
-	// than the one computed here.
+	// The servers start to count the timeout after the call, so their deadline is no earlier than
+	// the one computed here.
 	deadline := o.call + f.in.End.minRealTime(o.limit)
 	faulty := f.in.End.Nemesis || slices.ContainsFunc(f.guards, func(at time.Duration) bool { return o.call <= at && at <= o.end })
 	switch {

@@ -1,7 +1,7 @@
 package check
 
-// Growth is the number of goroutines and file descriptors that a node had before clients came,
-// and after they had gone. It is 0 if the node did not report it.
+// Growth has a node's numbers of goroutines and file descriptors: at index 0 before the clients
+// started, at index 1 after they stopped. A number is 0 if the node did not report it.
 type Growth struct {
 	Node       string `json:"node"`
 	Goroutines [2]int `json:"goroutines"`
@@ -15,7 +15,7 @@ const (
 	moreFiles      = 30
 )
 
-// Large says whether the node's use grew by too much, or was not reported.
+// Large says whether the numbers grew by too much, or were not reported.
 func (g Growth) Large() bool {
 	return g.Goroutines[0] == 0 || g.Goroutines[1] == 0 ||
 		g.Goroutines[1]-g.Goroutines[0] > moreGoroutines || g.Files[1]-g.Files[0] > moreFiles
@@ -32,7 +32,7 @@ func growth(end End) Result {
 		}
 		r.Looked++
 		if g.Large() {
-			r.problem(0, "%s had %d goroutines and %d open files; after all clients have gone it has %d and %d",
+			r.problem(0, "%s had %d goroutines and %d open files; after all clients stopped it has %d and %d",
 				g.Node, g.Goroutines[0], g.Files[0], g.Goroutines[1], g.Files[1])
 		}
 	}

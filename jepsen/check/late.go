@@ -24,9 +24,9 @@ const (
 	// takes two.
 	settleTime = 9 * time.Second
 
-	// maxExcuse limits the total delay that a series of faults can excuse. There is a limit
-	// because the cluster has a leader for some time between two faults, and that leader can end
-	// the hold. If a fault lasts longer than longFault, its extra time is added to the limit.
+	// maxExcuse limits the total delay that a series of faults can excuse. Between two faults the
+	// cluster has a leader for some time, and that leader can end the hold. A fault that lasts
+	// longer than longFault raises the limit by its length minus longFault.
 	maxExcuse = 30 * time.Second
 	longFault = 5 * time.Second
 )
@@ -107,14 +107,14 @@ type deadline struct {
 	grace time.Duration
 	why   string
 
-	// For the lease of a stopped owner, until is when the owner got SIGCONT. If that was before
-	// the hold had to end, the check ignores this deadline. For all other deadlines, until is
-	// Forever.
+	// For the lease of a stopped owner, until is when the owner got SIGCONT. An owner that
+	// continues before the hold has to end may renew its lease, so the check then ignores this
+	// deadline. For all other deadlines, until is Forever.
 	until time.Duration
 }
 
-// deadlines lists the deadlines of one hold. The parameter p is the acquire operation that got
-// the hold. The parameter began is an upper bound for the start of the hold.
+// deadlines lists the deadlines of the hold that the acquire p got. The hold began at the time
+// began or earlier.
 func deadlines(s *runData, p history.Pair, began time.Duration, died map[string]time.Duration, stops map[string][]interval) []deadline {
 	slowest := func(d time.Duration) time.Duration { return time.Duration(float64(d) * max(s.End.Hasten, 1)) }
 	var all []deadline
@@ -153,8 +153,8 @@ func stopped(ops []history.Op) map[string][]interval {
 }
 
 // lateEnds checks that a hold ends soon after its limit, after the death of its process, or after
-// the lease of an owner that was stopped. The end may be late by some seconds, plus the time for
-// which faults were in the way.
+// the lease of an owner that was stopped. The end may be late by some seconds, plus the delay that
+// faults can excuse.
 func lateEnds(s *runData) Result {
 	r := Result{Verdict: Pass}
 	died, stops := deaths(s.Ops), stopped(s.Ops)

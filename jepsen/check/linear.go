@@ -11,8 +11,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/model"
 )
 
-// linearizable checks that some order of the operations on each lock explains all answers that
-// clients got. If a request names several locks, these locks need one common order; see the
+// linearizable checks that some sequential order of the operations on each lock explains all
+// answers that clients got. Locks that a request names together are checked together; see the
 // function parts.
 func linearizable(in Input, pairs []history.Pair, a *audit) Result {
 	return judge(parts(Operations(pairs, a, in.End.Loses)), a.missing)
@@ -35,12 +35,12 @@ func judge(all []part, missing int) Result {
 	if len(undecided) > 0 && r.Verdict == Pass {
 		r.Verdict = Undecided
 	}
-	r.Problems = append(r.Problems, undecided...) // last, so that they take no room from failures
+	r.Problems = append(r.Problems, undecided...) // added last, so that they do not count towards maxProblems
 	return r
 }
 
-// Explain returns the model and the porcupine result of the first lock that fails, to draw a
-// picture. ok is false if none fails.
+// Explain returns the model and porcupine's result for the first lock that is not linearizable, so
+// that the caller can draw a picture. ok is false if there is no such lock.
 func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok bool) {
 	s := newRunData(in)
 	for _, p := range parts(Operations(s.pairs, s.audit, in.End.Loses)) {
@@ -120,8 +120,8 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 			}
 		}
 	}
-	// Add what clients do not know: grants to requests that they gave up, and holds that the
-	// servers ended.
+	// Add what the clients do not know: grants to requests with an unknown outcome, and holds that
+	// the servers ended.
 	for f, e := range a.grants {
 		if !told[f] {
 			from := unknown[e.Owner].Time // 0 if there was no call
@@ -140,9 +140,10 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 		if _, seen := a.ends[p.Return.Fence]; !granted(p) || seen || !loses {
 			continue
 		}
-		// No stream reported the end of this hold, so it may have ended in a gap. A stream without
-		// a gap from this grant to the lock's next grant rules that out. A shared hold or a slot
-		// may outlast the next grant, so it needs a stream without a gap to the end of the run.
+		// No stream reported the end of this hold, so it may have ended in a gap. That is
+		// impossible if some stream has no gap from this grant to the lock's next grant. A shared
+		// hold or a slot may outlast the next grant, so for these the stream must have no gap until
+		// the end of the run.
 		reported := !slices.ContainsFunc(p.Return.Locks, func(l string) bool {
 			next := uint64(0)
 			if p.Call.Mode == "" {
@@ -169,6 +170,7 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 // serverProcess is the process number of operations that no client did.
 const serverProcess = 1 << 30
 
+// adder adds the operation p on locks to the model's input. end is the time of its return.
 type adder func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration)
 
 // queueWait is the time in which a request may have been queued.
@@ -205,6 +207,8 @@ func mayHaveQueue(p history.Pair, queues map[string][]queueWait) bool {
 	})
 }
 
+// addAcquire adds the acquire p. If its outcome is unknown, addAcquire also records its call in the
+// map unknown. The maps are those of Operations.
 func addAcquire(p history.Pair, a *audit, told map[uint64]bool, unknown map[string]history.Op, queues map[string][]queueWait, add adder) {
 	in := model.Input{
 		Kind: model.Acquire, Client: p.Call.Owner, Mode: p.Call.Mode, Slots: p.Call.Slots,
@@ -227,12 +231,15 @@ func addAcquire(p history.Pair, a *audit, told map[uint64]bool, unknown map[stri
 			seen = seen || !told[e.Fence]
 		}
 		if seen || a.complete {
-			return // its grant comes from the events, or it was never granted
+			return // Operations adds its grant from the events, or there was no grant
 		}
 		add(p, p.Call.Locks, in, model.Output{Status: model.Unknown}, history.Forever)
 	}
 }
 
+// addBreak adds the break p. A break with a fence comes from the janitor (see package workload),
+// and ends only that hold. A break without a fence ends any hold of its lock. The maps are those of
+// Operations.
 func addBreak(p history.Pair, a *audit, broken, ended map[uint64]bool, breakers map[string]bool, add adder) {
 	if f := p.Call.Fence; f != 0 {
 		in := model.Input{Kind: model.Expire, Client: "janitor", Token: f, Owner: p.Call.Owner}

@@ -28,8 +28,8 @@ var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer",
 // the acquire is granted, its client runs a job. In this file, "run" means such a run of a job.
 type onceRequest struct {
 	history.Pair
-	madeBy time.Duration // the leader estimates when the request was made; its estimate is at most madeBy
-	began  interval      // contains the beginning of its run, if it had one
+	madeBy time.Duration // upper bound for the leader's estimate of when the request was made
+	began  interval      // its run, if it had one, began within this interval
 
 	// A run "counts" if it makes the cluster skip other requests. With Retry, a run counts only
 	// after the cluster has learned that the job's exit status is 0.
@@ -121,16 +121,16 @@ func (s schedule) runs() (all []*onceRequest) {
 	return all
 }
 
-// mayHaveRun says whether a run that counts may have begun between the start of q's window and
-// the given time. The window starts at q.Call.Time - q.Call.Window.
+// mayHaveRun says whether a run that counts may have begun between the start of q's window
+// (q.Call.Time - q.Call.Window) and until.
 func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 	return slices.ContainsFunc(s, func(o onceRequest) bool {
 		return o.mayCount && o.began.from <= until && o.began.to > q.Call.Time-q.Call.Window-clockError
 	})
 }
 
-// repeatedRuns checks that no request runs the job when it should have been skipped. It should
-// have been skipped if an earlier run certainly began after the start of the request's window.
+// repeatedRuns checks that no request runs the job when it should have been skipped. A request must
+// be skipped if an earlier run that counts certainly began after the start of the request's window.
 func repeatedRuns(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
@@ -208,7 +208,7 @@ func firings(all []schedule) Result {
 				}
 				covered = covered || q.skipped() && others.mayHaveRun(q, q.Return.Time)
 			}
-			allFailed := runs == 0 && len(own.runs()) == len(own) // with Retry, each request has tried
+			allFailed := runs == 0 && len(own.runs()) == len(own) // with Retry: every request ran the job
 			if runs > 1 && spread || runs == 0 && (covered || allFailed) {
 				continue
 			}

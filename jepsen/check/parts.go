@@ -14,7 +14,7 @@ import (
 // checkTime limits porcupine's search for one part.
 const checkTime = 30 * time.Second
 
-// prefixTime limits porcupine's check of each single prefix of a part.
+// prefixTime limits porcupine's search for each prefix that shortestIllegal tries.
 const prefixTime = 100 * time.Millisecond
 
 // part is a piece of a history that porcupine can judge by itself: the operations on one lock,
@@ -121,7 +121,8 @@ func joint(group []porcupine.Operation, locks []string) []porcupine.Operation {
 	return linkGrants(ops)
 }
 
-// single returns what the operations of a group mean for one lock.
+// single returns the part for one lock of a group. It has the group's operations that concern this
+// lock.
 func single(group []porcupine.Operation, lock string) part {
 	p := part{name: lock, model: model.Lock}
 	modes := map[string]bool{}
@@ -153,7 +154,7 @@ func single(group []porcupine.Operation, lock string) part {
 	return p
 }
 
-// linkGrants stores in each grant the token of the grant before it.
+// linkGrants sets Input.Prev of each grant to the fence of the previous grant.
 func linkGrants(ops []porcupine.Operation) []porcupine.Operation {
 	var tokens []uint64
 	granted := func(op porcupine.Operation) (uint64, bool) {
@@ -179,6 +180,7 @@ func linkGrants(ops []porcupine.Operation) []porcupine.Operation {
 	return ops
 }
 
+// prefix describes the beginning of a part, up to the time until.
 type prefix struct {
 	count int
 	until time.Duration

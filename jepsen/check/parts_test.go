@@ -140,7 +140,7 @@ func TestFailureNamesTheBadOperation(t *testing.T) {
 	}
 }
 
-// While a client does not know of its grant yet, others already see the effects of this grant.
+// Other clients may see the effects of a grant before its own client hears of it.
 func TestPrefixesOfALegalHistoryAreLegal(t *testing.T) {
 	for name, c := range map[string]struct {
 		call history.Op
@@ -176,7 +176,7 @@ func TestPrefixesOfALegalHistoryAreLegal(t *testing.T) {
 	}
 }
 
-// Undecided locks must not take the room of a failed one in the list of problems.
+// Undecided locks must not push a failed lock out of the list of problems.
 func TestFailureIsListedBeforeUndecidedLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := model.Lock

@@ -27,7 +27,7 @@ func newRunData(in Input) *runData {
 	return &runData{Input: in, pairs: addFences(history.Pairs(in.Ops), a), audit: a}
 }
 
-// Linearizable is the name of the check by porcupine.
+// Linearizable is the name of the check that uses porcupine.
 const Linearizable = "linearizable (porcupine)"
 
 // Checks are all the checks.

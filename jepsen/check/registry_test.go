@@ -135,8 +135,8 @@ func addProbe(s *script, target string, took time.Duration) {
 	s.add(history.Op{Process: 6, Type: history.Info, F: history.Probe, Locks: []string{target}, Took: took})
 }
 
-// harnessChecks judge the harness and not the servers, so they have no mutant. They find that a
-// run tested nothing.
+// harnessChecks judge the harness and not the servers, so they have no mutant. They detect runs
+// that tested nothing.
 var harnessChecks = []string{"faults were injected", "the workload did what it is for"}
 
 // Each check rejects its made-up history. Each check of the servers also has a mutant: a

@@ -7,9 +7,9 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// set checks the elements that are there at the end. Each element whose write succeeded must
-// be there. An element whose write was refused must be missing. If the outcome of a write is
-// unknown, both are right. There must be no elements that no client has written.
+// set checks the final content of the set that the lock protects. An element must be present if its
+// write succeeded, and absent if its write was refused. If the outcome of the write is unknown,
+// either is right. The set must have no element that was never written.
 func set(in Input, pairs []history.Pair) Result {
 	r := Result{Verdict: Pass}
 	written := map[int]bool{}

@@ -27,8 +27,8 @@ type waiter struct {
 }
 
 // waiters lists the blocking requests for one lock or for any of several. Requests for all of
-// several locks are left out: while one of these locks is held, later requests may lawfully
-// get the others first.
+// several locks are left out: while one of these locks is held, later requests are allowed to get
+// the others first.
 func waiters(ops []history.Op, pairs []history.Pair) (all []waiter) {
 	queued := map[int][]time.Duration{} // by process
 	end := time.Duration(0)
@@ -55,7 +55,7 @@ func waiters(ops []history.Op, pairs []history.Pair) (all []waiter) {
 	return all
 }
 
-// starved checks that no request waits too long while later ones get the lock. Grants that pass
+// starved checks that no request waits too long while later ones get the lock. Grants that overtake
 // a waiter while its node is disconnected do not count. A long wait is a violation even if the
 // request gets the lock in the end.
 func starved(ops []history.Op, pairs []history.Pair, a *audit) Result {
@@ -90,8 +90,8 @@ func (w waiter) outcome() string {
 	return cmp.Or(w.Return.Error, "it was still waiting at the end")
 }
 
-// passed counts the grants of a lock that passed w: the request came after w was queued, and
-// was granted before w. Grants within the lawful ranges do not count.
+// passed counts the grants of a lock that overtook w: they were requested after w was queued, and
+// granted before w. Fences in the ranges lawful do not count.
 func (w waiter) passed(grants []history.Pair, lawful []fenceRange) (n int) {
 	i, _ := slices.BinarySearchFunc(grants, w.since, func(q history.Pair, t time.Duration) int {
 		if q.Call.Time <= t {

@@ -274,7 +274,7 @@ func (c *Cluster) AwaitReady(ctx context.Context) error {
 // pollEvery is the interval between two tests of a condition.
 const pollEvery = 20 * time.Millisecond
 
-// AwaitReady waits until the node can read the newest table.
+// AwaitReady waits until the node can serve; see Ready.
 func (n *Node) AwaitReady(ctx context.Context) error {
 	return Await(ctx, n.Name+" to be ready", func() error {
 		if !n.Running() {

@@ -81,7 +81,7 @@ var observer = &http.Client{Transport: &http.Transport{
 	DisableKeepAlives: true,
 }}
 
-// endpoint is a way to a node's HTTP API.
+// endpoint says how to reach a node's HTTP API.
 type endpoint struct {
 	client *http.Client // nil means observer
 	url    string       // without a path
@@ -130,7 +130,7 @@ func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, 
 	return json.Unmarshal(b, into)
 }
 
-// Ready returns nil if the node can read the newest table.
+// Ready returns nil if the node can serve, which means that it can read the current lock table.
 func (n *Node) Ready(ctx context.Context) error { return n.request(ctx, "GET", "/readyz", nil, nil) }
 
 // Status returns the node's state, with the digest of its table if requested.
@@ -144,7 +144,7 @@ func (n *Node) Status(ctx context.Context, digest bool) (Status, error) {
 	return s, err
 }
 
-// Table returns the newest lock table.
+// Table returns the current lock table.
 func (n *Node) Table(ctx context.Context) (Table, error) {
 	var t Table
 	err := n.request(ctx, "GET", "/v1/locks", nil, &t)
@@ -180,7 +180,7 @@ type Tail struct {
 // reconnectDelay is the pause before a stream that ended is requested again.
 const reconnectDelay = 50 * time.Millisecond
 
-// Follow starts to collect the events of all nodes.
+// Follow starts to collect the events of all nodes. It stamps each event with the result of now.
 func (c *Cluster) Follow(now func() time.Duration) *Tail {
 	ctx, stop := context.WithCancel(context.Background())
 	t := &Tail{stop: stop, live: map[string]bool{}}
@@ -236,7 +236,7 @@ func (t *Tail) read(r io.Reader, node string, now func() time.Duration) {
 			return
 		}
 		if e.Kind == "" {
-			return // the last line only says why the stream ends
+			return // a line without a kind is the last one, and says why the stream ends
 		}
 		e.Time, e.Node = at, node
 		t.add(e)

@@ -27,8 +27,8 @@ func adminSocket(path string, dial func(string) (net.Conn, error)) endpoint {
 	}}, "http://node"}
 }
 
-// Transfer asks the node to transfer the leadership. The parameter to is the name of the new
-// leader. If it is empty, the cluster chooses the best server. Transfer returns the new leader.
+// Transfer asks the node to transfer the leadership. to is the name of the new leader, or empty to
+// let the cluster choose. Transfer returns the new leader.
 func (n *Node) Transfer(ctx context.Context, to string) (leader string, err error) {
 	var answer struct {
 		Leader string `json:"leader"`

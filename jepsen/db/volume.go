@@ -18,7 +18,8 @@ func (c *Cluster) Data() string { return c.data }
 // Admin returns the path of the node's admin socket.
 func (n *Node) Admin() string { return n.admin }
 
-// addVolume gives a node executors, and a volume: a second file system, which they can freeze.
+// addVolume gives a node a volume: a second file system, which orders can freeze. It also enables
+// the node's executors, which carry out these orders.
 //
 // All nodes see their volumes at the same path. For that, each node runs in a mount namespace
 // of its own. Later mounts and unmounts in the sandbox also take effect in this namespace.

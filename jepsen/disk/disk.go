@@ -26,8 +26,8 @@ type Disk struct {
 	image *os.File
 }
 
-// New makes a file system and mounts it in a new directory dir/name. The loop device shows the
-// path of that directory as the name of the image.
+// New makes a file system and mounts it in a new directory dir/name. The image is named after that
+// directory, so "jx sweep" can tell which run a loop device belongs to.
 func New(dir, name string) (*Disk, error) {
 	d := &Disk{Dir: filepath.Join(dir, name)}
 	err := os.Mkdir(d.Dir, 0o700)
@@ -128,10 +128,11 @@ func (d *Disk) Close() error {
 	return d.image.Close()
 }
 
-// kernelTimeout limits operations for which the kernel may need a moment.
+// kernelTimeout limits the retries while a loop device or a mount is busy.
 const kernelTimeout = 5 * time.Second
 
-// unmount waits until no process uses the file system, and unmounts it.
+// unmount unmounts the file system. If a process still uses it, unmount retries for up to
+// kernelTimeout.
 func (d *Disk) unmount() error {
 	var err error
 	for end := time.Now().Add(kernelTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
@@ -145,8 +146,8 @@ func (d *Disk) unmount() error {
 	return nil
 }
 
-// These are the requests of ioctl_xfs_goingdown(2), which ext4 supports too, and of
-// linux/fs.h.
+// The first two constants are from ioctl_xfs_goingdown(2), which ext4 supports too. The others are
+// FIFREEZE and FITHAW from linux/fs.h.
 const (
 	ioctlGoingDown = 0x8004587d
 	noLogFlush     = 2
@@ -154,12 +155,12 @@ const (
 	ioctlThaw      = 0xc0045878
 )
 
-// PowerOff shuts the file system down without writing anything. All data that was not forced to
-// the disk is lost, and every call fails with EIO.
+// PowerOff shuts the file system down without writing anything. All data that was not synced to the
+// disk is lost, and every call fails with EIO.
 //
-// To simulate a loss of power, first send SIGSTOP to the processes that use the file system,
-// so that they see no error. To simulate a broken disk, let these processes run. In both
-// cases, kill them before PowerOn.
+// To simulate a loss of power, first send SIGSTOP to the processes that use the file system, so
+// that they see no error. To simulate a broken disk, let these processes run. In both cases, kill
+// the processes before PowerOn.
 func (d *Disk) PowerOff() error {
 	f, err := os.Open(d.Dir)
 	if err != nil {
@@ -172,9 +173,9 @@ func (d *Disk) PowerOff() error {
 	return nil
 }
 
-// WearOut makes the disk fail all writes, but no reads. write(2) still succeeds, because the
-// data goes to the page cache. fsync(2) then reports EIO. The data is only in the page cache
-// and will be lost. Finally the file system becomes read-only, because it cannot write its
+// WearOut makes all writes to the device fail, while reads still work. write(2) still succeeds,
+// because the data goes to the page cache. fsync(2) then reports EIO. The data is only in the page
+// cache and will be lost. Finally the file system becomes read-only, because it cannot write its
 // journal.
 func (d *Disk) WearOut() error {
 	if err := d.seal(); err != nil {
@@ -194,7 +195,8 @@ func (d *Disk) seal() error {
 //
 // The copy is needed because the old file system may stay mounted elsewhere: each new mount
 // namespace gets a copy of all mounts (mount_namespaces(7)). The old loop device then writes its
-// cached blocks much later. On a shared image, they would overwrite newer data.
+// cached blocks much later. If the old and the new file system shared an image, these blocks would
+// overwrite newer data.
 func (d *Disk) unplug() error {
 	if err := d.unmount(); err != nil {
 		return err
@@ -260,10 +262,10 @@ func (d *Disk) freezeIoctl(request uint) error {
 	return unix.IoctlSetInt(int(f.Fd()), request, 0)
 }
 
-// Slow freezes the disk again and again. The parameter pause is the length of each freeze. Between
-// two freezes the disk is thawed for a moment, which lets the blocked writes finish. The next
-// freeze follows at once. So almost every forced write has to wait for the end of a freeze, however
-// fast the disk is. The returned function stops the freezing, and returns the number of freezes.
+// Slow freezes the disk again and again, each time for the duration pause. Between two freezes the
+// disk is thawed only for a moment, which lets the blocked writes finish. So almost every fsync has
+// to wait for the end of a freeze, however fast the disk is. The returned function stops the
+// freezing, and returns the number of freezes.
 func (d *Disk) Slow(pause time.Duration) (end func() (pauses int, err error), err error) {
 	if err := d.Freeze(); err != nil {
 		return nil, fmt.Errorf("slow %s down: %w", d.Dir, err)
@@ -303,7 +305,7 @@ func (d *Disk) Slow(pause time.Duration) (end func() (pauses int, err error), er
 	}, nil
 }
 
-// Fill fills the disk. The parameter left is the number of bytes that stay free.
+// Fill fills the disk until only left bytes are free.
 func (d *Disk) Fill(left int64) error {
 	var s unix.Statfs_t
 	if err := unix.Statfs(d.Dir, &s); err != nil {
@@ -335,8 +337,8 @@ func (d *Disk) Fill(left int64) error {
 	return nil
 }
 
-// Empty removes the file that Fill made, and forces the removal to the disk. So a loss of
-// power does not bring the file back.
+// Empty removes the file that Fill made, and syncs the file system, so that a loss of power cannot
+// bring the file back.
 func (d *Disk) Empty() error {
 	err := os.Remove(filepath.Join(d.Dir, filler))
 	if errors.Is(err, os.ErrNotExist) {

@@ -15,7 +15,7 @@ type Action struct {
 	Roll  float64       // in [0, 1), for random choices of the workload
 }
 
-// Mix says how to draw the actions of a stream.
+// Mix sets the probabilities and mean times of a stream's actions.
 type Mix struct {
 	Locks int           // number of locks
 	Names int           // maximum number of locks in one action
@@ -31,7 +31,7 @@ type Stream struct {
 	mix Mix
 }
 
-// NewStream returns the stream of one client. The seed is that of the run.
+// NewStream returns the stream of one client. All clients pass the seed of the run.
 func NewStream(seed uint64, client int, m Mix) *Stream {
 	return &Stream{rng: rand.New(rand.NewPCG(seed, 0xc0ffee+uint64(client))), mix: m}
 }

@@ -14,8 +14,8 @@ type Fault struct {
 	Seed uint64        `json:"seed"` // for the random choices of the fault
 }
 
-// Rhythm sets the pace of a schedule. Faults take turns with pauses. A fault lasts between
-// Shortest and Longest, a pause between ShortestPause and LongestPause.
+// Rhythm sets the pace of a schedule. Faults alternate with pauses. A fault lasts between Shortest
+// and Longest, a pause between ShortestPause and LongestPause.
 type Rhythm struct {
 	Shortest      time.Duration `json:"shortest"`
 	Longest       time.Duration `json:"longest"`
@@ -26,9 +26,8 @@ type Rhythm struct {
 	Whole bool `json:"whole,omitempty"`
 }
 
-// within returns the rhythm for n faults. The parameter total is the time that they may fill,
-// with their pauses. If Whole is set and they would not fit, within shortens the faults and
-// pauses.
+// within returns r, scaled down if Whole is set and n faults with their pauses might not fit into
+// total.
 func (r Rhythm) within(total time.Duration, n int) Rhythm {
 	need := time.Duration(n)*(r.Longest+r.LongestPause) + r.LongestPause
 	if !r.Whole || need <= total {
@@ -56,9 +55,9 @@ var Brisk = Rhythm{
 	Whole: true,
 }
 
-// Schedule plans faults of the given kinds, one after the other. The parameter total is the
-// time that they fill, with their pauses. The schedule consists of rounds. Each round has
-// every kind once, in a random order, and the last round may be incomplete.
+// Schedule plans faults of the given kinds, one after the other, that all end within total. The
+// schedule consists of rounds. Each round has every kind once, in a random order, and the last
+// round may be incomplete.
 func Schedule(seed uint64, kinds []string, total time.Duration, r Rhythm) []Fault {
 	if len(kinds) == 0 {
 		return nil

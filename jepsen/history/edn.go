@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// WriteEDN writes a history in the format of Jepsen's tools (Knossos, Elle), one operation a
-// line:
+// WriteEDN writes a history in EDN, for Jepsen's checker Knossos, one operation per line:
 //
 //	{:index 4, :time 1200, :process 3, :type :ok, :f :acquire, :value ["l1" 42], :owner "u3"}
 //	{:index 7, :time 1500, :process 4, :type :ok, :f :read, :value ["l1" "u3"]}
@@ -26,9 +25,9 @@ import (
 // Knossos expects an operation with an unknown outcome to be the last one of its process. So
 // clients take a new process number after such an operation.
 //
-// Knossos pairs each line of a numbered process with its call. Notes of clients are neither
-// calls nor returns. So they have the process :note, and :of has the client's number. Lines of
-// the nemesis have the process :nemesis.
+// Knossos expects each line of a numbered process to be a call or a return. A client's notes, such
+// as "queued", are neither. They therefore have the process :note, and the client's number is in
+// :of. Lines of the nemesis have the process :nemesis.
 func WriteEDN(w io.Writer, ops []Op) error {
 	b := bufio.NewWriter(w)
 	for _, op := range ops {
@@ -87,7 +86,7 @@ func ednValue(op Op) string {
 	return "nil"
 }
 
-// ednString quotes a string for EDN, which has the escapes of Java. These five are enough here.
+// ednString quotes a string for EDN, which uses Java's escapes. Histories need only five of them.
 func ednString(s string) string {
 	r := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\t", `\t`, "\r", `\r`)
 	return `"` + r.Replace(s) + `"`

@@ -2,7 +2,7 @@ package history
 
 import "time"
 
-// Event is a line of a server's event stream. It is stamped when it is read, so the event
+// Event is a line of a server's event stream. Time is when the harness read the line, so the event
 // itself happened earlier.
 type Event struct {
 	Time time.Duration `json:"time"`

@@ -12,45 +12,43 @@ const (
 	Info   Type = "info" // unknown outcome, or a note
 )
 
-// Values of Op.F for clients.
+// Values of Op.F for clients. A note is a single line of type Info, neither a call nor a return.
 const (
 	Acquire = "acquire"
 	Release = "release"
 	Break   = "break"
 	Read    = "read"   // asks for the owner of Locks[0]
-	Lost    = "lost"   // note that the client was told that it has lost its hold; Value is the cause
-	Write   = "write"  // to the protected register, outside the cluster
-	Queued  = "queued" // note that the request waits
-	Death   = "death"  // note that the process that owned a hold was killed
+	Lost    = "lost"   // note: the client was told that its hold is lost; Value is the cause
+	Write   = "write"  // adds Value to the set that the lock protects, outside the cluster
+	Queued  = "queued" // note: the request waits
+	Death   = "death"  // note: the process that owned a hold was killed
 
-	Stopped   = "stopped"   // note that the process that owns a hold was stopped
-	Continued = "continued" // note that it runs again
+	Stopped   = "stopped"   // note: the process that owns a hold was stopped
+	Continued = "continued" // note: the stopped process runs again
 )
 
-// Values of Op.Error for an Acquire. Busy means that it did not get the lock at once. Unsent
-// means that it certainly reached no server. Skipped means that it has a Window, and another run
-// of the job does the work; see Op.Window.
+// Values of Op.Error for an Acquire; for Skipped, see Op.Window.
 const (
-	Busy    = "busy"
-	Unsent  = "unsent"
-	Skipped = "skipped"
+	Busy    = "busy"    // it did not wait, and the lock was not available
+	Unsent  = "unsent"  // it certainly reached no server
+	Skipped = "skipped" // another run of the job makes it needless
 )
 
 // Values of Op.F for clients that order freezes. In these operations, Op.Locks has the targets
 // to freeze, such as fs:n1.
 const (
 	Freeze = "freeze" // lasts until the order ends; Limit is the order's timeout, and Value says why it ended
-	Frozen = "frozen" // note that all targets are frozen
-	Thaw   = "thaw"   // note that the client begins to end the freeze
-	Probe  = "probe"  // note of one question to a target; Took is the time until its answer
+	Frozen = "frozen" // note: all targets are frozen
+	Thaw   = "thaw"   // note: the client begins to end the freeze
+	Probe  = "probe"  // note: one question to a target; Took is the time until its answer
 
-	GuardKilled = "guardkill" // note that a guard process was killed
+	GuardKilled = "guardkill" // note: a guard process was killed
 )
 
 // Control names a target that is probed but never frozen. Its probes show how slow the machine is.
 const Control = "control"
 
-// Reuse is a note of the nemesis that the pid of a dead process was given to a new one.
+// Reuse is the Op.F of a note of the nemesis: a new process got the pid of a dead one.
 const Reuse = "pidreuse"
 
 // Nemesis is the process number of the fault injector.
@@ -62,7 +60,7 @@ type Op struct {
 	Time    time.Duration `json:"time"` // since the start of the run, monotonic
 	Process int           `json:"process"`
 	Type    Type          `json:"type"`
-	F       string        `json:"f"`
+	F       string        `json:"f"` // the kind of operation ("function" in Jepsen)
 
 	Locks []string      `json:"locks,omitempty"`
 	Owner string        `json:"owner,omitempty"`
@@ -73,8 +71,8 @@ type Op struct {
 	All   bool          `json:"all,omitempty"`   // Acquire wants all of Locks
 	Limit time.Duration `json:"limit,omitempty"` // the hold may end this long after the call
 	Lease time.Duration `json:"lease,omitempty"` // the hold may end when its owner is silent for this long
-	Proto int           `json:"proto,omitempty"` // protocol version, if the client speaks the protocol itself; 1 has no fences
-	Order uint64        `json:"order,omitempty"`
+	Proto int           `json:"proto,omitempty"` // version of the line protocol (1 has no fences); 0 with package client
+	Order uint64        `json:"order,omitempty"` // id of a freeze order
 	Took  time.Duration `json:"took,omitempty"`
 	Value string        `json:"value,omitempty"`
 	Node  string        `json:"node,omitempty"`

@@ -17,9 +17,9 @@ type JointEntry struct {
 	Token uint64 // 0 with Owner set: not known yet
 }
 
-// Joint is the common state of a group of locks. The locks are checked together because one
-// request can name several of them. Such a request wants either any one of its locks, or all of
-// them. The type Joint is comparable, so that porcupine can compare states with ==.
+// Joint is the common state of a group of locks. The locks are checked together because one request
+// can name several of them. That request wants either any one of its locks, or all of them. The
+// type Joint is comparable, so that porcupine can compare states with ==.
 type Joint struct {
 	Locks [MostJoint]JointEntry
 	Last  uint64 // greatest token granted so far for any of them
@@ -104,8 +104,8 @@ func (s Joint) acquire(in Input, out Output) (bool, Joint) {
 	return out.Status == Unknown, s
 }
 
-// matchesRequest says whether the grant is what the request asked for: all locks, or one of
-// them. A request that does not wait must get the first free one.
+// matchesRequest says whether the grant is what the request asked for: all locks, or one of them.
+// If in.First is set, the grant must be for the first free lock.
 func (s Joint) matchesRequest(in Input, out Output) bool {
 	if in.All {
 		return len(out.At) == len(in.At)

@@ -51,15 +51,16 @@ type Input struct {
 	// answer "busy" even for a free lock. StepPermits allows that answer even for a held lock
 	// that has room for another holder. Step ignores Queue.
 	Queue bool
-	// Prev is, for an Acquire, the token of the previous grant in the same lock or joint state.
-	// StepJoint and StepPermits allow the new grant only after that one, so porcupine need not
-	// try other orders of the grants. Step ignores Prev.
+	// Prev is, for an Acquire, the token of the previous grant of the same lock or group of locks.
+	// StepJoint and StepPermits allow this grant only after the previous one, which saves porcupine
+	// from trying other sequences. Step ignores Prev.
 	Prev uint64
 
 	Index int // of the operation in the history
 
-	// If Repeated is set, a Release may get the answer OK even if the hold ended in another way.
-	// The client may have repeated the request, and then cannot know what ended the hold.
+	// If Repeated is set, a Release may get the answer OK even if the hold ended in another way. If
+	// the client had to send the release again, it cannot know whether its first attempt ended the
+	// hold.
 	Repeated bool
 }
 
@@ -146,7 +147,7 @@ func Step(s State, in Input, out Output) (bool, State) {
 	return false, s
 }
 
-// Lock checks the history of locks, each by itself.
+// Lock is the model of exclusive locks. It checks each lock separately.
 var Lock = porcupine.Model{
 	Partition: func(h []porcupine.Operation) [][]porcupine.Operation {
 		at := map[string]int{}
@@ -183,7 +184,7 @@ var Lock = porcupine.Model{
 	},
 }
 
-// golden is 2^64 divided by the golden ratio. As a factor it spreads small numbers over all
+// golden is 2^64 divided by the golden ratio. Multiplying by it spreads small numbers over all
 // bits.
 const golden = 0x9e3779b97f4a7c15
 

@@ -30,7 +30,7 @@ type Permits struct {
 	Last    uint64   // greatest token granted so far
 }
 
-// hasRoom says whether one more client may get the lock beside these holders.
+// hasRoom says whether one more client may get the lock in addition to these holders.
 func hasRoom(holders []Holder, mode string, slots int) bool {
 	if len(holders) == 0 {
 		return true

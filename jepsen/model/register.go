@@ -25,8 +25,8 @@ type Cell struct {
 	MaxToken uint64
 }
 
-// StepRegister is the specification of the register. It accepts a write if it has seen no
-// greater token before, and refuses it otherwise.
+// StepRegister is the specification of the register. The register accepts a write unless it has
+// accepted one with a greater token before.
 func StepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
 	switch {
 	case in.Read:

@@ -34,7 +34,7 @@ func clockJump(ctx context.Context, e *Env, rng *rand.Rand) (string, func() erro
 	return e.setClocks(e.pickNodes(ctx, rng), 1, jump)
 }
 
-// strobe moves the wall clocks of nodes forth and back, 3 to 20 times a second, by 4 ms to four
+// strobe moves the wall clocks of nodes back and forth, 3 to 20 times a second, by 4 ms to four
 // minutes.
 func strobe(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	some := e.pickNodes(ctx, rng)
@@ -59,7 +59,7 @@ func strobe(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, 
 		moved <- err
 	}()
 	heal := func() error { stop(); return errors.Join(<-moved, back()) }
-	return fmt.Sprintf("%s, to and fro every %v", did, every), heal, nil
+	return fmt.Sprintf("%s, back and forth every %v", did, every), heal, nil
 }
 
 // Fastest is the highest rate of a clock under the fault clockrate. The lowest rate is

@@ -21,9 +21,9 @@ import (
 // end.
 const startTimeout = 20 * time.Second
 
-// The places of a node's log and snapshots in its data directory.
+// Paths of a node's files, relative to its disk.
 const (
-	voteFile     = "data/raft.db" // terms and votes, and with --log-store bolt the log, too
+	voteFile     = "data/raft.db" // terms and votes; with --log-store bolt, also the log
 	logFiles     = "data/log/*.wal"
 	snapshotDirs = "data/snapshots/*-*-*[0-9]" // TERM-INDEX-TIME; unfinished ones end in .tmp
 )
@@ -60,9 +60,9 @@ func cut(rng *rand.Rand, b []byte) ([]byte, string) {
 	return b[:left], fmt.Sprintf("%d of %d bytes left", left, len(b))
 }
 
-// bitflip flips one bit of a node's log, or of the file with its terms and votes, while the
-// node is down. If the node refuses to start, it gets the undamaged file back, as from a
-// backup. If it starts, its table must still agree with the other nodes.
+// bitflip flips one bit of a node's log, or of the file with its terms and votes, while the node is
+// down. If the node refuses to start, the heal restores the undamaged file, as if from a backup. If
+// the node starts, its table must still agree with the other nodes.
 func bitflip(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	return e.damageLog(ctx, rng, flip)
 }
@@ -127,7 +127,7 @@ func snapshots(n *db.Node) ([]string, error) {
 	}
 	index := func(dir string) (i uint64) {
 		_, rest, _ := strings.Cut(filepath.Base(dir), "-")
-		_, _ = fmt.Sscan(strings.Replace(rest, "-", " ", 1), &i) // without an index it comes last
+		_, _ = fmt.Sscan(strings.Replace(rest, "-", " ", 1), &i) // a name without an index sorts last
 		return i
 	}
 	slices.SortFunc(dirs, func(a, b string) int { return cmp.Compare(index(b), index(a)) })
@@ -160,8 +160,8 @@ func (e *Env) damageFiles(ctx context.Context, rng *rand.Rand, n *db.Node, how d
 	if !awaitOutcome(ctx, n) && !n.Running() {
 		return did + " refused", repair, nil
 	}
-	// Keep the damaged files: the node may have confirmed new entries, which the undamaged
-	// files do not have.
+	// Do not restore the old files. The node may have confirmed new entries since it started, and
+	// the old files lack them.
 	return did + " accepted", startAll([]*db.Node{n}), nil
 }
 

@@ -11,8 +11,8 @@ import (
 )
 
 // powerLoss simulates a power failure of several nodes, as simultaneously as possible. The
-// processes are stopped first, so they do not notice anything. All data that was not forced to
-// the disk is lost.
+// processes are stopped first, so they do not notice anything. All data that was not synced to the
+// disk is lost.
 func powerLoss(nodes []*db.Node) (string, func() error, error) {
 	err := each(nodes, func(n *db.Node) error { return n.Stop() })
 	if err == nil {

@@ -73,7 +73,7 @@ func (e *Env) handOver(ctx context.Context, rng *rand.Rand) (did string, err err
 }
 
 // replace removes servers and adds new ones in their place, one after the other. It replaces a
-// majority, but at least three servers. So a cluster of three gets three new servers.
+// majority, but at least three servers. A cluster of three therefore gets three new servers.
 func replace(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	some := e.shuffled(rng)[:max(3, len(e.Cluster.Nodes)/2+1)]
 	for _, n := range some {
@@ -89,10 +89,11 @@ func replace(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 	return namesOf(some), nil, nil
 }
 
-// member removes one or more servers from the cluster: the leader or others, running or not.
-// Servers that were down are started again after the removal. A removed server may end when it
-// learns of its removal. Its data stays until the heal, which starts a new server on an empty
-// disk in its place. The remaining voters can always elect a leader.
+// member removes one server, or a minority of the servers, from the cluster. The leader may be
+// among them. In a third of the cases, each server is killed before its removal and started again
+// afterwards. A removed server may end when it learns of its removal. Its data stays until the
+// heal, which replaces it by a new server on an empty disk. The remaining voters can always elect a
+// leader.
 func member(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	gone := []*db.Node{e.pickNode(ctx, rng)}
 	if n := len(e.Cluster.Nodes); n > 3 && rng.IntN(2) == 0 {
@@ -160,7 +161,7 @@ func (e *Env) remove(ctx context.Context, rng *rand.Rand, n *db.Node) (id string
 			e.note(memberNote, "%s removed %s", via.Name, n.Name)
 			return e.checkRemoved(ctx, id)
 		}
-		// The server may be removed in spite of the error, or by an earlier request.
+		// In spite of the error, this request or an earlier one may have removed the server.
 		if e.checkRemoved(ctx, id) == nil {
 			e.note(memberNote, "%s is removed, though %s says: %v", n.Name, via.Name, err)
 			return nil
@@ -200,8 +201,8 @@ func (e *Env) checkRemoved(ctx context.Context, id string) error {
 	return nil
 }
 
-// replaceRemoved wipes the disk of a removed server, starts a new server in its place, and
-// waits until that one has a vote.
+// replaceRemoved wipes the disk of a removed server, starts a new server in its place, and waits
+// until the new server has a vote.
 func (e *Env) replaceRemoved(ctx context.Context, n *db.Node, id string) error {
 	state := "still ran"
 	if !n.Running() {

@@ -93,12 +93,11 @@ func NeedsFar(kind string) bool { return kind == "mute" }
 // Removes says whether a fault removes servers from the cluster.
 func Removes(kind string) bool { return kind == "member" || kind == "replace" }
 
-// Hastens says whether a fault makes clocks run fast. They run at most at Fastest times the
-// normal rate.
+// Hastens says whether a fault changes the rate of clocks, by a factor of at most Fastest.
 func Hastens(kind string) bool { return kind == "clockrate" || kind == "slowlead" }
 
-// Usual returns all faults except those that damage files. The parameter far says that there is
-// a host without a node. If there is none, Usual also leaves out the faults that need it.
+// Usual returns all faults except those that damage files. Unless far is set, it also leaves out
+// the faults that need a host without a node.
 func Usual(far bool) []string {
 	return slices.DeleteFunc(Kinds(), func(k string) bool {
 		return Damages(k) || NeedsFar(k) && !far

@@ -59,8 +59,8 @@ func isolate(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 	return did, e.healNetwork, err
 }
 
-// ring lets each node reach a majority, but a different one for each node. With three nodes, it
-// disconnects two of them from each other.
+// ring cuts links so that each node reaches a different majority. With three nodes, it disconnects
+// two of them from each other.
 func ring(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	all := e.shuffled(rng)
 	n := len(all)
@@ -107,6 +107,7 @@ func reset(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, e
 	return one.Name, e.healNetwork, one.Host.Reset(from...)
 }
 
+// flap takes the link of one node down until the heal.
 func flap(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
 	return "link of " + one.Name, e.healNetwork, one.Host.Unplug()

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Delay delays every packet that the host sends or receives, until Heal. Each delay is random,
-// and the parameters least and most are its limits. If overtake is set, packets may overtake
-// each other. Otherwise they stay in order. Packets of the observer are not delayed.
+// Delay delays every packet that the host sends or receives, until Heal. Each delay is a random
+// time between least and most. If overtake is set, packets may overtake each other. Otherwise they
+// stay in order. Packets from and to the address Observer are not delayed.
 //
 // The kernel may lack netem, so this process does the work. Normally one end of the host's veth
 // pair is a port of the bridge. Delay takes that end out of the bridge, and puts a tap interface
@@ -107,9 +107,9 @@ func (r *relay) close() {
 	r.done.Wait()
 }
 
-// Each frame has a virtio_net_hdr before it, see linux/virtio_net.h. The kernel leaves checksums
-// and the division into packets to the network card, but no real card handles these frames. The
-// header tells the receiving kernel which of that work is still to do.
+// Each frame has a virtio_net_hdr before it, see linux/virtio_net.h. The kernel offloads checksums
+// and segmentation to the network card, but no real card handles these frames. The header tells the
+// receiving kernel which of that work is still undone.
 const (
 	frameHeader = 10 // bytes
 	maxFrame    = frameHeader + 1<<16
@@ -171,7 +171,7 @@ type direction struct {
 	wake        chan struct{} // the first frame of the queue has changed
 
 	mu      sync.Mutex
-	last    time.Time // the latest time at which a frame is due
+	last    time.Time // when the most recently delayed frame is due
 	n       uint64    // number of frames so far
 	delayed int       // number of frames that were delayed
 	queue   frames
@@ -250,8 +250,8 @@ func (w *direction) write() {
 	}
 }
 
-// next removes and returns the first frame if it is due. Otherwise it returns the time until
-// then.
+// next removes and returns the first frame if it is due. Otherwise it returns nil and how long to
+// wait.
 func (w *direction) next() ([]byte, time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

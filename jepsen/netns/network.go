@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This process has two addresses on the bridge. Its clients connect from Clients, and its
-// observer connects from Observer. So a fault can disconnect the clients from a host that is
-// still observed.
+// This process has two addresses on the bridge. The workload's clients connect from Clients. The
+// observer, which reads the nodes' status and events, connects from Observer. So a fault can
+// disconnect the clients from a host that is still observed.
 const (
 	Clients  = "10.77.0.1"
 	Observer = "10.77.0.2"
@@ -73,7 +73,8 @@ func (w *Network) Far() (*Host, error) {
 	return w.hosts[len(w.hosts)-1], nil
 }
 
-// Close removes the network. A host vanishes when no process uses it any more.
+// Close removes the network. The kernel removes a host's namespace when no process uses it any
+// more.
 func (w *Network) Close() error {
 	var errs []error
 	for _, h := range w.hosts {
@@ -142,8 +143,7 @@ func (h *Host) addToSet(set string, from []string) error {
 	})
 }
 
-// Lose drops packets that reach the host, chosen at random. The parameter percent is their
-// share, and can be at most 99.
+// Lose drops a random share of the packets that reach the host. percent can be at most 99.
 func (h *Host) Lose(percent int) error {
 	return h.Within(func() error {
 		return nft(fmt.Sprintf("add rule inet jx losing numgen random mod 100 < %d drop\n", percent))

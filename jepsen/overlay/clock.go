@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// HasClock says whether a program was built with Clock. Such a program contains the name of
-// the variable JX_CLOCK.
+// HasClock says whether a program was built with the patches in Clock. It looks for the string
+// "JX_CLOCK" in the file.
 func HasClock(path string) (bool, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -19,7 +19,7 @@ func HasClock(path string) (bool, error) {
 // Clock gives a program its own clock, which can be set while the program runs. The wall clock
 // gets an offset. The monotonic clock and all timers get another rate.
 //
-// The program reads the rate and the offset every 20 ms from the file that the variable
+// The program reads the rate and the offset every 20 ms from the file that the environment variable
 // JX_CLOCK names. The file's format is "RATE OFFSET", for example "1 -1h". At the same interval,
 // the program reports its clocks in the file $JX_CLOCK.is. The report has five numbers, all in
 // nanoseconds, in this order:
@@ -82,7 +82,8 @@ func time_now() (sec int64, nsec int32, mono int64) {
 	return sec, nsec, nanotime()
 }
 `},
-	// With an assembly file beside it, a function may be declared without a body.
+	// Go allows a function without a body, such as setClock, only if its package has an assembly
+	// file.
 	{"cmd/lockerd/zz_jx.s", "", "\n"},
 	{"cmd/lockerd/zz_jx.go", "", `package main
 

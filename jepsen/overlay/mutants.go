@@ -10,7 +10,7 @@ import (
 type Mutant struct {
 	Name     string
 	About    string
-	Check    string // must fail for this fault; other failed checks do not count
+	Check    string // name of the check that must fail; other failed checks do not count
 	Patches  []Patch
 	Workload string
 	Nemesis  []string
@@ -54,11 +54,11 @@ var Mutants = []Mutant{
 		Patches: []Patch{{
 			"cluster/internal/readindex/readindex.go", "if err := r.Verify(); err != nil {", "if err := error(nil); err != nil {",
 		}},
-		// The fault shows only if a client asks an old leader for the owner of a lock. The
-		// lock must have been held when the old leader was cut off, and the new leader must
-		// have granted it to another client since. But clients also try to acquire locks. The
-		// old leader does not answer such a request, so that client waits and reads no more.
-		// The run therefore has many clients, and each sends requests rarely.
+		// The fault shows only if a client asks an old leader for the owner of a lock. The lock
+		// must have been held when the old leader was cut off, and the new leader must have granted
+		// it to another client since. But clients also try to acquire locks, and the old leader
+		// never answers an acquire. A client that sends one is stuck, and sends no more reads. The
+		// run therefore has many clients, and each sends requests rarely.
 		Workload: "status", Nemesis: []string{"slowlead"}, Nodes: 3, Rate: 60, Clients: 60,
 		Rhythm: gen.Rhythm{
 			Shortest: 3 * time.Second, Longest: 4500 * time.Millisecond,
@@ -119,7 +119,8 @@ func (s *Snapshot) held() uint64 {
 }
 `},
 			// The fault shows only if a server starts from a snapshot that was taken after the
-			// newest hold had ended. So there are many snapshots, and holds are short.
+			// newest hold had ended. So these patches make snapshots frequent, and the workload has
+			// short holds.
 			{"cluster/config.go", "c.SnapshotBytes = 64 << 20", "c.SnapshotBytes = 2 << 10"},
 			{"cluster/raftnode.go", "trailingLogs = 4096", "trailingLogs = 4"},
 		},

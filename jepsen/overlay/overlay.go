@@ -18,8 +18,8 @@ type Patch struct {
 	File, Old, New string
 }
 
-// Write empties dir, writes the patched files there, and returns the arguments with which go
-// build uses them. root is the source tree.
+// Write empties dir, writes the patched files there, and returns the arguments that make "go build"
+// use them. root is the source tree.
 func Write(ctx context.Context, root, dir string, patches []Patch) ([]string, error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return nil, fmt.Errorf("write an overlay: %w", err)

@@ -23,12 +23,12 @@ type Proc struct {
 	mu         sync.Mutex
 	cmd        *exec.Cmd
 	done       chan struct{} // closed when the process has been reaped
-	excused    bool          // the current process may end
-	unexpected []string      // unexcused ends of processes
+	excused    bool          // the end of the current process is expected; see Excuse
+	unexpected []string      // how processes ended without Excuse
 }
 
-// Start starts the program. The callback enter gets a function that starts the process, and must
-// call that function. Before the call, enter may switch to another host's network, for example.
+// Start starts the program by calling enter(start), and enter must call start. This lets enter
+// switch to another network namespace first, as netns.Host.Within does.
 func (p *Proc) Start(enter func(func() error) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +126,7 @@ func (p *Proc) noteUnexpectedEnd() {
 	p.excused = true
 }
 
-// Excuse allows the current process to end: EndedAlone will not report that end.
+// Excuse declares that the current process is expected to end, so EndedAlone will not report it.
 func (p *Proc) Excuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -134,7 +134,7 @@ func (p *Proc) Excuse() {
 	p.excused = true
 }
 
-// EndedAlone describes the ends of all processes that were not excused.
+// EndedAlone describes each process that ended unexpectedly, which means without a call of Excuse.
 func (p *Proc) EndedAlone() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -86,7 +86,7 @@ const (
 	left, bottom  = 60, 40
 )
 
-// Colours of operations by outcome, and of faults and leaders.
+// colour has the colours of operations, by outcome.
 var colour = map[history.Type]string{history.OK: "#2a7ab9", history.Fail: "#e08a1e", history.Info: "#c0392b"}
 
 const (
@@ -190,15 +190,16 @@ func (v *view) rate(b *bytes.Buffer) {
 	b.WriteString("</svg>\n")
 }
 
-// maxBars limits the operations of a timeline. If there is a bad operation, the timeline has
-// aroundBad operations before it, and a third as many after it.
+// maxBars limits the number of operations in a timeline. If an operation violates a check, the
+// timeline shows only aroundBad operations before it, and a third as many after it.
 const (
 	maxBars   = 3000
 	aroundBad = 300
 )
 
-// timeline draws each operation as a bar in the row of its process. It begins at the start of
-// the run, or shortly before the bad operation if there is one.
+// timeline draws each operation as a bar in the row of its process. bad is the index of the first
+// operation that violates a check, and the timeline shows its surroundings. If bad is 0, the
+// timeline begins at the start of the run.
 func (v *view) timeline(b *bytes.Buffer, bad int) {
 	pairs := v.pairs
 	if bad > 0 {

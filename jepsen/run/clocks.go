@@ -38,7 +38,7 @@ func (s *session) watchClocks(ctx context.Context) {
 			}
 			last[n.Name] = now
 			if now.Began != was.Began {
-				continue // a new process: its clock starts at the machine's time
+				continue // the node was restarted, and a rate needs two readings of the same process
 			}
 			s.clocks = append(s.clocks, ClockSample{Time: s.rec.Now(), Node: n.Name, Offset: now.Offset(), Rate: now.Rate(was)})
 		}

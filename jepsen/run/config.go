@@ -21,11 +21,11 @@ type Config struct {
 	Rate     float64       `json:"rate"`
 	Time     time.Duration `json:"time"`
 	Seed     uint64        `json:"seed"`
-	Rhythm   gen.Rhythm    `json:"rhythm"`           // of the faults; zero means the default
-	Clocks   bool          `json:"clocks,omitempty"` // the binary's clock can be set
-	NoGuard  bool          `json:"no_guard,omitempty"`
-	Raw      bool          `json:"raw,omitempty"`  // clients speak the line protocol and never retry
-	Keys     bool          `json:"keys,omitempty"` // the nodes have a cluster key, and Go clients use TLS
+	Rhythm   gen.Rhythm    `json:"rhythm"`             // of the faults; zero means the default
+	Clocks   bool          `json:"clocks,omitempty"`   // the binary's clock can be set
+	NoGuard  bool          `json:"no_guard,omitempty"` // the protected set accepts old fences
+	Raw      bool          `json:"raw,omitempty"`      // clients speak the line protocol and never retry
+	Keys     bool          `json:"keys,omitempty"`     // the nodes have a cluster key, and Go clients use TLS
 	// Race and Snapshots say how the binary was built: with the race detector, and to take
 	// snapshots often.
 	Race      bool   `json:"race,omitempty"`

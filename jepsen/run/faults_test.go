@@ -127,8 +127,8 @@ func TestFrozenDiskBlocksWrites(t *testing.T) {
 	}
 }
 
-// patience is how long a test waits for a single step. Nothing that works takes that long, even
-// on a busy machine. Waits for a fault or a whole cluster allow four times as long.
+// patience is how long a test waits for a single step. A step that works never takes that long,
+// even on a busy machine. Waits for a fault or a whole cluster allow four times as long.
 const patience = 30 * time.Second
 
 // TestSlowDiskDelaysWrites: a slow disk pauses again and again. The test writes and syncs until
@@ -354,9 +354,9 @@ func checkDelay(t *testing.T, a, b *netns.Host) {
 		if n := b.Delayed(); n < packets {
 			t.Errorf("%d packets were delayed, want at least %d", n, packets)
 		}
-		// A stream of any size gets through. The kernel leaves the checksums and the division
-		// of large packets to the network device. A header before each frame says what is still
-		// to do. Delay must pass this header on, or the receiving kernel cannot handle the frame.
+		// A stream of any size gets through. The kernel offloads checksums and segmentation to the
+		// network device. A header before each frame says what is still to do. Delay must pass this
+		// header on, or the receiving kernel cannot handle the frame.
 		if err := stream(a, b, 1<<20); err != nil {
 			t.Errorf("overtake %v: %v", overtake, err)
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/netns"
 )
 
-// clients is the name of the clients' host, for places where a node's name is expected.
+// clients stands for the clients' host in lists of node names.
 const clients = "clients"
 
 // reachable says whether datagrams from one host must reach another one.

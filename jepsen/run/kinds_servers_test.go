@@ -137,8 +137,8 @@ func replacesServers(kind string, n int) faultTest {
 	}
 }
 
-// replacesMember: one server is replaced by a new one. This also works if all servers were
-// killed, and only the others were started again. They still know the missing server's name.
+// replacesMember: one server is replaced by a new one. This also works after all servers were
+// killed, and all but that one were started again: the others still know its name.
 func replacesMember(t *testing.T, g *testbed) {
 	replacesServers("member", 1)(t, g)
 	last := g.c.Nodes[2]
@@ -171,8 +171,8 @@ func replacesMember(t *testing.T, g *testbed) {
 	}
 }
 
-// seedThatKills returns a seed for which the fault "member" removes the node with that index,
-// and kills it first.
+// seedThatKills returns a seed for which the fault "member" first kills and then removes the node
+// with the given index.
 func seedThatKills(index int) uint64 {
 	for seed := uint64(0); ; seed++ {
 		rng := rand.New(rand.NewPCG(seed, 1))

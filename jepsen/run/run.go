@@ -25,12 +25,12 @@ import (
 const (
 	startTime      = 30 * time.Second       // until a new cluster is ready
 	recoverTime    = 30 * time.Second       // until the cluster is ready after the last heal
-	superviseEvery = time.Second            // between checks for nodes that have ended; these are started again
+	superviseEvery = time.Second            // between two attempts to restart nodes that have ended
 	minWorkTime    = 3 * time.Second        // clients continue this long after the recovery
-	workTime       = 20 * time.Second       // then at most this much longer, until the workload has done its part
-	cleanTime      = 45 * time.Second       // until the table is empty; the cluster keeps the waiters of a lost node for 30 s
+	workTime       = 20 * time.Second       // and at most this much longer; see keepWorking
+	cleanTime      = 45 * time.Second       // until the table is empty; a lost node's waiters stay for 30 s
 	agreeTime      = 10 * time.Second       // until all nodes have applied the same index
-	lookEvery      = 100 * time.Millisecond // between two checks of the leader, or of the holds
+	lookEvery      = 100 * time.Millisecond // between two polls, for example of the leader
 )
 
 // session is one run in progress.
@@ -185,7 +185,7 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 // keepWorking lets the clients work for a while after the last heal. They get more time in two cases:
 //
 //   - The history still lacks the kind of operation that the workload tests; see check.Worked. A
-//     short run may have had no moment for a rare action, such as an order to all nodes.
+//     short run may have missed a rare action, such as an order to all nodes.
 //   - No lock was granted since the heal. Dead processes may hold all locks until their deaths are
 //     noticed.
 func (s *session) keepWorking(ctx context.Context, healed time.Duration) {
@@ -195,8 +195,8 @@ func (s *session) keepWorking(ctx context.Context, healed time.Duration) {
 	}
 }
 
-// workedEnough says whether the workload has done its part, and a client got a lock after the last
-// heal.
+// workedEnough says whether the history has the kind of operation that the workload tests, and a
+// grant after the last heal.
 func (s *session) workedEnough(healed time.Duration) bool {
 	ops := s.rec.Ops()
 	return check.Worked(s.Workload, ops) && slices.ContainsFunc(ops, func(op history.Op) bool {
@@ -204,8 +204,8 @@ func (s *session) workedEnough(healed time.Duration) bool {
 	})
 }
 
-// awaitRecovery waits until all nodes serve. If they do not, that is a result of the run and not an
-// error.
+// awaitRecovery waits until all nodes serve. If they do not within recoverTime, it returns no error
+// and leaves end.Recover at 0, so that the check "it recovers" fails.
 func (s *session) awaitRecovery(ctx context.Context, end *check.End) error {
 	wait, cancel := context.WithTimeout(ctx, recoverTime)
 	defer cancel()

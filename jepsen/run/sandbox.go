@@ -70,7 +70,7 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWNS,
 		Pdeathsig:  syscall.SIGKILL,
-		Setpgid:    true, // we get Ctrl-C, and pass it on
+		Setpgid:    true, // Ctrl-C reaches only this process, which then sends SIGTERM
 	}
 	// The kernel sends Pdeathsig when the thread that started the process ends.
 	runtime.LockOSThread()
@@ -116,9 +116,9 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 // frozen for ever, and keep their loop devices.
 //
 // The sandbox reports each freeze and thaw through a pipe, the parameter reports. guard holds a
-// descriptor of each frozen file system, and thaws them all when the pipe closes. That happens when
-// the sandbox's first process exits. guard must not wait for the whole sandbox to end, because a
-// node that is blocked on a frozen disk cannot die before the thaw.
+// descriptor of each frozen file system, and thaws them all when the pipe closes. The pipe closes
+// when the sandbox's first process exits. guard must not wait for the whole sandbox to end, because
+// a node that is blocked on a frozen disk cannot die before the thaw.
 func guard(reports io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(reports)
@@ -158,8 +158,8 @@ func Enter() (dir string, freezing func(dir string, frozen bool), err error) {
 		unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""),
 		unix.Mount("proc", "/proc", "proc", 0, ""),
 		unix.Mount("jx", dir, "tmpfs", 0, "size=2g,mode=700"),
-		// A node may run in a mount namespace of its own. It must also see file systems that
-		// are mounted below dir later.
+		// A node may run in a mount namespace of its own. With a shared mount, the node also sees
+		// file systems that are mounted below dir later.
 		unix.Mount("", dir, "", unix.MS_SHARED, ""),
 	)
 	if err != nil {
@@ -172,7 +172,8 @@ func Enter() (dir string, freezing func(dir string, frozen bool), err error) {
 		if frozen {
 			what = "freeze"
 		}
-		_, _ = fmt.Fprintf(pipe, "%s %s\n", what, dir) // fails only if the parent has ended, and then the kernel kills this process too (Pdeathsig)
+		// The write fails only if the parent has ended. Pdeathsig then kills this process too.
+		_, _ = fmt.Fprintf(pipe, "%s %s\n", what, dir)
 	}
 	return dir, freezing, nil
 }

@@ -29,13 +29,12 @@ func (s *session) usage(ctx context.Context) map[string]db.Usage {
 	return all
 }
 
-// settleTime is how long nodes may take to close what their clients used. A node needs some
-// seconds to notice that a connection was cut.
+// settleTime is how long nodes may take to free the goroutines and files of clients that have
+// stopped. A node needs some seconds to notice that a connection was cut.
 const settleTime = 12 * time.Second
 
-// growth counts each node's goroutines and open files after the clients have stopped. It
-// compares these numbers with the numbers from before the clients started. The nodes get up to
-// settleTime to end the goroutines and close the files that they no longer need.
+// growth compares each node's goroutines and open files with the numbers from before the clients
+// started. While a node has too many, growth counts again, for up to settleTime.
 func (s *session) growth(ctx context.Context, before map[string]db.Usage) (list []check.Growth) {
 	for until := time.Now().Add(settleTime); ; {
 		after := s.usage(ctx)

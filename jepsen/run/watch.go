@@ -14,7 +14,7 @@ import (
 // leaderNote is the value of Op.F in notes that say which node leads.
 const leaderNote = "leader"
 
-// watchLeader records each change of the leader, as far as the nodes answer.
+// watchLeader polls the nodes, and records each change of the leader or the term that it sees.
 func (s *session) watchLeader(ctx context.Context) {
 	var was string
 	for ctx.Err() == nil {
@@ -85,8 +85,8 @@ func (s *session) cleanTable(ctx context.Context, n *db.Node, t db.Table) (kept 
 	return kept, err
 }
 
-// breaker breaks the holds of a lock. It asks only one node, and only once, so that the answer
-// is about this one attempt.
+// breaker breaks the holds of a lock. It asks one node and never retries, because the answer to a
+// retry would not show what the first attempt broke.
 func (s *session) breaker(ctx context.Context, node int, lock, by string) ([]string, error) {
 	return s.cluster.Nodes[node].BreakAny(ctx, lock, by)
 }

@@ -21,7 +21,7 @@ const (
 	StampCommand     = "versus-stamp"     // arguments: SOCKET PID
 )
 
-// commandTime is how long a command waits for an answer from the test.
+// commandTime limits how long the connection between a command and the test may last.
 const commandTime = 10 * time.Minute
 
 var errArguments = errors.New("this command is for lock clients that jx versus starts")
@@ -97,8 +97,8 @@ func Hold(args []string) error {
 	return err
 }
 
-// Stamp reports when it began to run, and whether the last holder's command was still running
-// then.
+// Stamp reports when it began to run, and whether the previous holder's command (PID) was still
+// running at that moment.
 func Stamp(args []string) error {
 	now := monotonic()
 	if len(args) != 2 {
@@ -149,7 +149,7 @@ func (l listener) name() string { return l.Addr().String() }
 // long.
 var errNever = errors.New("the command was never run")
 
-// accept waits until the command of a lock client connects.
+// accept waits up to limit for the command of the lock client c to connect.
 func (l listener) accept(ctx context.Context, c *client, limit time.Duration) (net.Conn, *bufio.Reader, error) {
 	_ = l.SetDeadline(time.Now().Add(limit))
 	heard := make(chan struct{})

@@ -77,8 +77,8 @@ type Count struct {
 	Seconds    float64 `json:"seconds"`
 }
 
-// stopPoints returns the reads after which the holder is stopped, spread evenly over the run. The
-// first read has number 1.
+// stopPoints returns the numbers of the reads after which the holder is stopped. They are spread
+// evenly over the run. The first read has number 1.
 func stopPoints(reads, pauses int) map[int]bool {
 	at := map[int]bool{}
 	for i := range pauses {
@@ -98,8 +98,8 @@ type counting struct {
 	l     *locker
 	dir   string
 	file  string
-	at    map[int]bool // reads after which the holder is stopped; see stopPoints
-	limit time.Duration
+	at    map[int]bool  // reads after which the holder is stopped; see stopPoints
+	limit time.Duration // until a command must have started
 
 	mu    sync.Mutex
 	reads int
@@ -169,7 +169,8 @@ func (c *counting) process(ctx context.Context, self string, i int) error {
 	return nil
 }
 
-// increment accompanies one command from its read to its write.
+// increment talks to one command: it waits for the read, stops the holder if this read is a stop
+// point, and waits for the write.
 func (c *counting) increment(ctx context.Context, ln listener, lc *client) error {
 	conn, said, err := ln.accept(ctx, lc, c.limit)
 	if err != nil {

@@ -132,7 +132,7 @@ type death struct {
 	Programs
 	l     *locker
 	dir   string
-	from  int
+	from  int // index of the server that the holder asks first
 	lock  string
 	lease time.Duration
 }
@@ -189,8 +189,7 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 	if err := x.awaitWaiter(ctx); err != nil {
 		return 0, false, err
 	}
-	// A lease is renewed after each third of its time. Kill at a random moment between two
-	// renewals.
+	// A lease is renewed three times per lease time. Kill at a random moment between two renewals.
 	if !pause(ctx, rand.N(x.lease/3)) {
 		return 0, false, context.Cause(ctx)
 	}

@@ -1,12 +1,15 @@
-// Package versus compares lockersh with "etcdctl lock" in two tests. It runs a lockerd
-// cluster and an etcd cluster, one after the other, on the same machine and the same disk. It
-// runs the programs of the two systems, and uses none of their Go packages.
+// Package versus compares lockersh with "etcdctl lock" in two tests. It runs a lockerd cluster and
+// an etcd cluster, one after the other, on the same machine and the same disk. It runs the programs
+// of the two systems, and uses none of their Go packages.
 //
-// [Counter] lets many processes add 1 to a number in a file, under the lock, and counts the
-// lost additions. Some holders are stopped between their read and their write, for longer than
-// any lease. The test stops the command together with its lock client. A closed laptop lid, the
-// migration of a virtual machine, a frozen cgroup or SIGSTOP to a job do the same. If only the
-// command stops, the lock client keeps the lease alive, and neither system loses anything.
+// In this package, a "lock client" is a lockersh or etcdctl process, and its "command" is the
+// program that it runs under the lock. A "locker" is a kind of lock client, with its servers.
+//
+// [Counter] lets many processes add 1 to a number in a file, under the lock, and counts the lost
+// additions. Some holders are stopped between their read and their write, for longer than any
+// lease. The test stops the command together with its lock client. A closed laptop lid, the
+// migration of a virtual machine, a frozen cgroup or SIGSTOP to a job has the same effect. If only
+// the command stops, the lock client keeps the lease alive, and neither system loses anything.
 //
 // [Death] kills holders, and measures the time until the next command runs.
 //

@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/proc"
 )
 
-// stopWait is how long all processes of a family may take to stop.
+// stopWait is how long a process and its descendants may take to stop.
 const stopWait = 5 * time.Second
 
 // parseStat returns fields 3 and 4 of /proc/PID/stat, the state and the parent; see
@@ -35,7 +35,7 @@ func parseStat(b []byte) (state byte, parent int, ok bool) {
 	return f[0][0], parent, err == nil
 }
 
-// isAlive says whether a process exists and is no zombie.
+// isAlive says whether a process exists and is not a zombie.
 func isAlive(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -117,7 +117,7 @@ func kill(pids ...int) {
 	}
 }
 
-// reap reaps killed processes that became our children when their parents died. For other
+// reap waits for killed processes that became our children when their parents died. For other
 // processes it does nothing.
 func reap(pids []int) {
 	for _, pid := range pids {

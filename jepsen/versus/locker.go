@@ -74,12 +74,13 @@ func unlocked() *locker {
 // results with this title.
 const ourTitle = "lockersh"
 
-// leased is lockersh with a lease. It is for users who do not want to wait for a host that does
-// not answer.
+// leased is lockersh with a lease. With a lease, a hold ends even if the holder's host does not
+// answer.
 func leased(p Programs, dir string, lease time.Duration) *locker {
 	l := lockersh(p, dir, "--lease", lease.String())
 	l.title += " --lease " + lease.String()
-	l.about = fmt.Sprintf("the same with a lease of %v, which lockersh renews; if the lease ends, the next client gets the lock, and the old holder's lockersh kills the old holder's command as soon as it can", lease)
+	l.about = fmt.Sprintf("the same with a lease of %v, which lockersh renews; if the lease ends, "+
+		"the next client gets the lock, and the old holder's lockersh kills its command as soon as it can", lease)
 	return l
 }
 
@@ -135,7 +136,7 @@ func lockerdWaiters(answer []byte, lock string) (int, error) {
 	return n, nil
 }
 
-// rotated returns the addresses of all nodes. The parameter from is the index of the first one.
+// rotated returns the addresses of all nodes, beginning with the node whose index is from.
 func rotated(from int) []string {
 	var all []string
 	for i := range nodes {

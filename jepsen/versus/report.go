@@ -36,8 +36,8 @@ const (
 	Undecided         // the test is incomplete, or could not have found a fault
 )
 
-// Verdict judges lockersh alone. Pass also requires that the run without a lock lost updates,
-// because that proves that the test can see a loss. All other results are only shown.
+// Verdict judges lockersh alone. Pass also requires that the run without a lock lost updates, which
+// proves that the test can detect a loss. All other results are only shown.
 func (r CounterReport) Verdict() (Verdict, string) {
 	lost := func(c CounterColumn) (n int) {
 		n = c.Control.Lost
@@ -134,8 +134,7 @@ file compares nothing.
 	return err
 }
 
-// aligned writes a table. The parameter left is the number of columns that are aligned to the
-// left. The others are aligned to the right.
+// aligned writes a table. The first left columns are left-aligned, and the others right-aligned.
 func aligned(w io.Writer, rows [][]string, left int) error {
 	var widths []int
 	for _, row := range rows {

@@ -21,8 +21,8 @@ const lifetime = "86400"
 // may last five seconds. An election and the detection of a partition add to that.
 const freedTimeout = 25 * time.Second
 
-// holdForChild takes a lock for a child process. In half of the cases it kills the child
-// instead of releasing the lock. Then only the death of the child can end the hold.
+// holdForChild takes a lock for a child process. In half of the cases it kills the child without
+// releasing the lock, so the cluster has to notice the death.
 func (c *Client) holdForChild(ctx context.Context, a gen.Action) error {
 	child := exec.Command("sleep", lifetime)
 	if err := child.Start(); err != nil {
@@ -84,8 +84,9 @@ const (
 	pollEvery = 250 * time.Millisecond
 )
 
-// awaitFreed waits until the hold of a dead child has ended. It has to ask, because the
-// original protocol does not report the loss of a lock.
+// awaitFreed waits until the hold of a dead child has ended. It polls, because IPC::Locker's
+// protocol does not report the loss of a lock. If reused is set, a new process first takes the
+// child's pid for reuseTime.
 func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 	if reused {
 		end := c.env.reusePID(pid)
@@ -100,7 +101,7 @@ func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 		}
 	}
 	if _, err := os.Stat(fmt.Sprint("/proc/", pid)); err == nil {
-		// Another process or thread has got the pid meanwhile. So pidstatd cannot know that the
+		// Another process or thread has taken the pid meanwhile. So pidstatd cannot know that the
 		// child is dead, and the janitor has to end the hold.
 		c.env.Rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.Reuse, Value: strconv.Itoa(pid)})
 		c.env.Abandon(user)
@@ -109,8 +110,8 @@ func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 }
 
 // lastPIDFile has the pid that the kernel gave out last in this pid namespace; see
-// proc_sys_kernel(5). The next process gets the next free pid. The namespace belongs to the
-// sandbox.
+// proc_sys_kernel(5). The next process gets the next free pid. The run has its own pid namespace,
+// so a write does not affect the host.
 const lastPIDFile = "/proc/sys/kernel/ns_last_pid"
 
 // reuseTries limits the attempts to get a certain pid, since another new process may get it

@@ -28,7 +28,7 @@ type Client struct {
 	process int
 	user    string
 	rng     *rand.Rand
-	firing  int // only in the workload "once": the cron-like round that the client's request belongs to
+	firing  int // only in the workload "once"; see history.Op.Firing
 }
 
 // newIdentity gives the client a new process number and user.
@@ -37,7 +37,8 @@ func (c *Client) newIdentity() {
 	c.user = fmt.Sprintf("u%d", c.process)
 }
 
-// abandon leaves the current user to the janitor, and gives the client a new identity.
+// abandon marks the current user as abandoned, so that the janitor breaks its holds. The client
+// continues with a new identity.
 func (c *Client) abandon() {
 	c.env.Abandon(c.user)
 	c.newIdentity()
@@ -53,7 +54,8 @@ type Hold struct {
 	lossWatch sync.WaitGroup
 }
 
-// options returns the options that all requests share. Clients start with different nodes.
+// options returns the options that all requests share. Each client gets the list of nodes in a
+// rotated order, which spreads the clients over the nodes.
 func (c *Client) options(locks []string) client.Options {
 	hosts := make([]string, 0, len(c.env.Hosts))
 	for i := range c.env.Hosts {
@@ -149,8 +151,8 @@ func (c *Client) release(h *Hold) {
 	c.end(h, 0, h.locker.Unlock)
 }
 
-// end calls unlock to release a hold that was taken with the Go client library. If the hold is
-// the run of a job, the parameter status is the exit status that unlock reports to the servers.
+// end calls unlock to release a hold that was taken with the Go client library. status is only
+// recorded in the history. For the run of a job, it is the exit status that unlock reports.
 func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) {
 	note := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
@@ -176,9 +178,9 @@ func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) 
 	}
 	_ = h.locker.Close() // nothing is held any more
 	if note.Type == history.Fail {
-		// The client counts a hold as lost at its hold limit. The servers measure that limit
-		// with a clock that stops during an election. So they may keep the hold for a while
-		// longer, and it would block the next request of this user.
+		// The client counts a hold as lost at its hold limit. The servers measure that limit with a
+		// clock that stops during an election. So the servers may keep the hold a while longer, and
+		// it would block the next request of this user.
 		c.newIdentity()
 	}
 }

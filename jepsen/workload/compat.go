@@ -8,8 +8,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// useOriginalProtocol does an action as a client of IPC::Locker does. Each hold gets a user of
-// its own, because the original protocol has no fences. To learn the fence of a hold, the check
+// useOriginalProtocol performs an action like a client of IPC::Locker. Each hold gets a user of its
+// own, because the original protocol has no fences. To learn the fence of a hold, the check
 // searches the servers' events for the grant to that user.
 func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 	lock := c.env.lockNames(a.Locks)

@@ -3,7 +3,7 @@
 // Clients are goroutines of the harness. Each has a user of its own. Most use the Go client
 // library; some speak the line protocol themselves, and then send each request only once.
 //
-// If the outcome of an operation is unknown, the client abandons its user, and continues with a
-// new process number and user. A janitor then breaks the holds of the abandoned user, as an
-// operator would. The history includes these breaks.
+// If the outcome of an operation is unknown, the client abandons its user, and continues with a new
+// process number and user. The janitor, a goroutine of package run, then breaks the holds of the
+// abandoned user, as an operator would. The history includes these breaks.
 package workload

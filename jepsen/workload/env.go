@@ -11,7 +11,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// Breaker breaks all holds of a lock, and returns their owners.
+// Breaker asks the node with the given index to break all holds of a lock, and returns their
+// owners. by is the name under which the servers report the break.
 type Breaker func(ctx context.Context, node int, lock, by string) ([]string, error)
 
 // Env is what all clients of a run share.
@@ -27,9 +28,8 @@ type Env struct {
 	KeyFile string  // if set, package client uses TLS; clients of the line protocol never do
 	Break   Breaker
 
-	// Far calls a function in the network namespace of a host without a node. It is nil unless
-	// the clients are on such a host. HostName is the name that clients give for their own
-	// host.
+	// Far calls a function in the network namespace of the clients' host, which has no node. It is
+	// nil unless Workload.Far is set. HostName is the name that clients give for their own host.
 	Far      func(func() error) error
 	HostName string
 
@@ -70,7 +70,8 @@ func (e *Env) lockNames(locks []int) []string {
 	return all
 }
 
-// Abandon marks a user whose last operation has an unknown outcome.
+// Abandon marks a user whose last operation has an unknown outcome. The janitor will break its
+// holds; see the package comment.
 func (e *Env) Abandon(user string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -56,7 +56,7 @@ func (r freezeRecord) selfThawed() string {
 	return strings.Join(all, ", ")
 }
 
-// ending is how a client lets a freeze end.
+// ending is the way in which a client ends a freeze.
 type ending int
 
 const (
@@ -132,6 +132,9 @@ func (f *freezeOrder) finish(t history.Type, value, text string) {
 	f.add(t, history.Freeze)
 }
 
+// run sends the order, and records its progress. When the targets are frozen, run waits for
+// duration, and then ends the freeze as the parameter end says. An attached order ends when its
+// connection closes.
 func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end ending, duration time.Duration) {
 	life, vanish := context.WithCancel(context.Background())
 	defer vanish()
@@ -260,7 +263,7 @@ func (s *Site) order(ctx context.Context, request any) (<-chan freezeRecord, err
 		cancel()
 		return nil, err
 	}
-	lines := make(chan freezeRecord, 64) // an order has fewer states than that
+	lines := make(chan freezeRecord, 64) // more room than an order has states
 	go func() {
 		defer cancel()
 		defer close(lines)

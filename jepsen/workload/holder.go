@@ -21,11 +21,11 @@ const HolderCommand = "holder"
 
 const (
 	holderLease = 2 * time.Second
-	// holderPause is how long a holder is stopped. By its end the lease is over, and another
-	// client has the lock.
+	// holderPause is how long a holder is stopped. That is long enough for its lease to end, and
+	// for another client to get the lock.
 	holderPause = 4 * time.Second
-	// longPause replaces one in ten of these pauses. By its end the lease has certainly ended,
-	// even after a fault.
+	// longPause replaces one in ten of these pauses. The check "nothing outlasts its end" lets a
+	// hold end up to five seconds after its lease, so only a pause this long can show a late end.
 	longPause = 9 * time.Second
 	// holderWork is the time between a holder's read and its write.
 	holderWork = 30 * time.Millisecond
@@ -34,8 +34,8 @@ const (
 // Holder is a process that uses a lock in the common way: it takes the lock, reads the
 // protected data, works, and writes the result. It does not notice if it is stopped in between.
 //
-// It does not access the data itself. It writes each step to its output, as one of these
-// lines. The parent process does the step and records it:
+// Holder does not access the data itself. It announces each step on its output, and the parent
+// process performs and records the step. The lines are:
 //
 //	held FENCE
 //	read

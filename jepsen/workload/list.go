@@ -47,7 +47,7 @@ var All = []Workload{
 		},
 	},
 	{
-		Name: "status", About: "ask for the owners of locks while these change",
+		Name: "status", About: "ask for the owners of locks while other clients take and release them",
 		Mix: func(m *gen.Mix) { m.Read, m.Hold = 0.6, 5*time.Millisecond },
 		Act: readOrHold,
 	},
@@ -58,8 +58,8 @@ var All = []Workload{
 			return c.hold(ctx, a, func(o *client.Options) {
 				o.HoldLimit = 400 * time.Millisecond
 				if a.Roll < 0.5 {
-					// With a limit this long, the check detects a hold that ends too early,
-					// even if the event that reports the end arrives a second late.
+					// A long limit lets the check detect a hold that ends too early, even if the
+					// event of its end arrives a second late.
 					o.HoldLimit = 4 * time.Second
 				}
 			})
@@ -174,7 +174,8 @@ func plainHold(ctx context.Context, c *Client, a gen.Action) error {
 	return c.hold(ctx, a, func(*client.Options) {})
 }
 
-// hold takes the locks of an action, keeps them for its time, and releases them.
+// hold takes the locks of an action, keeps them for a.Hold, and releases them. adapt may change the
+// options of the request.
 func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Options)) error {
 	o := c.options(c.env.lockNames(a.Locks))
 	o.Try = a.Try
@@ -183,13 +184,14 @@ func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Opti
 	if h == nil {
 		return err
 	}
-	_ = pause(ctx, a.Hold) // the end of the run shortens it
+	_ = pause(ctx, a.Hold) // returns early if the run ends
 	c.release(h)
 	return nil
 }
 
 // breakLock breaks all holds of a lock.
 func (c *Client) breakLock(lock string) {
+	// The name is unique, so that the checks can match this break with its events.
 	by := c.user + "-" + time.Duration(c.rng.Int64N(1<<40)).String()
 	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Break, Locks: []string{lock}, Value: by}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)

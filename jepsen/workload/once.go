@@ -21,11 +21,12 @@ const (
 )
 
 // jobTimes are the durations of a lock's jobs, firing after firing. A short job ends before most
-// clients have asked. The longest job lasts into the next firing, and delays the next run. Even
-// so, more than onceWindow passes from the start of the delayed run to the firing after it.
+// clients have asked. The longest job lasts into the next firing, and delays the next run. The
+// delayed run still begins more than onceWindow before the following firing, so it does not make
+// the cluster skip that firing.
 var jobTimes = []time.Duration{shortJob, firingPeriod + firingSpread*4/5, shortJob, onceWindow + firingSpread/2}
 
-// request is the part of one client in a firing.
+// request is one client's request in a firing.
 type request struct {
 	client int
 	lock   string
@@ -36,9 +37,9 @@ type request struct {
 	status uint8
 }
 
-// fire starts firings until ctx ends, and waits for their requests and jobs. The locks take
-// turns, so a fault at any time hits some firing. Locks with an odd number use the option Retry:
-// if a job fails, another client may run it again.
+// fire starts firings until ctx ends, and waits for their requests and jobs. The firings of the
+// locks are staggered, so a fault at any time hits one of them. Locks with an odd number use the
+// option Retry: if a job fails, another client may run it again.
 func fire(ctx context.Context, e *Env) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -69,8 +70,8 @@ func fire(ctx context.Context, e *Env) error {
 	return nil
 }
 
-// run makes the request, and runs the job unless the request is skipped. Each request has its
-// own user and process number, because the client's last job may still run.
+// run makes the request, and runs the job unless the request is skipped. Each request has its own
+// user and process number, because the client's previous job may still be running.
 func (q request) run(ctx context.Context, e *Env) error {
 	if pause(ctx, q.delay) != nil {
 		return nil

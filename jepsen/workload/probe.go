@@ -110,15 +110,15 @@ func (p *prober) run(ctx context.Context, rec *history.Recorder) {
 	}
 	_ = p.in.Close()
 	_ = p.cmd.Process.Kill()
-	if note.Error == "" { // a prober that has not answered may be frozen, and then outlasts the kill
+	if note.Error == "" { // do not wait for a prober that has not answered: if it is frozen, it cannot die
 		for range answers {
 		}
 		_ = p.cmd.Wait() // it was killed
 	}
 }
 
-// startProbers starts a prober for each target of freezes. It also starts one for a target that
-// is never frozen, which shows how slow the machine is. The returned function ends them.
+// startProbers starts a prober for each target of freezes. It also starts a prober that is never
+// frozen, whose answer times show how slow the machine is. The returned function ends all probers.
 func (e *Env) startProbers() (end func(), err error) {
 	ctx, stop := context.WithCancel(context.Background())
 	var all sync.WaitGroup

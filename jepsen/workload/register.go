@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// Register is the data that a lock protects: a set that clients read and write as a whole. If
-// two clients do so at the same time, the element of one is lost.
+// Register is the data that a lock protects: a set that clients read and write as a whole. If two
+// clients do so at the same time, the later write loses the element that the other client added.
 type Register struct {
 	mu    sync.Mutex
 	set   []int
@@ -72,7 +72,7 @@ func (c *Client) add(ctx context.Context, a gen.Action) error {
 	return nil
 }
 
-// write writes back a set that was read, with a new element.
+// write adds a new element to a set that was read earlier, and writes the result to the register.
 func (c *Client) write(set []int, fence uint64) {
 	r := &c.env.Register
 	v := r.newElement()

@@ -15,9 +15,9 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// This file speaks the line protocol directly, as the clients of IPC::Locker do. Each request
-// gets its own connection, and is sent once. If the connection breaks, the outcome is unknown.
-// (IPC::Locker reports "not locked" then.)
+// This file speaks the line protocol directly, as the clients of IPC::Locker do. Each request gets
+// its own connection, and is sent once. If the connection breaks, the outcome is unknown.
+// (IPC::Locker reports "not locked" in that case.)
 
 const (
 	// wireTime is how long a wireClient waits for an answer. It is shorter than the time after
@@ -46,7 +46,7 @@ type wireReply struct {
 	locked bool
 	locks  []string
 	fence  uint64
-	fault  string
+	fault  string // text of the "error" line
 }
 
 // request connects to the first server that accepts, sends settings and a verb, and reads the
@@ -127,7 +127,7 @@ func (c *Client) wire(proto int) *wireClient {
 	return &wireClient{hosts: c.options(nil).Hosts, dial: c.env.dial, proto: proto}
 }
 
-// dial connects from the host where the clients are.
+// dial connects from the clients' host.
 func (e *Env) dial(ctx context.Context, addr string) (c net.Conn, err error) {
 	connect := func() error {
 		var d net.Dialer

@@ -72,7 +72,7 @@ func TestCrashedRunIsNotAPass(t *testing.T) {
 		t.Skip("a sandbox needs root")
 	}
 	dir := t.TempDir()
-	copyRun(t, "../../regressions/last-come", dir) // the run has stored its results before it breaks off
+	copyRun(t, "../../regressions/last-come", dir) // the run has stored its results before it crashes
 	if err := run.SaveResults(dir, nil, run.Summary{Runs: 1}); err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ type job struct {
 	workload string
 	nemesis  []string
 	keys     bool   // the run uses keys even without --keys
-	seed     uint64 // 0 means the seed of the options plus the job's index
+	seed     uint64 // 0 means --seed plus the job's index
 }
 
 // selection has the runs for continuous integration. Together they cover most kinds of faults,
@@ -91,8 +91,8 @@ func cmdCI(ctx context.Context, args []string, out io.Writer) (int, error) {
 	return o.many(ctx, out, selection, true)
 }
 
-// briefRun is the length below which jx all uses gen.Brisk. For shorter runs, the default pauses
-// between faults are too long.
+// briefRun is the length below which jx all uses gen.Brisk. The default rhythm would fit too few
+// faults into such a run.
 const briefRun = 30 * time.Second
 
 func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
@@ -171,7 +171,7 @@ func cmdSoak(ctx context.Context, args []string, out io.Writer) (int, error) {
 	o.Time, o.Nodes = 2*time.Minute, 5
 	o.flags(fs)
 	total := fs.Duration("total", time.Hour, "how `long` all runs take together; --time is the length of each run")
-	keep := fs.Bool("keep", false, "keep the full histories of runs that passed, not only their figures")
+	keep := fs.Bool("keep", false, "keep the histories and logs of runs that passed, not only their figures")
 	keepGoing := fs.Bool("keep-going", false, "continue after a run that did not pass")
 	if err := parse(fs, args, 0, 0); err != nil {
 		return exitPass, err
@@ -213,9 +213,8 @@ func (o *options) validate(jobs []job) error {
 	return nil
 }
 
-// many does the runs, o.jobs at a time, each with its own seed, and prints the total figures.
-// It starts no run after ctx has ended. If stop is set, it also starts none after a run that
-// did not pass.
+// many runs the jobs, o.jobs at a time, each with its own seed, and prints the totals. It starts no
+// run after ctx has ended. If stop is set, it also starts no run once a run has not passed.
 func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool) (int, error) {
 	m := &manyRuns{out: out, spare: o.spare}
 	programs, err := o.programs(ctx, jobs)
@@ -261,9 +260,9 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 
 func (j job) needsClock() bool { return slices.ContainsFunc(j.nemesis, nemesis.NeedsClock) }
 
-// programs builds the servers for all runs in advance, so that no build disturbs a run. It
-// builds at most two programs: one with a clock that can be set, and one without. If a run has
-// keys, it builds lockctl too.
+// programs builds the servers for all runs in advance, so that no build disturbs a run. It returns
+// up to two paths, by job.needsClock: lockerd with and without an adjustable clock. If a run has
+// keys, programs also builds lockctl.
 func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, error) {
 	programs := map[bool]string{}
 	for _, j := range jobs {
@@ -278,7 +277,8 @@ func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, er
 		}
 		next := *o
 		next.Nemesis = j.nemesis
-		// Building a Go runtime with another clock takes minutes with the race detector.
+		// A server with an adjustable clock gets no race detector, because that build would take
+		// minutes.
 		next.Race = o.Race && !clock
 		if next.Binary == "" {
 			var err error
@@ -293,7 +293,7 @@ func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, er
 
 // manyRuns collects the results of several runs.
 type manyRuns struct {
-	spare bool // of runs that passed, keep only the figures
+	spare bool // delete the histories and logs of runs that passed
 
 	mu    sync.Mutex
 	out   io.Writer

@@ -27,7 +27,7 @@ import (
 type options struct {
 	run.Config
 	jobs  int    // number of runs at the same time, for commands that do many
-	spare bool   // of runs that passed, keep only the figures
+	spare bool   // delete the histories and logs of runs that passed
 	root  string // directory of all stored runs
 }
 
@@ -45,11 +45,12 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	o.commonFlags(fs)
 }
 
-// commonFlags defines the options that do not choose the cluster.
+// commonFlags defines the options that jx selftest has too. They leave the choice of the cluster to
+// the caller.
 func (o *options) commonFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Clients, "clients", o.Clients, "`number` of clients")
 	fs.IntVar(&o.Locks, "locks", o.Locks, "`number` of locks")
-	fs.Float64Var(&o.Rate, "rate", o.Rate, "actions per second that all clients together try to do")
+	fs.Float64Var(&o.Rate, "rate", o.Rate, "target number of actions per second, for all clients together")
 	fs.DurationVar(&o.Time, "time", o.Time, "how `long` faults are injected in each run")
 	fs.Uint64Var(&o.Seed, "seed", o.Seed, "seed of the schedule; 0 chooses one at random and prints it")
 	fs.BoolVar(&o.Race, "race", o.Race, "build the servers with the race detector")
@@ -166,8 +167,7 @@ func (o *options) build(ctx context.Context) (string, error) {
 	return build(ctx, filepath.Join(o.root, "bin"), "lockerd"+suffix, "lockerd", patches, o.Race)
 }
 
-// buildLockctl builds the program that makes the keys, unless the configuration names one that
-// exists.
+// buildLockctl builds lockctl, which makes the keys. It does nothing if the file o.Lockctl exists.
 func (o *options) buildLockctl(ctx context.Context) error {
 	_, err := os.Stat(o.Lockctl)
 	if err != nil {
@@ -232,12 +232,12 @@ func runOne(c run.Config, out io.Writer) (int, error) {
 	return sandbox(out, insideCommand, c.Store)
 }
 
-// sandbox runs this program again in a sandbox, and returns its exit status. A status that no
-// command of jx returns is an error: Go ends a program with 2 after a panic, for example.
+// sandbox runs this program again in a sandbox, and returns its exit status. If the status is none
+// of jx's own, sandbox returns an error. For example, a Go program exits with 2 after a panic.
 func sandbox(out io.Writer, args ...string) (int, error) {
 	code, err := run.Sandbox(out, args...)
 	if err == nil && !slices.Contains([]int{exitPass, exitFail, exitUndecided, exitUsage, exitHarness}, code) {
-		err = fmt.Errorf("the process in the sandbox broke off with status %d; its output says why", code)
+		err = fmt.Errorf("the process in the sandbox crashed with status %d; its output says why", code)
 	}
 	if err != nil {
 		return exitHarness, err
@@ -265,7 +265,7 @@ func cmdInside(ctx context.Context, args []string, out io.Writer) (int, error) {
 	fmt.Fprintf(out, "%s%s under %s, seed %d, %v ... ", c.Workload, with, faultsLabel(c.Nemesis), c.Seed, c.Time)
 	in, err := run.Run(ctx, c)
 	if err != nil {
-		fmt.Fprintln(out, "broken off")
+		fmt.Fprintln(out, "aborted")
 		return exitHarness, fmt.Errorf("%w (what was recorded is in %s)", err, c.Store)
 	}
 	return judge(c, in, out)

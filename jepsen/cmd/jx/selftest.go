@@ -18,7 +18,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// catchTime is how long the checks may take to find a deliberate fault.
+// catchTime is the total workload time in which a mutant must be caught. A mutant is a server with
+// a deliberate fault.
 const catchTime = 60 * time.Second
 
 func cmdSelftest(ctx context.Context, args []string, out io.Writer) (int, error) {

@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// longestBuild is how long a build, or jx versus, may run without a change to its directory.
-// If a directory is unchanged for longer, jx sweep removes it.
+// longestBuild is how long a build or jx versus may leave its temporary directory unchanged. After
+// that time, jx sweep removes the directory with all its files.
 const longestBuild = time.Hour
 
 // maxStored limits the number of stored runs on a command line.
@@ -145,8 +145,8 @@ func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 	return exitPass, nil
 }
 
-// thaw thaws the frozen file system on dev, which has lost its mount. To reach that file system,
-// thaw mounts dev again. The new mount refers to the same, still frozen, file system.
+// thaw thaws the file system on dev, which is frozen but no longer mounted. The ioctl needs a path,
+// so thaw mounts dev again. The new mount refers to the same frozen file system.
 func thaw(dev string) error {
 	dir, err := os.MkdirTemp("", run.Prefix)
 	if err != nil {

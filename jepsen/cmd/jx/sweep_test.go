@@ -33,7 +33,7 @@ func TestSweepThawsAbandonedFileSystem(t *testing.T) {
 	if err := d.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	// A mount ends like this when the last process of its namespace has ended.
+	// The kernel detaches a mount in the same way when the last process of its namespace has ended.
 	if err := unix.Unmount(d.Dir, unix.MNT_DETACH); err != nil {
 		t.Fatal(err)
 	}

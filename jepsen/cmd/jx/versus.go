@@ -28,8 +28,10 @@ after the other, on the same disk. If etcd and etcdctl are not installed, only l
 
 jx versus counter --help and jx versus death --help list the options.
 
-Exit status: 0 if lockersh lost no update and never let two commands run at the same time, 1 if
-it did one of these, 3 if the test is incomplete, or could not have found a fault.
+Exit status:
+   0  lockersh passed
+   1  lockersh lost an update, or let two commands run at the same time
+   3  undecided: the test is incomplete, or could not have found a fault
 
 Examples:
   jx versus counter
@@ -46,7 +48,7 @@ type versusConfig struct {
 }
 
 const (
-	versusVar    = "JX_VERSUS" // carries versusConfig
+	versusVar    = "JX_VERSUS" // environment variable with the versusConfig, as JSON
 	versusInside = "versus-inside"
 	versusPrefix = run.Prefix + "versus-" // the beginning of directory names
 )
@@ -93,8 +95,9 @@ func versusDeath(ctx context.Context, args []string, out io.Writer) (int, error)
 	})
 }
 
-// versusRun reads the command line, and does the test in a sandbox. When the sandbox ends, the
-// kernel ends all its processes.
+// versusRun parses the command line, and runs the test in a sandbox. After the parsing, it calls
+// complete to fill in and validate the test. When the sandbox ends, the kernel ends all its
+// processes.
 func versusRun(ctx context.Context, fs *pflag.FlagSet, args []string, out io.Writer, complete func(*versusConfig) error) (int, error) {
 	var c versusConfig
 	p := &c.Programs
@@ -138,7 +141,7 @@ func versusPrograms(ctx context.Context, p *versus.Programs) error {
 			continue
 		}
 		*b.path = filepath.Join(p.Dir, b.name)
-		// Build like the release.
+		// Like a release, build with -trimpath and without cgo.
 		cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", *b.path, "github.com/lockerd/lockerd/cmd/"+b.name)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if said, err := cmd.CombinedOutput(); err != nil {
