@@ -9,6 +9,10 @@ import (
 // maxOutcome bounds the encoding of one result or event.
 const maxOutcome = 512 << 10
 
+// maxDecodedReason is the longest Result.Reason that a decoder accepts. It is above [MaxReason]
+// because earlier builds did not cut a refusal, and could write reasons of about 1,100 bytes.
+const maxDecodedReason = 2 * MaxReason
+
 // resultOfOrder is a flag in the byte of a result's code. It says that an order's id follows
 // the other fields.
 const resultOfOrder = 0x80
@@ -78,7 +82,7 @@ func (r *reader) result() Result {
 		}
 	}
 	v.Node = Incarnation(r.uvarint())
-	v.Reason = r.text(MaxReason, "reason")
+	v.Reason = r.text(maxDecodedReason, "reason")
 	if code&resultOfOrder != 0 {
 		if v.Order = OrderID(r.uvarint()); v.Order == 0 {
 			r.fail("an order with the id 0")

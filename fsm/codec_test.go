@@ -231,7 +231,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 		"too many names": {Locks: names(maxResultNames+1, 1)},
 		"too much text":  {Broken: names(100, 1000)},
 		"checks":         {Checks: make([]Check, MaxLocks+1)},
-		"reason":         {Reason: strings.Repeat("x", MaxReason+1)},
+		"reason":         {Reason: strings.Repeat("x", maxDecodedReason+1)},
 		"place":          {Place: -1},
 	} {
 		if v, _, err := DecodeResult(AppendResult(nil, r)); !errors.Is(err, ErrCorrupt) {

@@ -212,7 +212,8 @@ func (m *Machine) expire() {
 	m.grantWaiters()
 }
 
-// refused cuts the reason to [MaxReason] bytes, because the decoders reject a longer one.
+// refused returns a Refused result. It cuts the reason to [MaxReason] bytes, because earlier builds
+// cannot decode a longer one.
 func refused(reason string) Result {
 	return Result{Code: Refused, Reason: reason[:min(len(reason), MaxReason)]}
 }

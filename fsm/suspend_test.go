@@ -83,10 +83,21 @@ func TestSnapshotWithALongRefusalCanBeRestored(t *testing.T) {
 		Suspend{Fence: 1, By: name, Context: name},
 	)
 	out := m.Apply(Entry{Proposals: []Proposal{{Ask: Ask{1, 1}, Command: Resume{Fence: 1, Owner: "bob"}}}})
-	if r := out.Results[0]; r.Code != Refused {
-		t.Fatalf("got %+v, want a refusal", r)
+	r := out.Results[0]
+	if r.Code != Refused || len(r.Reason) != MaxReason {
+		t.Fatalf("got %+v, want a refusal that is cut to %d bytes", r, MaxReason)
 	}
 	if _, err := Restore(encode(t, m)); err != nil {
 		t.Error(err)
+	}
+
+	// Earlier builds did not cut the reason. Their snapshots and results must be readable too.
+	r.Reason = m.Hold(1).suspendedText() + ", and it is not known to have ended on " + brief(name)
+	m.session(1).remember(1, r)
+	if _, err := Restore(encode(t, m)); err != nil {
+		t.Errorf("a snapshot of an earlier build: %v", err)
+	}
+	if got, _, err := DecodeResult(AppendResult(nil, r)); err != nil || got.Reason != r.Reason {
+		t.Errorf("a result of an earlier build: got %q, %v", got.Reason, err)
 	}
 }
