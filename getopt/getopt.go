@@ -2,8 +2,8 @@
 // programs of IPC::Locker follow and existing scripts rely on.
 //
 // Options can be abbreviated. An abbreviation that works with IPC::Locker's program keeps its
-// meaning here: --p still means --port, although we have added --peer. A program calls [Original]
-// to say which of its options come from IPC::Locker.
+// meaning here: lockerd's --d still means --debug, although we have added --data-dir. A program
+// calls [Original] to say which of its options come from IPC::Locker.
 //
 // The package also prints the answers and errors that all programs have in common: see
 // [Program].
