@@ -16,8 +16,8 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	}
 	a.Process = m.intern(a.Process)
 
-	// First find what the claimant already has, under any of the names. A repeated request for
-	// any of several locks must not take a second lock.
+	// First look for the claimant's hold and waiters on all the named locks. Suppose it asked for a
+	// or b, and got b. Its retry must return the hold of b, even if a is free by now.
 	var held *claim
 	var waits []*claim
 	for _, name := range a.Locks {
@@ -162,9 +162,9 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	}
 }
 
-// sameRequest reports whether b asks for the same locks as a, in the same way. If so, the waiter of
-// a may keep its place in the queue for b. With Once, the Turn must not fall, because the Turn can
-// decide whether a waiter is skipped (see ranFor).
+// sameRequest reports whether b asks for the same locks as a, in the same way. If so, b may take
+// over a's place in the queue. With Once, b's Turn must be at least a's, because ranFor may skip a
+// lower Turn where it let the higher one wait.
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
 		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn)
@@ -185,7 +185,7 @@ func (m *Machine) grantable(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
-	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank() // if the request were queued
+	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank() // the rank that a would have as a waiter
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return a.choose(func(i int) bool {
 		l := m.locks[a.Locks[i]]
@@ -244,8 +244,8 @@ func (m *Machine) obstacle(a Acquire) string {
 
 // checks returns Result.Checks: the processes that block a request with Autounlock, so that its
 // client can check whether they are dead. For each held lock, it lists the process of the oldest
-// hold, if that hold ends with its process. It stops at the lock named granted, which the request
-// gets. If granted is "", it looks at all locks of the request.
+// hold, if that hold ends with its process. If the request gets a lock, granted is its name, and
+// only the locks listed before it are examined. Otherwise granted is "".
 func (m *Machine) checks(a Acquire, granted string) []Check {
 	if !a.Autounlock {
 		return nil

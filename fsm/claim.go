@@ -19,7 +19,7 @@ type claim struct {
 	aside bool // the waiter is set aside, because its node is disconnected or its host is drained
 
 	seats []seat  // one for each lock, in request order; never reallocated, since lists point into it
-	sole  [1]seat // memory for seats if there is only one lock
+	sole  [1]seat // backing array of seats if there is only one lock
 
 	// If this is an autounlock claim: its neighbours in the list of its process's claims.
 	procPrev, procNext *claim
@@ -107,8 +107,8 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 	m.index(c)
 }
 
-// remove takes a claim out of the table, and marks its locks as dirty. The caller must call
-// grantWaiters.
+// remove takes a claim out of the table, and calls markDirty for its locks, since their waiters may
+// be granted now. The caller must call grantWaiters.
 func (m *Machine) remove(c *claim) {
 	m.unindex(c)
 	if c.hold != nil {

@@ -46,7 +46,7 @@ const (
 	flagRun
 )
 
-// versionUnix is the version of an entry with Entry.Unix.
+// versionUnix is the encoding version of an entry whose Unix field is set.
 const versionUnix = 2
 
 // AppendEntry appends the encoding of e:
@@ -65,7 +65,7 @@ func AppendEntryHead(dst []byte, now Millis, proposals int) []byte {
 	return AppendUnixEntryHead(dst, now, 0, proposals)
 }
 
-// AppendUnixEntryHead is [AppendEntryHead] for an entry with Entry.Unix, which may be 0.
+// AppendUnixEntryHead is like [AppendEntryHead], but also writes Entry.Unix, unless it is 0.
 func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
 	if unix == 0 {
 		dst = binary.AppendUvarint(append(dst, version), uint64(now))
@@ -75,9 +75,9 @@ func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
 	return binary.AppendUvarint(dst, uint64(proposals))
 }
 
-// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [ErrNewer] if the entry has
-// something that only a later release knows: a version, a format, a command kind or an order flag.
-// For any other bad input it returns [ErrCorrupt].
+// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [ErrNewer] if the entry
+// contains a version, a format, a command kind or an order flag from a later release. For any other
+// bad input it returns [ErrCorrupt].
 func DecodeEntry(b []byte) (Entry, error) {
 	if len(b) > MaxEntry {
 		return Entry{}, fmt.Errorf("reading a log entry: %w: %d bytes long", ErrCorrupt, len(b))

@@ -13,8 +13,7 @@ const maxOutcome = 512 << 10
 // because earlier builds did not cut a refusal, and could write reasons of about 1,100 bytes.
 const maxDecodedReason = 2 * MaxReason
 
-// resultOfOrder is a flag in the byte of a result's code. It says that an order's id follows
-// the other fields.
+// resultOfOrder is set in the encoded Result.Code if Result.Order follows the other fields.
 const resultOfOrder = 0x80
 
 // AppendResult appends the encoding of r, which includes its length:

@@ -1,7 +1,7 @@
 package fsm
 
 // Millis is the cluster's replicated time in milliseconds. The leader writes it into every log
-// entry. It is not the wall clock. It never falls, and it stops during elections.
+// entry. It is not the wall clock. It never decreases, and it stops during elections.
 type Millis uint64
 
 // Fence is a fencing token: unique in the cluster, strictly increasing over
@@ -12,8 +12,8 @@ type Fence uint64
 // none.
 type Ticket uint64
 
-// Incarnation is the number of a node from its join until it is gone. A restarted node gets a new
-// one. The table gives it out ([NodeJoin]), and never reuses it. Zero means none.
+// Incarnation identifies a node from its [NodeJoin] until its [NodeGone]. A restarted node gets a
+// new incarnation. The table assigns these numbers, and never reuses one. Zero means none.
 type Incarnation uint64
 
 // Ask identifies one request of a node, by the node's incarnation and the number that the node
@@ -28,14 +28,12 @@ type Ask struct {
 // one request at a time, as IPC::Locker clients do.
 type RequestID [16]byte
 
-// Process identifies a process in the cluster. PID zero means that none is known. Start is in clock
-// ticks since boot (proc(5), field 22), zero if not known; Boot says where PID is valid: the
-// kernel's boot id and, usually, a slash and the pid namespace. It is empty if not known.
+// Process identifies a process in the cluster. A field is zero if its value is not known.
 type Process struct {
 	Host  string
 	PID   int32
-	Start uint64
-	Boot  string
+	Start uint64 // start time, in clock ticks since boot (proc(5), field 22)
+	Boot  string // the scope of PID: the kernel's boot id and, usually, a slash and the pid namespace
 }
 
 // Mode says how a hold shares its lock.
@@ -62,12 +60,11 @@ const (
 // Command is a command for the lock table. Only types of this package implement it.
 type Command interface{ isCommand() }
 
-// Acquire asks for locks. The claimant is (Owner, ID). If a claimant that has a hold asks
-// again, it gets the same hold, with the limits and the process of the new request. If a
-// claimant that waits asks again, it keeps its place in the queue only if the new request also
-// has Block, and the same Locks, Choice, Mode, Slots, Priority, Once and Retry. An Acquire with
-// a Turn gets Superseded if it arrives after one with a higher Turn, or after a Release of that
-// ID without a fence.
+// Acquire asks for locks. The claimant is (Owner, ID). If a claimant that has a hold asks again, it
+// gets the same hold, with the limits and the process of the new request. If a claimant that waits
+// asks again, it keeps its place in the queue only if the new request also has Block, and the same
+// Locks, Choice, Mode, Slots, Priority, Once and Retry. An Acquire with a Turn gets Superseded if
+// an Acquire with a higher Turn has arrived first, or a Release with the same ID and no fence.
 type Acquire struct {
 	Owner      string
 	ID         RequestID
@@ -101,11 +98,11 @@ type Release struct {
 	Exit  Exit // how the command ended, if the hold is a run; needs [FormatRuns]
 }
 
-// Withdraw undoes the Acquire with this Ask, because its client has gone. A waiter leaves the
-// queues. A hold is released: its client was never told of the grant. If another Acquire of
-// the same claimant has taken over the claim, Withdraw does nothing. If Withdraw arrives
-// before the Acquire that it names, that Acquire will do nothing. If Ask is a Renew that
-// attached to a hold, the hold continues.
+// Withdraw undoes the Acquire with this Ask, because its client has gone. If the Acquire is queued,
+// its waiter ends. If it was granted, the hold is released, since the client never received the
+// grant. If another Acquire of the same claimant has taken over the claim, Withdraw does nothing.
+// If Withdraw arrives before the Acquire that it names, that Acquire will do nothing. If Ask is a
+// Renew that attached to a hold, the hold continues.
 type Withdraw struct{ Ask Ask }
 
 // Break ends all holds of Locks. With Fence it ends only the hold with that fence. The result
@@ -125,8 +122,8 @@ type ProcessGone struct {
 	Tickets []Ticket
 }
 
-// Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach, the
-// hold takes the Ask of this proposal, so that the hold's events reach the owner's present
+// Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach,
+// Hold.Ask is set to the Ask of this proposal, so that the hold's events reach the owner's current
 // connection.
 type Renew struct {
 	Owner  string

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// maxSearch bounds the search for a deadlock, in edges of its graph. Claims that the search has
-// not reached count as able to end. So a huge deadlock may be missed, but none is invented.
+// maxSearch bounds the search for a deadlock, in edges of its graph. Claims that the search has not
+// reached count as able to end. So the search may miss a huge deadlock, but never reports a false
+// one.
 const maxSearch = 8192
 
 // step is a node in the graph of a search for a deadlock. Each step stands for a statement, such as
@@ -26,10 +27,10 @@ type step struct {
 
 type stepKey struct {
 	kind  stepKind
-	claim *claim // stepClaim
-	seat  *seat  // stepSeat, stepQueue
-	lock  *lock  // stepHolders
-	mode  Mode   // stepHolders
+	claim *claim // for stepClaim
+	seat  *seat  // for stepSeat and stepQueue
+	lock  *lock  // for stepHolders
+	mode  Mode   // for stepHolders
 }
 
 type stepKind uint8
@@ -50,8 +51,8 @@ func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 		return "", nil // no hold depends on this waiter
 	}
 	steps := m.explore(c)
-	// Assume that every step is stuck. Free each step that has too few stuck causes, and repeat
-	// until nothing changes.
+	// Assume that every step is stuck. Mark a step as free if fewer than need of its dependencies
+	// are stuck, and repeat until nothing changes.
 	free := slices.DeleteFunc(slices.Clone(steps), (*step).isStuck)
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {
@@ -100,9 +101,9 @@ func (m *Machine) explore(c *claim) []*step {
 	return steps
 }
 
-// causes calls add for each step that s depends on. If add returns false, causes stops listing
-// holders or inner waiters, since these lists can be long. The result says how many of these steps
-// must be stuck for s to be stuck.
+// causes calls add for each step that s depends on. It returns how many of them must be stuck for s
+// to be stuck. If add returns false, causes cuts short the two lists that can be long: the holders
+// of a lock, and the waiters that run inside a hold.
 func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
@@ -157,7 +158,7 @@ func describeCycle(root *step) (text string, locks []string) {
 	}
 	slices.Reverse(path)
 	var parts []string
-	var named [][]string // the locks in each part
+	var named [][]string // the locks that each element of parts mentions
 	for i, s := range path {
 		if s.kind != stepSeat {
 			continue

@@ -6,15 +6,17 @@
 //
 // # Claims
 //
-// A claim is a [Hold] or a [Wait]. It belongs to a claimant, which is the pair (Owner, ID). If
-// a claimant requests the same lock again, this counts as a repeat of its first request.
-// Different claimants exclude each other, even if they have the same owner.
+// A client requests locks with an [Acquire]; this section uses the names of its fields. The request
+// leads to a claim: a [Hold] if it is granted, or a [Wait] (a waiter) if it is queued. A claim
+// belongs to a claimant, which is the pair (Owner, ID). It also records the [Ask], which identifies
+// the latest request for it. If a claimant requests the same lock again, it repeats its first
+// request. Different claimants exclude each other, even if they have the same owner.
 //
-// A client may make a new ID each time it wants a lock, and number its retries under that ID
-// ([Acquire].Turn). Only the latest retry counts: a numbered request is Superseded if it arrives
-// after a higher number, or after a [Release] by ID, even if the claim has ended meanwhile. The
-// table remembers these numbers for an hour, and only for the latest 16,384 claimants that have
-// retried or have released by ID.
+// A client may choose a new ID each time it wants a lock, and number its attempts under that ID
+// ([Acquire].Turn). Only the latest attempt counts. Suppose attempt 1 is delayed, and arrives after
+// attempt 2, or after a [Release] by ID. It is then answered Superseded, even if the claim has
+// ended meanwhile. The table remembers turns for an hour, and only for the latest 16,384 claimants
+// that have retried or have released by ID.
 //
 // For an [Acquire] that is not Superseded, the first of these rules that applies decides:
 //
@@ -30,10 +32,10 @@
 //     slots, priority, once, retry), and Block is set. The waiter keeps its place, and takes
 //     Ask, limit, lease, process and autounlock from the new request.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
-//     their queues, and lose their places. (Waits for other locks stay: an owner without
+//     their queues, and lose their places. (Its waiters for other locks stay: an owner without
 //     request ids may well wait for different locks over different connections.) Then the
 //     request is skipped (see Runs), granted if possible, queued if Block is set, or answered
-//     Busy. So a Busy answer never leaves a waiter behind.
+//     Busy. So after a Busy answer, the claimant waits for none of the named locks.
 //
 // When a request replaces an earlier request of its claimant, the earlier one gets an
 // [EventSuperseded]. Under rules 1 and 3 the claim continues: the Cause is CauseNone, and an
@@ -52,13 +54,13 @@
 //
 // A waiter for [All] is granted when it is at the head of all its queues, and each lock has room
 // for it. Until then it blocks the waiters behind it. Such waiters cannot deadlock each other,
-// because all queues have the same order. An All request gets one hold with one fence. If the hold
-// is ended under one of its lock names, it ends for all its locks.
+// because all queues have the same order. An All request gets one hold with one fence. Releasing or
+// breaking one of its locks ends the whole hold.
 //
-// A command is carried out in three steps. First, the command ends holds and waiters. Second,
-// all waiters that can be granted are granted. Third, the command's result is made. So
-// Result.Owner is the owner after the grants. Expired holds end before all three steps, at the
-// start of the log entry (see Time). Waiters are granted in the order of the queues.
+// A command is carried out in three steps. First, the command ends holds and waiters. Second, all
+// waiters that can be granted are granted. Third, the result is computed, so Result.Owner names the
+// owner after these grants. Expired holds end before all three steps, at the start of the log entry
+// (see Time). Waiters are granted in the order of the queues.
 //
 // # Priorities
 //
@@ -70,19 +72,19 @@
 //
 // A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
 // ([Machine.Runs]), with the exit status from the [Release]. A grant that was withdrawn, or
-// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, and
-// forgets those with the oldest runs first. Locks that were requested with Once have a separate
+// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, and first
+// forgets the locks that ran least recently. Locks that were requested with Once have a separate
 // limit: see below.
 //
 // Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
 // Skipped if a run with Once began after 11:50, even if it began while the request was waiting.
 // With Retry, only a run that has ended with status 0 counts. There are two exceptions:
 //
-//   - A run that was just granted does not yet skip a request with Block, because the run's client
-//     may still undo the grant. The request waits until the run has ended, or until a [Renew]
-//     shows that the run's command is running ([SureAfter]).
-//   - A retry (a Turn above 1) is never skipped because of a run of its own claimant. A client that
-//     still retries never heard of that grant: the lease or the limit ended the hold first.
+//   - Suppose A was just granted the lock, and B asks with Block. A may still undo its grant without
+//     running its command, so B is not skipped yet. B waits until A's hold has ended, or until a
+//     [Renew] shows that A's command is running ([SureAfter]).
+//   - Suppose A is granted the lock, the answer is lost, and the hold expires. Then A asks again,
+//     with a Turn above 1. A never started its command, so its own run does not make it Skipped.
 //
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix
@@ -106,10 +108,9 @@
 // the leader, the client would not learn of the grant, and the lock would stay held for nothing. So
 // [NodesAway] sets the waiters of such nodes aside: they are granted nothing, and other waiters
 // pass them. They keep their tickets, and so their order. They return to their queues when the node
-// is connected again ([NodesBack], or any proposal of the node). A single waiter also returns when
-// its client asks at another node. Locks that are free by then are granted at once. [NodeGone] ends
-// the waiters. A waiter in slots mode that is set aside still fixes the number of slots of its
-// locks.
+// is connected again ([NodesBack], or any proposal of the node). A waiter also returns if its
+// client retries at a connected node. Locks that are free by then are granted at once. [NodeGone]
+// ends the waiters. Rule 2 above also counts waiters that are set aside.
 //
 // "Passed over" means the same as "set aside".
 //
@@ -132,41 +133,41 @@
 // programs that try to restart the same job succeeds. It also names the id of the job's file, so a
 // program with an older file is refused.
 //
-// The first [Renew] says that the restarted job was allowed to run. If the new holder's process
-// ends before that Renew, the job has done no work, so the hold is suspended again under its new
-// fence.
+// After a Resume, the first [Renew] reports that the restarted job is allowed to run. If the job's
+// process ends before that Renew, it has done no work. The hold is then suspended again, under its
+// new fence.
 //
 // # Time
 //
-// The table's time is called Now. It never falls, even if an entry has an earlier time. Every
-// entry begins with expiry. First, all holds end whose deadline is at or before Now, sorted by
-// (deadline, fence). Then all orders end whose deadline is at or before Now, sorted by id.
-// Then the free locks are granted to waiters. A deadline is the first timestamp at which the
-// allowed time span has certainly passed. Timestamps are rounded down to whole milliseconds,
-// so the deadline is 1 ms later than the start plus the span. A deadline beyond the largest
-// Millis never comes.
+// The table's time is called Now. It never decreases, even if an entry has an earlier time. Before
+// Apply looks at an entry's proposals, it ends everything whose deadline is at or before Now: first
+// the holds, by (deadline, fence), and then the orders, by id. Then it grants the free locks to
+// waiters. A deadline is start + span + 1 ms. The extra millisecond keeps anything from ending
+// early, since timestamps are rounded down. A deadline beyond the largest Millis never comes.
 //
 // # Repeated requests
 //
-// A node numbers its requests within an [Incarnation]. With each request it sends a Floor: the node
-// has received the answers to all requests with numbers below the Floor. The table remembers each
-// answer until the Floor is above the request's number. A repeated request gets the remembered
-// answer, and has no effect and no event. The remembered answer follows the state of the claim. The
-// answer to an Acquire changes from Queued to Granted, and then to Done when the claim has ended or
-// was taken over. So a repeated request is never told of a hold that has ended. In the same way,
-// the answer to a Renew with Attach changes to NotHeld. If a [Withdraw] comes before the Acquire
-// that it names, the table remembers Done as the answer to that Acquire. So the Acquire has no
-// effect when it arrives.
+// A node may send a proposal twice, for example after an election, so it numbers its requests
+// within an [Incarnation]. With each request it sends a Floor: the node has received the answers to
+// all requests with numbers below the Floor. The table remembers each answer until the Floor is
+// above the request's number. A repeated request gets the remembered answer, and has no effect and
+// no event.
+//
+// When a claim changes, the table updates the remembered answer. The answer to an Acquire changes
+// from Queued to Granted, and then to Done when the claim has ended or was taken over. So a
+// repeated request never gets Granted for a hold that has ended. In the same way, the answer to a
+// Renew with Attach changes to NotHeld. If a [Withdraw] comes before the Acquire that it names, the
+// table remembers Done as the answer to that Acquire. So the Acquire has no effect when it arrives.
 //
 // # Orders
 //
-// An [Order] asks nodes to do something on their hosts, such as to freeze processes. Either
-// all nodes do it, or none. [Order.Spec] has the exact instructions. Only the nodes read them.
-// The table keeps the state of the order, which only moves forward. First the nodes prepare.
-// When every node has reported that it is ready, all are told to freeze. When all have
-// reported that they are frozen, the order is frozen. When the order ends, all nodes are told
-// to undo it. When all have done that, the order is closed. A report changes nothing if it is
-// repeated, or if a newer report of the same node has arrived before it.
+// An [Order] asks nodes to do something on their hosts, such as to freeze processes. Either all
+// nodes do it, or none. [Order.Spec] contains the instructions, which are opaque to the table. The
+// table keeps the state of the order, which only moves forward. First the nodes prepare. When every
+// node has reported that it is ready, all are told to freeze. When all have reported that they are
+// frozen, the order is frozen. When the order ends, all nodes are told to undo it. When all have
+// done that, the order is closed. A report changes nothing if it is repeated, or if a newer report
+// of the same node has arrived before it.
 //
 // An order ends as soon as one of these things happens, and keeps that reason ([OrderReason]):
 //
@@ -178,15 +179,15 @@
 //   - The hold that the order belongs to has ended.
 //
 // Nothing is frozen before all nodes are ready, so an order that ends before that has frozen
-// nothing. A node's share of an order is called a part. A part counts as frozen until the node
-// reports the thaw or is gone. Nothing stays frozen on a node that is gone: if lockerd ends or
-// hangs, a separate guard process on its host does the thaw.
+// nothing. A node's share of an order is called a part. The table assumes that a part may be frozen
+// until the node reports the thaw or is gone. Nothing stays frozen on a node that is gone: if
+// lockerd ends or hangs, a separate guard process on its host does the thaw.
 //
-// The timeout of an order starts when all nodes are ready. The nodes have 60 s to get ready. Then
-// they have 60 s more to freeze, unless [OrderOpen].Within says otherwise. With ReleaseLock, the
-// order's hold is released when the order is closed, and not before. The table remembers the last
-// 100 closed orders, or fewer if these have more than 8,192 parts together. It keeps them for
-// operators to inspect, and so that a repeated [OrderOpen] does not open a second order.
+// The nodes have 60 s to get ready. When all are ready, the order's Timeout starts, and they have
+// 60 s more to freeze, unless [OrderOpen].Within says otherwise. With ReleaseLock, the order's hold
+// is released when the order is closed, and not before. The table remembers the last 100 closed
+// orders, or fewer if these have more than 8,192 parts together. It keeps them for operators to
+// inspect, and so that a repeated [OrderOpen] does not open a second order.
 //
 // # Revoked tokens
 //
@@ -257,7 +258,7 @@
 //	     tickets and incarnations are not below the value that the last Recover gave
 //	     them. A table with a format below 4 has no pauses and no effects of a Recover.
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
-//	     has Once, the table remembers a window for its lock. No waiter that should be
+//	     uses Once, the table remembers a window for its lock. No waiter that should be
 //	     skipped is left waiting.
 //
 // # Cost

@@ -12,9 +12,9 @@ type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
 	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // skip the request if a run with Once began within this time before it; implies Record
+	Once   Millis // skip the request if a run with Once began less than this long ago; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
-	Age    Millis // with Once: how long ago the client began to ask
+	Age    Millis // with Once: time since the client's first attempt, from which Once counts back
 
 	Inside     []Outer // the holds that the client runs under
 	NoDeadlock bool    // answer Deadlocked instead of closing a cycle
@@ -51,9 +51,9 @@ func (a *Acquire) validateExtras() error {
 	return nil
 }
 
-// NeedsRuns reports whether a command has parts that need [FormatRuns]. A node must pass such a
-// command through [WithoutRuns] while the cluster uses an earlier format, because the leader may
-// be unable to read it.
+// NeedsRuns reports whether a command sets fields that need [FormatRuns]. A node must pass such a
+// command through [WithoutRuns] while the cluster uses an earlier format, because the leader may be
+// unable to read it.
 func NeedsRuns(c Command) bool {
 	switch c := c.(type) {
 	case Acquire:
@@ -64,9 +64,9 @@ func NeedsRuns(c Command) bool {
 	return false
 }
 
-// WithoutRuns returns c as a cluster with a format below [FormatRuns] can read it. It drops the
-// fields that are only informational, such as Record and Exit. It returns an error if c has a field
-// that affects the grant, such as Priority or Once.
+// WithoutRuns converts c for a cluster whose format is below [FormatRuns]. It drops the fields that
+// are only informational, such as Record and Exit. It returns an error if c has a field that
+// affects the grant, such as Priority or Once.
 func WithoutRuns(c Command) (Command, error) {
 	switch c := c.(type) {
 	case Acquire:
@@ -82,9 +82,9 @@ func WithoutRuns(c Command) (Command, error) {
 	return c, nil
 }
 
-// Aged returns c with a delay added to its Age, if c is a request with Once. The window of Once
-// ends at the moment when the client began to ask, so each node that delays the request must call
-// Aged.
+// Aged returns c with a delay added to its Age, if c is a request with Once. Once counts back from
+// the client's first attempt, not from the request's arrival at the table. So each node that delays
+// the request must call Aged.
 func Aged(c Command, by Millis) Command {
 	if a, ok := c.(Acquire); ok && a.Once != 0 {
 		a.Age += by

@@ -120,8 +120,8 @@ func one(names []string, i int) []string {
 	return []string{names[i]}
 }
 
-// grant makes a hold. w is the waiter that gets it, or nil. s is the suspension that the hold
-// was resumed from, or nil.
+// grant creates a hold. If the request was queued, w is its waiter. If the grant is a Resume, s is
+// the suspension that ends. Otherwise they are nil.
 func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspension) *Hold {
 	m.fence++
 	h := &Hold{
@@ -183,8 +183,8 @@ func (m *Machine) endWait(c *claim, kind EventKind, cause Cause) {
 	m.updateAnswer(c.wait.Ask, Result{Code: Done})
 }
 
-// supersede tells a claim's earlier request that another request has taken the claim over.
-// Call it before the claim's Ask changes.
+// supersede emits EventSuperseded for the claim's current request, which ask replaces, and updates
+// that request's remembered answer. Call it before the claim's Ask changes.
 func (m *Machine) supersede(c *claim, ask Ask) {
 	if c.ask() == ask {
 		return

@@ -12,13 +12,13 @@ type Hold struct {
 	Slots      uint32
 	Limit      Millis
 	Lease      Millis
-	Granted    Millis // when it began, or when its claimant last asked for it again; Limit counts from here
-	Renewed    Millis // when its owner last renewed it, or asked for it; Lease counts from here
+	Granted    Millis // time of the grant, or of the latest repeated Acquire; Limit counts from here
+	Renewed    Millis // like Granted, but a Renew also sets it; Lease counts from here
 	Process    Process
 	Autounlock bool
 	Attached   bool        // Ask is a Renew with Attach, not an Acquire, so withdrawing Ask does not end the hold
 	Suspended  *Suspension // nil unless its job is on disk
-	Resumed    *Suspension // from Resume until the first Renew: the suspension to return to if the process ends
+	Resumed    *Suspension // set by Resume, cleared by Renew; becomes Suspended again if the process ends
 	Run        *Start      // nil unless the hold is a run
 }
 
@@ -54,13 +54,13 @@ type Machine struct {
 	locks     map[string]*lock // only locks that are held or waited for
 	holds     pagedList[Hold]  // the key is the fence
 	waits     pagedList[Wait]  // the key is the ticket
-	asks      map[Ask]*claim   // for each request of a node: the hold or waiter that it has now
+	asks      map[Ask]*claim   // the current hold or waiter of each request
 	hosts     map[string]*host // autounlock claims by host and pid
 	sessions  []*session       // open incarnations, sorted by number, lowest first
 	deadlines deadlines
 	turns     turns
 	removed   []RemoveServer // servers that were removed from the cluster, or will be
-	revoked   []uint64       // ids of revoked tokens, rising; snapshots share the list
+	revoked   []uint64       // ids of revoked tokens, sorted; snapshots share the list
 	orders    orders
 	pauses    Pauses
 	histories histories
@@ -68,7 +68,7 @@ type Machine struct {
 
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
-	settled Millis // nothing is granted before this time; 0 afterwards
+	settled Millis // nothing is granted before this time; reset to 0 when it has come
 
 	// These fields belong to the entry that is being applied.
 	unix   Millis

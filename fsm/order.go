@@ -14,8 +14,8 @@ type OrderID uint64
 const (
 	MaxOrderAction = 32       // bytes
 	MaxOrderSpec   = 8 << 10  // bytes
-	MaxOrderNodes  = 1024     // names in an OrderOpen; there is no such limit with AllNodes
-	MaxOrderNames  = 64 << 10 // bytes of all these names
+	MaxOrderNodes  = 1024     // entries of OrderOpen.Nodes; the limit does not apply to AllNodes
+	MaxOrderNames  = 64 << 10 // bytes of all entries of OrderOpen.Nodes together
 	MaxOrderText   = 1024     // bytes of OrderReport.Text
 	MaxOpenOrders  = 64
 	MaxClosed      = 100 // how many closed orders are remembered: the latest ones
@@ -23,8 +23,8 @@ const (
 	// MaxOrderTimeout is 365 days, so that no clock and no time unit can overflow.
 	MaxOrderTimeout = Millis(365 * 24 * 60 * 60 * 1000)
 
-	maxOpenParts   = 16_384 // of all open orders
-	maxClosedParts = 8_192  // of all remembered closed orders; the latest order is kept even if it alone has more parts
+	maxOpenParts   = 16_384 // parts of all open orders together
+	maxClosedParts = 8_192  // parts of all remembered closed orders; the latest order is kept even if it exceeds this
 
 	// orderPrepare is how long the nodes may take to get ready. It is longer than
 	// freezer.DefaultHookTimeout, so that a node has time to report a slow hook.
@@ -56,13 +56,13 @@ type OrderReason uint8
 const (
 	OrderOpenStill OrderReason = iota // the order has not ended
 	OrderThawed                       // the user Order.Who has asked for the thaw
-	OrderDeadline                     // its deadline passed, on the table's clock or on that of the node Who
+	OrderDeadline                     // the deadline passed; if a node's own clock showed this first, Who names it
 	OrderRequester                    // the requester has gone, or the requester's node is disconnected or gone
 	OrderFailed                       // Text says why; Who is the node that failed, or empty if nodes were too slow
 	OrderNodeAway                     // a node is disconnected from the leader; Who names it
 	OrderNodeGone                     // a node is gone ([NodeGone]), or was restarted; Who names it
 	OrderNodeLeft                     // a node was stopped or removed; Who names it
-	OrderQuorum                       // the node Who has thawed by itself, because it had lost the leader
+	OrderQuorum                       // a node lost contact with the leader, and thawed by itself; Who names it
 	OrderLock                         // the order's hold (Order.Fence) has ended
 )
 
@@ -94,7 +94,7 @@ type ThawCause uint8
 const (
 	ThawNone     ThawCause = iota
 	ThawAsked              // the order had ended
-	ThawDeadline           // the order's time was over by the node's own clock
+	ThawDeadline           // the order's deadline passed on the node's own clock
 	ThawQuorum             // the node was disconnected from the leader
 	ThawGuard              // the freeze failed, or lost its guard (the process that thaws if lockerd dies)
 	ThawStopping           // the node's lockerd is stopping
@@ -106,8 +106,9 @@ func (c ThawCause) String() string {
 	return word(int(c), "none", "asked", "deadline", "quorum", "guard", "stopping", "gone", "local")
 }
 
-// Order is a request to nodes to do something, with its state and its result. An Order and its
-// parts are immutable once readers can see them: a change makes a new Order.
+// Order is a request to nodes to do something, with its state and its result. The fields from Nonce
+// to ReleaseLock come from the [OrderOpen]. An Order and its parts are immutable once readers can
+// see them: a change makes a new Order.
 type Order struct {
 	ID          OrderID
 	Nonce       [16]byte
@@ -126,9 +127,9 @@ type Order struct {
 	Text   string
 	Parts  []*OrderPart // sorted as the request names the nodes; with AllNodes, by incarnation
 
-	// The times when the order was opened, all nodes were ready (Went), the first node was
-	// frozen, all nodes were frozen, the order ended, and the order was closed. A time is zero
-	// if its step has not happened. (Zero can also be a real time.)
+	// The times of the order's steps. Went is when all nodes were ready, First when the first node
+	// was frozen, and Frozen when all were. A time is zero if its step has not happened. (Zero can
+	// also be a real time.)
 	Opened, Went, First, Frozen, Ended, Closed Millis
 }
 
@@ -199,9 +200,9 @@ func (o *Order) within() Millis {
 	return o.Within
 }
 
-// OrderOpen asks nodes to do something. Either all of them do it, or none. Result.Order is the
-// id of the order. A repeated Nonce gets the same order. Each name in Nodes means the latest
-// incarnation with that name. If that incarnation is not connected, the request is refused.
+// OrderOpen asks nodes to do something. Either all of them do it, or none. Result.Order is the id
+// of the order. A repeated Nonce gets the same order. A name in Nodes refers to the node that
+// joined last under that name. If that node is not connected, the request is refused.
 type OrderOpen struct {
 	Nonce       [16]byte
 	By          string // the user who asks

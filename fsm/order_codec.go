@@ -2,7 +2,7 @@ package fsm
 
 import "encoding/binary"
 
-// The least number of bytes that an encoded part and an encoded order take.
+// Lower bounds for the size of an encoded OrderPart and Order, in bytes.
 const (
 	leastPart  = 6
 	leastOrder = 35
@@ -22,7 +22,7 @@ func appendBytes(b, v []byte) []byte {
 	return append(b, v...)
 }
 
-// blob reads bytes of any kind; nil if there are none.
+// blob reads a length and that many arbitrary bytes. It returns a copy, or nil for length 0.
 func (r *reader) blob(bound int, what string) []byte {
 	return append([]byte(nil), r.bytes(r.count(bound, 1, what))...)
 }
@@ -47,8 +47,7 @@ func appendOrderOpen(b []byte, c OrderOpen) []byte {
 	return appendWithin(b, c.Within)
 }
 
-// appendWithin writes the Within time. It writes nothing for 0; the flag orderWithin is not
-// set then.
+// appendWithin writes Within unless it is 0. The flag orderWithin says whether it is present.
 func appendWithin(b []byte, within Millis) []byte {
 	if within == 0 {
 		return b
@@ -199,7 +198,7 @@ func (r *reader) order() *Order {
 	return o
 }
 
-// appendEnded writes the counts without the zeros at the end.
+// appendEnded writes the number of ended orders for each reason. It omits trailing zeros.
 func appendEnded(b []byte, e OrdersEnded) []byte {
 	n := len(e)
 	for n > 0 && e[n-1] == 0 {
@@ -212,8 +211,8 @@ func appendEnded(b []byte, e OrdersEnded) []byte {
 	return b
 }
 
-// orders reads the last part that Encode writes into a snapshot: the open and the closed
-// orders. The part is missing if there never was an order.
+// orders reads the last section of a snapshot: the open and the closed orders. The section is
+// missing if there never was an order.
 func (r *reader) orders(m *Machine) {
 	if r.err != nil || len(r.b) == 0 {
 		return

@@ -5,10 +5,9 @@ import (
 	"slices"
 )
 
-// orders has the open orders, sorted by id, and the latest closed orders, in the order in
-// which they were closed.
+// orders contains the open orders, sorted by id, and the latest closed orders, by closing time.
 type orders struct {
-	last   OrderID // the last one given out
+	last   OrderID // the highest id assigned so far
 	open   []*Order
 	closed []*Order
 	ended  OrdersEnded
@@ -29,8 +28,7 @@ func (l *orders) find(id OrderID) *Order {
 	return nil
 }
 
-// Orders returns the open orders, sorted by id. It also returns the remembered closed orders,
-// in the order in which they were closed.
+// Orders returns the open orders, sorted by id, and the remembered closed orders, by closing time.
 func (m *Machine) Orders() (open, closed []*Order) {
 	return slices.Clone(m.orders.open), slices.Clone(m.orders.closed)
 }
@@ -87,9 +85,9 @@ func (m *Machine) orderOpen(ask Ask, c OrderOpen) Result {
 	return Result{Order: o.ID}
 }
 
-// partsFor finds the nodes of an order. Each name means its latest incarnation, which must be
-// connected. AllNodes means the latest incarnation of every name. If partsFor fails, reason says
-// why.
+// partsFor returns a part for each node that c names, or the reason to refuse c. A restarted node
+// may be in the table twice under one name. Only its latest incarnation counts, also with AllNodes,
+// and that incarnation must be connected.
 func (m *Machine) partsFor(c OrderOpen) (parts []*OrderPart, reason string) {
 	latest := make(map[string]*session, len(m.sessions))
 	for _, s := range m.sessions {

@@ -7,14 +7,14 @@ const (
 	Done       Code = iota // done, or nothing to do. For a repeated Acquire: its hold or waiter has ended
 	Granted                // Fence and Locks say what is held
 	Queued                 // Ticket and Place give the place in the queue
-	Busy                   // not granted and not queued; Owner says who is in the way
+	Busy                   // not granted and not queued; Owner names the blocking owner
 	NotHeld                // the command's hold has ended, or is suspended (Reason says so). For Unpause: no such pause
 	Refused                // Reason says why, in words for the user
 	Stranger               // the table does not know the incarnation Ask.Node; the node must join again
 	Stale                  // a late duplicate: the table no longer has its answer to Ask.Seq
 	Superseded             // Acquire: a later request or a Release of its claimant came first
-	Skipped                // Acquire with Once: a run of Owner has done the work, or is doing it
-	Deadlocked             // Acquire with NoDeadlock: not queued; Reason has the cycle
+	Skipped                // Acquire with Once: the job has run or is running; Owner is that run's owner
+	Deadlocked             // Acquire with NoDeadlock: not queued; Reason describes the cycle
 )
 
 func (c Code) String() string {
@@ -44,7 +44,7 @@ type Result struct {
 	Checks []Check     // Acquire with autounlock: the holders that may be dead
 	Node   Incarnation // NodeJoin
 	Order  OrderID     // OrderOpen, OrderEnd
-	Reason string      // Refused, NotHeld; Queued, Deadlocked: the cycle of a deadlock, if there is one
+	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock
 }
 
 // Check names a holder that may be dead (autounlock_check on the wire).
@@ -68,7 +68,7 @@ const (
 	EventSuperseded
 
 	// EventRenewed: a later request of the same claimant has taken over its hold or waiter.
-	// Ask and Process are those of the later request.
+	// Ask and Process come from the later request.
 	EventRenewed
 
 	EventAway // a waiter is set aside, and others may pass it: its node is disconnected, or its host is drained
@@ -83,8 +83,8 @@ const (
 	EventOrderClosed   // nothing is frozen any more on any node
 
 	// EventSuspended: a hold was suspended, and continues without a holder. Ask and Process
-	// are those of the last holder. By is the user who asked for the suspension. Context says
-	// where the job is.
+	// identify the last holder. By is the user who asked for the suspension. Context says where the
+	// job is.
 	EventSuspended
 )
 
@@ -114,7 +114,7 @@ func (c Cause) String() string {
 	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped")
 }
 
-// word returns the name of the constant with the value i.
+// word returns words[i], or "unknown" if i is too large. The String methods use it.
 func word(i int, words ...string) string {
 	if i < len(words) {
 		return words[i]
@@ -132,7 +132,7 @@ type Event struct {
 	ID         RequestID
 	Locks      []string
 	Fence      Fence
-	Ticket     Ticket // of the waiter; EventGranted: of the waiter that was granted, if any
+	Ticket     Ticket // the waiter's ticket; for EventGranted, set only if Waited is
 	Mode       Mode
 	Process    Process
 	Autounlock bool // the claim ends with Process

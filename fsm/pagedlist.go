@@ -1,9 +1,9 @@
 package fsm
 
-// pagedList has all holds or all waits of the table, in no order. Row i points to the Hold or
+// pagedList contains all holds or all waits of the table, in no order. Row i points to the Hold or
 // Wait of claims[i]. The rows are in pages, which snapshots share. After a snapshot, the first
-// change to a page copies that page. So a snapshot copies only the list of pages, not a pointer
-// for each of a million holds.
+// change to a page copies that page. So a snapshot copies only the list of pages, not a pointer for
+// each of a million holds.
 type pagedList[T any] struct {
 	pages  []*page[T]
 	age    uint64 // the number of snapshots taken
@@ -74,7 +74,7 @@ func (r *pagedList[T]) share() shared[T] {
 	return shared[T]{pages: append([]*page[T](nil), r.pages...), n: len(r.claims)}
 }
 
-// shared has the values of a pagedList at one moment.
+// shared is a read-only view of a pagedList at one moment.
 type shared[T any] struct {
 	pages []*page[T]
 	n     int

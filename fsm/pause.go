@@ -33,8 +33,8 @@ const (
 
 func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
 
-// The result of an Acquire names one of these as the owner if nobody holds the requested locks,
-// but a lock is paused, the host is drained, or the cluster is settling.
+// Placeholders for Result.Owner. An Acquire gets one if nobody holds the requested locks, but a
+// pause prevents the grant. Settling is the pause after [Machine.Recover].
 const (
 	OwnerPaused   = "(paused)"
 	OwnerDrained  = "(drained)"
@@ -240,7 +240,7 @@ func (r *reader) unpause() Unpause {
 	return Unpause{Scope: Scope(r.upTo(uint64(ScopeHost), "scope")), Name: r.text(max(MaxName, MaxHost), "name of a pause")}
 }
 
-// appendPauses writes the part of a snapshot that format 4 has added.
+// appendPauses writes the section of a snapshot that format 4 added.
 func (s *Snapshot) appendPauses(b []byte) []byte {
 	if s.format < FormatPauses {
 		return b

@@ -5,9 +5,9 @@ import "cmp"
 // PriorityStep is the waiting time that one step of priority is worth.
 const PriorityStep = Millis(60_000)
 
-// rank is the position of a waiter in all its queues. It never changes.
+// rank is the key by which all queues sort a waiter. It never changes.
 type rank struct {
-	since  int64 // when the wait began, moved back by its priority
+	since  int64 // Wait.Since minus Priority × PriorityStep
 	ticket Ticket
 }
 

@@ -1,6 +1,6 @@
 package fsm
 
-// fencesPerSecond is more than any cluster grants in a second.
+// fencesPerSecond is an upper bound for the number of grants that a cluster makes in a second.
 const fencesPerSecond = 1 << 20
 
 // Recover turns the table into the first table of a new cluster, which replaces a lost cluster.
@@ -12,11 +12,12 @@ const fencesPerSecond = 1 << 20
 //
 // New fences, tickets and incarnations are above unix × 2^20, and new order ids are above unix. So
 // they are above every number that the lost cluster gave out, even if that cluster also began with
-// a Recover. This assumes that it gave out fewer than 2^20 of each, and fewer than one order id,
-// per second on average.
+// a Recover. This assumes that, on average, each of its three counters grew by less than 2^20 per
+// second, and that it opened less than one order per second.
 //
-// The table grants nothing for the duration settle. An old table may lack some holds. The delay
-// gives their holders time to learn that they have lost their locks, and to stop.
+// The table then settles: it grants nothing for the duration settle. Holds that the lost cluster
+// granted last may be missing from an old table. The delay gives their holders time to learn that
+// they have lost their locks, and to stop.
 func (m *Machine) Recover(unix uint32, settle Millis) {
 	m.format = max(m.format, FormatPauses)
 	for _, c := range m.waiters(func(*claim) bool { return true }) {

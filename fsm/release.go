@@ -68,8 +68,8 @@ func (m *Machine) withdraw(c Withdraw) Result {
 		m.grantWaiters()
 		return Result{}
 	}
-	// The request may still arrive. Remember an answer for it now, so that it cannot take a
-	// lock that nobody wants.
+	// The Withdraw may have overtaken its Acquire. Remember the answer Done for that Acquire now.
+	// When it arrives, it counts as a repeat, and takes no lock.
 	s := m.session(c.Ask.Node)
 	if s == nil || c.Ask.Seq < s.floor || s.answer(c.Ask.Seq) != nil {
 		return Result{}

@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// Lower bounds for the size of an encoded answer, session, hold, waiter and turn, in bytes. With
-// these, a false count in a corrupt snapshot cannot make Restore allocate too much memory.
+// Lower bounds for the size of an encoded answer, session, hold, waiter and turn, in bytes. Restore
+// rejects a count of items that cannot fit into the remaining bytes, so a corrupt count cannot make
+// it allocate too much memory.
 const (
 	leastAnswer  = 10
 	leastSession = 20
@@ -195,7 +196,7 @@ func (r *reader) turns(m *Machine) {
 }
 
 // away reads the list of disconnected nodes. The list is missing if the snapshot ends here, or if
-// the next byte is zero. A zero byte begins one of the later parts.
+// the next byte is zero. The later sections all begin with a zero byte.
 func (r *reader) away(m *Machine) {
 	if r.err != nil || len(r.b) == 0 || r.b[0] == 0 {
 		return

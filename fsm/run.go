@@ -56,8 +56,8 @@ func (e Exit) Status() (status uint8, known bool) {
 	return uint8(max(e, exitSuccess) - exitSuccess), e >= exitSuccess
 }
 
-// Undone returns the Exit for the release of a grant that the client has never used. It is
-// ExitUnknown if the hold is not a run, so that the release does not need [FormatRuns].
+// Undone returns the Exit with which a client releases a grant that it never used: ExitNotRun for a
+// run. For other holds it is ExitUnknown, so that the release does not need [FormatRuns].
 func (x Extras) Undone() Exit {
 	if x.Record || x.Once != 0 {
 		return ExitNotRun
@@ -72,9 +72,9 @@ type Start struct {
 	Sure bool // with Once: a Renew has shown that the command runs
 }
 
-// SureAfter is how long a hold with Once must have lasted before a [Renew] shows that its command
-// runs. Until then, the client may still undo the grant. If it does, the next request must be
-// granted, not skipped.
+// SureAfter is the minimum age of a hold with Once at which a [Renew] proves that its command is
+// running. Before that, the client may still undo the grant. In that case the job has not run, so
+// the next request must be granted, not skipped.
 const SureAfter = Millis(500)
 
 // confirm returns the Start that a hold has after a Renew. If the run has Once, and has lasted for
@@ -98,15 +98,15 @@ type Run struct {
 	Exit  Exit
 }
 
-// history has the last runs of a lock. It is never changed, so snapshots share it. A history with
-// a window is called a schedule.
+// history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
+// was requested with Once, window is not 0, and the history is called a schedule.
 type history struct {
 	name   string
-	runs   []*Run // in the order of their ends
+	runs   []*Run // sorted by the time when they ended
 	window Millis // the longest Once that a request for this lock has had
 
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
-	// are kept separately, because newer runs may push them out of runs.
+	// are kept separately, because the list above keeps only the last MaxRuns.
 	last, good *Run
 }
 
@@ -200,8 +200,8 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		run = h.good
 	}
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
-		// The run was an earlier grant to this same claimant. The client still asks, so it never
-		// heard of that grant.
+		// The run was an earlier grant to this same claimant. Since the client is retrying, it
+		// never received that grant, and never started its command.
 		return "", false
 	}
 	if run != nil && run.At.Until(asked) < a.Once {
@@ -254,7 +254,8 @@ func (m *Machine) recordLate(c Release) {
 	}
 }
 
-// noteRun stores a history that has a new or changed run. The caller must call grantWaiters.
+// noteRun stores hist after run was added to it or changed. It updates last and good, and ends the
+// waiters that the run makes Skipped. The caller must call grantWaiters.
 func (m *Machine) noteRun(hist history, run *Run) {
 	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
 		hist.last = run

@@ -19,10 +19,10 @@ const (
 
 var errNoServer = errors.New("no server is named")
 
-// RemoveServer records the removal of a server from the cluster. It is a command of the lock
-// table only because it must be replicated, and kept in snapshots. It also ends the orders
-// that need this server. If Out is false, the removal is only decided, and the next leader
-// completes it if necessary. If Out is true, the server is no longer in Raft's configuration.
+// RemoveServer records the removal of a server from the cluster. It is a command of the lock table
+// only because it must be replicated, and kept in snapshots. It also ends the orders that need this
+// server. If Out is true, the server has left Raft's configuration. If Out is false, the removal is
+// decided but not complete, and a new leader will finish it.
 type RemoveServer struct {
 	ID   string
 	Name string // Name and Addr are for people to read
@@ -85,9 +85,9 @@ func (r *reader) removeServer() RemoveServer {
 // leastRemoved is how many bytes a removed server takes at least.
 const leastRemoved = 5
 
-// appendRemoved writes the removed servers into a snapshot: a zero byte and then the list. The
-// zero byte distinguishes this part from the list of disconnected nodes, which begins with its
-// count. Without removed servers it writes nothing.
+// appendRemoved writes the removed servers into a snapshot: a zero byte and then the list. The zero
+// byte distinguishes this section from the list of disconnected nodes, which begins with its count.
+// Without removed servers it writes nothing.
 func appendRemoved(b []byte, list []RemoveServer) []byte {
 	if len(list) == 0 {
 		return b

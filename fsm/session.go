@@ -9,7 +9,7 @@ import (
 // waiters.
 type session struct {
 	node    Node
-	floor   uint64
+	floor   uint64   // the highest Proposal.Floor received
 	answers []answer // sorted by seq; every seq is at or above floor
 	waits   map[Ticket]*claim
 }
@@ -75,10 +75,10 @@ func (s *session) forget(floor uint64) {
 	s.answers = s.answers[n:]
 }
 
-// updateAnswer updates the remembered answer of a request after its claim has changed. So a
-// repeated request is never told of a hold that has ended. The new answer is r, with one exception.
-// A Renew with Attach was answered Done, which for a Renew means that the hold exists. Its answer
-// changes to NotHeld.
+// updateAnswer replaces the remembered answer of a request with r after its claim has changed.
+// Otherwise a repeated request could get Granted for a hold that has ended. If the old answer is
+// Done, the request was a Renew with Attach. For a Renew, Done means that the hold exists, so its
+// answer becomes NotHeld instead of r.
 func (m *Machine) updateAnswer(ask Ask, r Result) {
 	if ask.Node == 0 {
 		return

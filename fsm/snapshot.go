@@ -237,7 +237,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 			return err
 		}
 	}
-	// The remaining parts are optional. Snapshots of the first release have none of them.
+	// The remaining sections are optional. Snapshots of the first release have none of them.
 	if away := s.away(); len(away) > 0 {
 		b = appendNumbers(b, away)
 	}

@@ -26,8 +26,9 @@ type Suspension struct {
 // Ended, which then stays set. It is refused if By, Context or ContextID differ from the first
 // Suspend.
 //
-// Suspend is sent twice. The first one keeps the lock, so that the job can be ended safely.
-// The second one, with Ended, says that the job has ended. Only then can the lock be resumed.
+// Saving a job takes two Suspends. The first comes before the job's processes are ended, so that
+// the hold outlives them. The second, with Ended, confirms that they have ended. Only then can the
+// hold be resumed.
 type Suspend struct {
 	Fence     Fence
 	By        string
@@ -100,7 +101,7 @@ func (m *Machine) suspend(c Suspend) Result {
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-// suspendHold takes a hold from its holder, and keeps it for the job that s describes.
+// suspendHold detaches a hold from its request, lease and process, and marks it as suspended.
 func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 	h := cl.hold
 	e := m.holdEvent(EventSuspended, h)

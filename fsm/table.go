@@ -2,7 +2,7 @@ package fsm
 
 import "slices"
 
-// Table has all holds and all waiters of one moment. Its values must not be changed.
+// Table lists all holds and waiters at one moment. Its values must not be changed.
 type Table struct {
 	Now   Millis
 	Holds []*Hold         // by first lock name, then fence

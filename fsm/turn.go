@@ -15,9 +15,9 @@ type turn struct {
 	at       Millis
 }
 
-// turns has the latest turn of each claimant. A new turn is appended to list, and live records its
-// position. The claimant's old turn is then stale, but stays in list until it reaches the front, or
-// until note compacts the list.
+// turns contains the latest turn of each claimant. A new turn is appended to list, and live records
+// its position. The claimant's old turn is then stale, but stays in list until it reaches the
+// front, or until note compacts the list.
 type turns struct {
 	list  []turn // sorted by at
 	first int    // the number of turns ever removed from list; live[who]-first is an index in list
@@ -75,7 +75,7 @@ func (t *turns) forget(now Millis) {
 	}
 }
 
-// all returns the valid turns, sorted by time.
+// all returns the latest turn of each claimant, sorted by time.
 func (t *turns) all() []turn {
 	list := make([]turn, 0, len(t.live))
 	for i, v := range t.list {

@@ -12,17 +12,17 @@ const (
 	MaxOwner     = 1024                // bytes of an owner, and of Break.By
 	MaxHost      = 256                 // bytes of a host, a boot id, a node's name
 	MaxReason    = 1024                // bytes of Result.Reason
-	MaxContext   = 4096                // bytes of Suspend.Context, as many as a path has (PATH_MAX)
+	MaxContext   = 4096                // bytes of Suspend.Context, which is a path (PATH_MAX)
 	MaxContextID = 64                  // bytes of Suspend.ContextID
 	MaxNamed     = 4096                // fences or tickets in a ProcessGone; nodes in a NodesAway or NodesBack
-	MaxProposals = 4096                // in an entry
+	MaxProposals = 4096                // proposals in an entry
 	MaxCommand   = 96 << 10            // bytes of an encoded command
 	MaxEntry     = 64<<10 + MaxCommand // bytes of an encoded entry
 
 	maxAnswers     = 65_536   // remembered answers of an incarnation
 	maxSessions    = 65_536   // open incarnations
-	maxResultNames = 1024     // in Result.Locks, and in Result.Broken
-	maxResultBytes = 64 << 10 // of all names in one of these lists
+	maxResultNames = 1024     // entries in Result.Locks, and in Result.Broken
+	maxResultBytes = 64 << 10 // bytes of all entries in one of these two lists
 )
 
 var (

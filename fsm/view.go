@@ -25,11 +25,11 @@ func (m *Machine) NextDeadline() (Millis, bool) {
 	return at, ok
 }
 
-// Status answers IPC::Locker's STATUS. If the owner holds one of the locks, the result is
-// Granted, with the first such lock and its fence. If only other owners hold any, the result is
-// Busy, with the owner of the first held lock. If none of the locks is held, the result is Done.
-// A suspended hold counts as held, so that an old client does not believe that its UNLOCK has
-// released the hold.
+// Status answers IPC::Locker's STATUS. If the owner holds one of the locks, the result is Granted,
+// with the first such lock and its fence. If only other owners hold any, the result is Busy, with
+// the owner of the first held lock. If none of the locks is held, the result is Done. A suspended
+// hold counts as held. UNLOCK does not end such a hold, and an IPC::Locker client must not believe
+// that it did.
 func (m *Machine) Status(owner string, locks []string) Result {
 	var busy string
 	held := false
@@ -57,7 +57,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 	return Result{}
 }
 
-// Claim returns the hold or the waiter that a request has now. At most one result is not nil.
+// Claim returns the current hold or waiter of a request. At most one result is not nil.
 func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	if c := m.asks[a]; c != nil {
 		return c.hold, c.wait
@@ -177,11 +177,11 @@ type Counts struct {
 	Holds  int
 	Waits  int
 	Nodes  int     // open incarnations
-	Orders int     // open ones
-	Order  OrderID // the last one given out
+	Orders int     // open orders
+	Order  OrderID // the highest id so far
 	Ended  OrdersEnded
-	Fence  Fence  // the last one given out
-	Ticket Ticket // the last one given out
+	Fence  Fence  // the highest fence so far
+	Ticket Ticket // the highest ticket so far
 	Floor  uint64 // fences and tickets given out since the last [Machine.Recover] are above this number
 }
 

@@ -197,7 +197,7 @@ func (r *reader) names() []string {
 	return names
 }
 
-// texts reads the strings of a result.
+// texts reads Result.Locks or Result.Broken.
 func (r *reader) texts(what string) []string {
 	n := r.count(maxResultNames, 1, what)
 	if n == 0 {

@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// ErrOutput is wrapped by errors of the standard output.
+// ErrOutput is wrapped by every error from writing to the standard output.
 var ErrOutput = errors.New("cannot write the output")
 
 // Output is the standard output. It keeps the first error in Err, so that callers need not
@@ -44,9 +44,10 @@ func (o *Output) Write(b []byte) (n int, err error) {
 // reveal that: the Go runtime opens the null device in its place, for reading and writing (checkfds
 // in runtime/fds_unix.go).
 //
-// A parent can also pass us a read-write null device on purpose, as Python's subprocess.DEVNULL
-// does, and that looks the same. A shell opens >/dev/null for writing only. So IsClosed can tell
-// the two cases apart only if the parent is a shell. For other parents it returns false.
+// So IsClosed looks for a null device that is open for reading and writing. A shell's >/dev/null is
+// write-only, and does not match. But other parents may pass a read-write null device on purpose,
+// as Python's subprocess.DEVNULL does. IsClosed therefore returns false unless the parent is a
+// shell.
 //
 // IsClosed also returns false if the output is the same open file as our standard input, our
 // standard error, or the shell's own output. Such a file was inherited, not opened by the runtime.
@@ -104,10 +105,10 @@ func (p *Program) Print(text string) int {
 	return 0
 }
 
-// Tell is like [Program.Print], for a text that reports a change. The user cannot get such a text
-// again by running the program once more. So if the standard output fails, Tell writes the text to
-// the standard error output. Tell catches SIGPIPE, so this also works if the output is a pipe
-// whose reader has ended.
+// Tell is like [Program.Print], for the report of a change that the program has made. The user
+// cannot get that report by running the program again. So if the standard output fails, Tell writes
+// the text to the standard error output. Tell catches SIGPIPE, so this also works if the output is
+// a pipe whose reader has ended.
 func (p *Program) Tell(text string) int {
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)

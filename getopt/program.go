@@ -44,8 +44,8 @@ func (s *Standard) Add(fs *pflag.FlagSet) {
 // the command line.
 func (s *Standard) Asked() bool { return s.Help || s.Version }
 
-// Answer prints the help text or the version, and returns the exit status. fs has the options
-// with their defaults.
+// Answer prints the help text or the version, and returns the exit status. The help text lists the
+// options of fs, with their defaults.
 func (p *Program) Answer(s Standard, fs *pflag.FlagSet) int {
 	if s.Help {
 		return p.Print(p.Usage + fs.FlagUsagesWrapped(79) + p.UsageEnd)

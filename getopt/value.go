@@ -107,8 +107,8 @@ func decimal(text string) (string, error) {
 	return strconv.FormatInt(n, 10), err
 }
 
-// Command is the part of *cobra.Command that [Decimal] needs. The interface keeps cobra out of
-// the other programs.
+// Command is the part of *cobra.Command that [Decimal] needs. With this interface, getopt need not
+// import cobra, which most of our programs do not use.
 type Command[C any] interface {
 	Flags() *pflag.FlagSet
 	PersistentFlags() *pflag.FlagSet

@@ -20,8 +20,8 @@ const (
 	// retries at another server.
 	ServerSilence = 9 * time.Second
 
-	// returnTime is how long that client may then need to get its request to another server. In the
-	// worst case, it tries two more dead servers for 5 s each, and then waits for an election.
+	// returnTime is how long a client may need, after ServerSilence, to reach another server. In
+	// the worst case, it tries two more dead servers for 5 s each, and then waits for an election.
 	returnTime = 15 * time.Second
 
 	// PlaceKept is how long the cluster keeps a node's waiters after it last heard from the node,
@@ -67,9 +67,9 @@ func SetSilence(c net.Conn, idle, limit time.Duration) error {
 	return setUserTimeout(rc, limit)
 }
 
-// Find returns the outermost layer of c that has the type T. A layer is a connection, such as
-// TLS or a stream, that may wrap another one. Find calls a layer's method NetConn to get the
-// layer below it.
+// Find returns the first connection of type T in the chain that starts at c, as errors.As does for
+// errors. A connection that wraps another one, such as a tls.Conn, continues the chain with its
+// NetConn method.
 func Find[T any](c net.Conn) (layer T, ok bool) {
 	for {
 		if layer, ok = c.(T); ok {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Silence returns 0, because macOS does not tell when the last packet came. So a caller notices
-// a silent host only when the kernel ends the connection: see [SetSilence].
+// Silence returns 0, because macOS does not report when the last packet arrived. So a caller
+// notices a silent host only when the kernel ends the connection: see [SetSilence].
 func Silence(net.Conn) time.Duration { return 0 }
 
 func setUserTimeout(rc syscall.RawConn, limit time.Duration) error {

@@ -1,6 +1,7 @@
 // Package transport turns bytes and connections into the messages that nodes and clients exchange.
-// It handles verbs, addresses and frames. It contains no locking logic. The only other package of
-// this module that it imports is internal/jsonname.
+// It implements the clients' line protocol, and the connections and frames between nodes. It
+// contains no locking logic. The only other package of this module that it imports is
+// internal/jsonname.
 //
 // # The line protocol
 //
@@ -49,17 +50,17 @@
 // for its next lock. With the old id, the new LOCK could be answered with "superseded".
 //
 // CANCEL is the only verb that the server executes while a LOCK waits. Its answer is a status block
-// with the error cancelled. This block is also the answer to the LOCK that CANCEL ends. But a LOCK
-// that ended just before the CANCEL arrived has a status block of its own. So the client must read
-// on until it sees the error cancelled.
+// with the error "cancelled". This block is also the answer to the LOCK that CANCEL ends. However,
+// the LOCK may finish just before the CANCEL arrives. The client then gets two blocks: first the
+// LOCK's, then the CANCEL's. So it must keep reading until it sees the error "cancelled".
 //
-// ANCHOR is sent on a connection of its own. The connection becomes an anchor of the hold that the
-// fence setting names. The settings pid, hostname, start and boot name the process of the hold, as
-// in its LOCK. A hold with autounlock then lasts as long as its process runs, or any process has an
-// anchor of the hold open. Descendants of the process inherit the connection, so the lock lasts
-// until the last of them has ended. After the answer, neither side sends anything. The server
-// closes the connection when the hold has ended, or when the server stops. If the process runs on
-// another host, the node cannot watch it, and answers with the error elsewhere.
+// ANCHOR is sent on a connection of its own. The connection becomes an anchor: it keeps alive the
+// hold that the fence setting names. The settings pid, hostname, start and boot name the process of
+// the hold, as in its LOCK. A hold with autounlock then lasts as long as its process runs, or any
+// process has an anchor of the hold open. Descendants of the process inherit the connection, so the
+// lock lasts until the last of them has ended. After the answer, neither side sends anything. The
+// server closes the connection when the hold has ended, or when the server stops. If the process
+// runs on another host, the node cannot watch it, and answers with the error "elsewhere".
 //
 // With "streams", one connection carries the requests of many clients. The server answers the next
 // VERSION with the line "streams" only. From then on, both sides send frames with the number of
@@ -71,9 +72,9 @@
 // a text after its error word. If the waiter's place in the queue is known, "place N" follows
 // "print_waiting". These lines may come between blocks:
 //
-//	lost FENCE CAUSE [BY]  the hold is over: limit, lease, broken, process, undelivered, owner, suspended or unknown
-//	                       (also sent before the answer to an UNLOCK with this fence, if the hold had already ended)
-//	moved HOST:PORT ...    the node stops; waiters keep their place in the queue if they soon ask one of these servers
+//	lost FENCE CAUSE [BY]  the hold is over; CAUSE is limit, lease, broken, process, undelivered, owner,
+//	                       suspended or unknown. Also precedes the answer to an UNLOCK of an ended hold's fence
+//	moved HOST:PORT ...    the node is stopping; a waiter keeps its place if it soon retries at one of these
 //
 // The error words are no_leader, too_long, too_many, bad_request, no_user, refused, timeout,
 // cancelled, lost, superseded, stopping, elsewhere, skipped and deadlock. After no_leader and
@@ -94,6 +95,6 @@
 //   - Setting lines have no reply. So if a value is invalid, the next verb that depends on the
 //     setting fails with a [Fault]. In particular, an invalid hold limit never becomes "no
 //     limit".
-//   - After an error of the source, such as a deadline, no input is lost. The next call
-//     continues where the last one stopped.
+//   - If the underlying io.Reader fails, for example at a deadline, no input is lost. The
+//     next call continues where the last one stopped.
 package transport

@@ -28,11 +28,11 @@ type Extras struct {
 
 	Record bool // the cluster remembers the hold as a run
 
-	// If Once is not 0, the cluster skips the LOCK if a run that also set Once began less than Once
-	// before the request, or begins while the request waits.
+	// Once, if not 0, limits how often a job runs. With 10 minutes, the cluster skips the LOCK if
+	// another run with Once began in the last 10 minutes, or begins while the LOCK waits.
 	Once  time.Duration
 	Retry bool          // with Once: only a run that has succeeded counts
-	Age   time.Duration // with Once: how long ago the client began to ask
+	Age   time.Duration // with Once: time since the client's first attempt
 
 	Inside     []Outer // the holds under which the client runs
 	NoDeadlock bool    // fail if waiting would cause a deadlock
@@ -62,7 +62,7 @@ func ParseOuter(s string) (o Outer, ok bool) {
 	return Outer{Fence: n, ID: [16]byte(id)}, true
 }
 
-// Exit says how the command of a run has ended. The zero value says nothing.
+// Exit says how the command of a run has ended. The zero value means that this is not known.
 type Exit struct {
 	Known  bool // the command has ended with Status
 	Status uint8

@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// Foreign is the error of a [Reader] whose client uses another protocol. A web page can make a
-// browser send requests to any port, and can put lines of our protocol into their body. So after
-// the first line of another protocol, the Reader accepts nothing more.
+// Foreign is the error that a [Reader] returns if its client uses another protocol. A web page can
+// make a browser send requests to any port, and can put lines of our protocol into their body. So
+// after the first line of another protocol, the Reader accepts nothing more.
 type Foreign struct {
 	Protocol string // HTTP/1.1, RTSP/1.0, SIP/2.0, TLS, or "" for binary data of any kind
 }
@@ -51,10 +51,9 @@ func foreignStart(first byte) *Foreign {
 	return nil
 }
 
-// foreignLine recognises a request of HTTP, RTSP or SIP by a line that begins with GET, that ends
-// with a version such as HTTP/1.1, or that is a Host header, which browsers always send. Our own
-// lines "user", "lock", "locks" and "boot" may end with any name, even HTTP/1.1, so they never
-// count.
+// foreignLine recognises a line of an HTTP, RTSP or SIP request. Such a line begins with GET, ends
+// with a version such as HTTP/1.1, or is a Host header, which browsers always send. Our settings
+// user, lock, locks and boot are exempt, because a lock or a user may be called "HTTP/1.1".
 func foreignLine(line []byte) *Foreign {
 	line = bytes.TrimRight(line, " \t\r")
 	n := len(line)

@@ -17,12 +17,12 @@ const FrameHeader = 5
 // buffer grows only as data arrives, so a header that announces a long frame costs little memory.
 const frameStep = 64 << 10
 
-// ErrFrameTooLarge is returned by [ReadFrame] for a frame longer than its reader allows. The
-// stream cannot be used after that.
+// ErrFrameTooLarge is returned by [ReadFrame] for a payload that exceeds the limit. The stream
+// cannot be used after that.
 var ErrFrameTooLarge = errors.New("frame too large")
 
-// AppendFrame appends one frame to dst. A payload must be shorter than 4 GiB. The caller must
-// also keep to the limit of the frame's reader.
+// AppendFrame appends one frame to dst. A payload must be shorter than 4 GiB. It must also be
+// within the limit that the receiver passes to [ReadFrame].
 func AppendFrame(dst []byte, kind byte, payload []byte) []byte {
 	return AppendFrameOf(dst, kind, payload)
 }

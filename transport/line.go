@@ -76,7 +76,7 @@ type lines struct {
 	scanned int
 	end     int
 	memory  *Memory
-	charged int // bytes that are reserved in memory for buf
+	charged int // bytes that memory.Reserve has granted for buf
 }
 
 // next returns the next complete line of the input that has been read, without its newline. The
@@ -201,8 +201,8 @@ func word(line []byte) (w, rest []byte) {
 	return w, line[i:]
 }
 
-// printable reports whether a name has no white space and no control characters. White space
-// would end the name in a line of the protocol. Control characters could change a terminal.
+// printable reports whether a name is free of white space and control characters. White space would
+// end the name in a line of the protocol. A terminal could interpret control characters.
 func printable(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {

@@ -10,10 +10,10 @@ import (
 // proto 2 RENEW and CANCEL.
 type Status struct {
 	Obtained bool   // print_waiting was sent before, so the block begins with print_obtained
-	Owner    string // the owner of the first busy lock, or the user itself if it holds one of the locks
+	Owner    string // the owner of the first busy lock, or the client's own user if it holds one of the locks
 	Locked   bool
-	Locks    []string // when Locked: what is held
-	Fence    uint64   // when Locked, proto 2
+	Locks    []string // if Locked: the locks that the user holds
+	Fence    uint64   // if Locked: the hold's fence; sent only in proto 2
 	Fault    *Fault
 }
 
@@ -58,8 +58,8 @@ func AppendWaiting(dst []byte, owner string, place int) []byte {
 	return dst
 }
 
-// AppendDeadlock tells the client that its waiting LOCK is part of a deadlock, which cycle
-// describes.
+// AppendDeadlock tells the client that its waiting LOCK is part of a deadlock. The text cycle
+// describes the deadlock.
 func AppendDeadlock(dst []byte, cycle string) []byte {
 	return appendLine(dst, "deadlock", oneLine(cycle))
 }

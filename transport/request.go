@@ -90,7 +90,7 @@ type Request struct {
 	Block      bool
 	Timeout    time.Duration // longest time to hold; 0 = no limit
 	Autounlock bool
-	Host       string // of the process; "" = the host that the connection comes from
+	Host       string // where process PID runs; "" = the host that the connection comes from
 	PID        int32  // 0 = not known
 
 	Proto  int // 1, or 2 after the line "proto 2"; with 1, the fields from ID to Streams are zero
@@ -100,7 +100,7 @@ type Request struct {
 	Mode   Mode
 	Slots  uint32
 	Lease  time.Duration // 0 = none
-	Start  uint64        // ticks since boot; 0 = not known
+	Start  uint64        // start time of process PID, in clock ticks since boot; 0 = not known
 	Boot   string
 	Wait   time.Duration // longest wait of a LOCK; 0 = no limit
 	Fence  uint64        // 0 = none
@@ -113,11 +113,12 @@ type Request struct {
 }
 
 // Append writes the request as a client sends it, with the settings first. With Proto 1, the result
-// is exactly what IPC::Locker 1.48 and later send. Settings stay in effect on a connection. So with
-// Proto 2, Append writes the verb's settings even if they have their default values. The exception
-// is a PID of 0 without Autounlock: unless the verb is ANCHOR, Append then omits pid and hostname,
-// and their earlier values stay in effect. If last is true, the server closes the connection after
-// its answer.
+// is exactly what IPC::Locker 1.48 and later send. If last is true, Append adds EOF, so the server
+// closes the connection after its answer.
+//
+// With Proto 2, Append also writes settings that have their default values, to override those of an
+// earlier request on the connection. There is one exception: if PID is 0 and Autounlock is false,
+// it writes pid and hostname only for ANCHOR. For other verbs, their earlier values stay in effect.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
 func (q *Request) Append(dst []byte, last bool) []byte {

@@ -32,11 +32,11 @@ func (r *Reader) Share(m *Memory) { r.in.memory = m }
 // Release frees the reader's memory, and drops the input that Next has not returned yet.
 func (r *Reader) Release() { r.in.release() }
 
-// Next returns the next request. It reads until the request is complete. It fails with a
-// *Fault if a line is too long or there is no memory left for it, and with a *Foreign if the
-// client uses another protocol. At the end of the stream it fails with io.EOF, and drops an
-// incomplete last line. Any other error comes from the source. After an error of the source,
-// Next may be called again. After a *Fault, a *Foreign or io.EOF it must not be called.
+// Next returns the next request. It reads until the request is complete. It fails with a *Fault if
+// a line is too long or there is no memory left for it, and with a *Foreign if the client uses
+// another protocol. At the end of the stream it fails with io.EOF, and drops an incomplete last
+// line. After these three errors, Next must not be called again. Any other error comes from the
+// underlying io.Reader, and the caller may retry.
 func (r *Reader) Next() (Request, error) {
 	for {
 		r.searched = 0
@@ -67,9 +67,9 @@ func (r *Reader) Next() (Request, error) {
 	}
 }
 
-// Fill reads from the source once, and keeps the input for Next. It is for callers that must
-// not execute the next request yet, but have to notice when the client closes the connection.
-// If MaxPending bytes are kept already, Fill fails with a *Fault.
+// Fill reads from the source once, and keeps the input for Next. A server calls it while, for
+// example, a LOCK waits. The server must not execute the next request yet, but has to notice if the
+// client closes the connection. If MaxPending bytes are kept already, Fill fails with a *Fault.
 func (r *Reader) Fill() error { return r.in.fill(MaxPending) }
 
 // Empty drops the blank lines at the start of the buffered input, and reports whether the buffer is

@@ -7,9 +7,9 @@
 // error. Dials hang, and sent bytes are held back (as by retransmission) until the link is
 // healed or the connection times out. Bytes are never lost from the middle of a stream.
 //
-// It uses no sockets and no goroutines of its own. It uses only mutexes, conditions, channels
-// and timers, and creates them when it needs them. A [Net] created inside a testing/synctest
-// bubble therefore runs in virtual time.
+// It uses no sockets and no goroutines of its own. It uses only mutexes, condition variables,
+// channels and timers, and none of them is global. A [Net] created inside a testing/synctest bubble
+// therefore runs in virtual time.
 package pipenet
 
 import (
