@@ -293,7 +293,7 @@ func TestGossipNeedsTheKeyAndProvesNoRole(t *testing.T) {
 	}
 	k.wantRefusal("a server with an agent key", access.Handshake, "needs the role server", announce("own", ln.Addr().String()))
 	k.wantRefusal("a server at another one's address", access.Gossip, "another id or address", announce("borrowed", k.addr))
-	if members, _ := k.Members(t.Context()); len(members) != 1 || len(k.servers()) != 1 || len(k.voters()) != 1 {
+	if members, _ := k.Members(t.Context()); len(members) != 1 || len(k.servers()) != 1 || len(k.raftServers()) != 1 {
 		t.Errorf("got the members %+v and the servers %v, want only the real server", members, k.servers())
 	}
 }

@@ -153,7 +153,7 @@ func (n *Node) namedServers() []namedServer {
 	names := n.names()
 	var list []namedServer
 	has := make(map[string]bool)
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		has[string(s.ID)] = true
 		list = append(list, namedServer{Server: s, Name: names[string(s.ID)], Member: true, Up: n.isConnected(string(s.ID))})
 	}

@@ -28,7 +28,7 @@ func (n *Node) serverDied(id string) {
 		return
 	}
 	var voters []string
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		if s.Suffrage == raft.Voter && string(s.ID) != id {
 			voters = append(voters, string(s.ID))
 		}
@@ -58,7 +58,7 @@ func (n *Node) standForElection(dead string, delay time.Duration) {
 // configuration, learners included. Without this call, Raft would first wait for the heartbeat
 // of another leader.
 func (n *Node) leadAlone() {
-	if v := n.voters(); len(v) == 1 && string(v[0].ID) == n.id {
+	if s := n.raftServers(); len(s) == 1 && string(s[0].ID) == n.id {
 		n.campaign()
 	}
 }

@@ -97,7 +97,7 @@ func (ps *peers) closeOutdated(format uint64) {
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
-	present, voters, names, own := format, n.voters(), n.names(), n.pending.incarnation()
+	present, servers, names, own := format, n.raftServers(), n.names(), n.pending.incarnation()
 	format = fsm.LatestFormat
 	n.peers.mu.Lock()
 	defer n.peers.mu.Unlock()
@@ -113,7 +113,7 @@ func (n *Node) sharedFormat() (format uint64, behind []string) {
 		format = present
 		behind = append(behind, name+" (not connected)")
 	}
-	for _, s := range voters {
+	for _, s := range servers {
 		if id := string(s.ID); id != n.id && !connected[id] {
 			missing(cmp.Or(names[id], id))
 		}

@@ -73,7 +73,7 @@ func (m *membership) addServers(ctx context.Context) {
 		return
 	}
 	defer done()
-	servers, live, gone, own := n.voters(), n.liveServers(), n.removed(), n.clusterID()
+	servers, live, gone, own := n.raftServers(), n.liveServers(), n.removed(), n.clusterID()
 	blocked := blockedServers(servers, live)
 	states := n.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
 	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, answered := states[id]; return !answered })

@@ -37,7 +37,7 @@ func (n *Node) keepNames() {
 // belong to a cluster yet.
 func (n *Node) serverNames() map[string]string {
 	ids := []string{n.id}
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		ids = append(ids, string(s.ID))
 	}
 	for _, m := range n.gossip.Servers() {

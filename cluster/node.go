@@ -62,9 +62,9 @@ const (
 	// failedTimeout bounds the stop of a node that has failed already.
 	failedTimeout = time.Second
 
-	// handover is the time limit for each of two steps of Close: thawing this host, and handing
-	// over leadership. Both steps count towards closeTimeout.
-	handover = 2 * time.Second
+	// closeStepTimeout bounds each of two steps of Close: thawing this host, and handing over
+	// leadership. Both steps count towards closeTimeout.
+	closeStepTimeout = 2 * time.Second
 
 	// refuseClientsAfter is how long this node can be without a leader before it refuses new
 	// clients. IPC::Locker clients try the next host only when a connection is refused.
@@ -232,7 +232,7 @@ func (n *Node) open() error {
 		})
 		n.run(n.leadAlone)
 		if n.access.Strict() {
-			n.run(func() { n.trans.KeepSpares(n.voters) })
+			n.run(func() { n.trans.KeepSpares(n.raftServers) })
 		}
 	}
 	if n.gossip != nil {
@@ -434,7 +434,7 @@ func signal(ch chan<- struct{}) {
 
 // thawAll thaws everything that is frozen on this host, and reports that to the lock table.
 func (n *Node) thawAll(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handover)
+	ctx, cancel := context.WithTimeout(ctx, closeStepTimeout)
 	defer cancel()
 	n.orders.Stop(ctx)
 }
@@ -442,13 +442,13 @@ func (n *Node) thawAll(ctx context.Context) {
 // handOver gives leadership to another server. That server starts an election at once, so the
 // cluster is without a leader for a shorter time.
 func (n *Node) handOver(ctx context.Context) {
-	if n.raft == nil || n.leading.Load() == nil || len(n.voters()) < 2 {
+	if n.raft == nil || n.leading.Load() == nil || len(n.raftServers()) < 2 {
 		return
 	}
 	if errors.Is(n.Err(), raftstore.ErrDisk) {
 		return // Raft hangs with its disk, and would never answer
 	}
-	ctx, cancel := context.WithTimeout(ctx, handover)
+	ctx, cancel := context.WithTimeout(ctx, closeStepTimeout)
 	defer cancel()
 	if _, err := n.Transfer(ctx, ""); err != nil {
 		n.log.Warn("cannot hand leadership over; the other servers will elect a leader", "error", err)

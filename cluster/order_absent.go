@@ -37,7 +37,7 @@ func (n *Node) absent() (list []string) {
 		names[id] = cmp.Or(names[id], l.serverName())
 	}
 	n.mu.Unlock()
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		if name := cmp.Or(names[string(s.ID)], string(s.ID)); !here[name] {
 			list = append(list, name)
 		}

@@ -189,7 +189,7 @@ func (n *Node) verifyLeader(term uint64) error {
 		if n.raft.CurrentTerm() != term {
 			return raft.ErrLeadershipLost
 		}
-		if n.trans.Confirmed(n.voters(), raft.ServerID(n.id), term, asked) {
+		if n.trans.Confirmed(n.raftServers(), raft.ServerID(n.id), term, asked) {
 			return nil
 		}
 	}

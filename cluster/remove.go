@@ -59,7 +59,7 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 		return reply
 	}
 	if target.Member {
-		states := n.survey(ctx, n.voters())
+		states := n.survey(ctx, n.raftServers())
 		if err := checkRemovable(list, target, states, q.Force); err != nil {
 			return adminReply{Refused: err.Error()}
 		}

@@ -304,7 +304,7 @@ func (n *Node) servers() map[string]string {
 	for _, s := range n.cfg.Servers {
 		m[s.ID] = s.Addr
 	}
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		m[string(s.ID)] = string(s.Address)
 	}
 	// An agent must not follow a leader before learnCluster has chosen a cluster.
@@ -329,9 +329,8 @@ func (n *Node) serversChanged() <-chan struct{} {
 	return n.gossip.Changed()
 }
 
-// voters returns all servers of Raft's latest configuration. Despite the name, learners are
-// included.
-func (n *Node) voters() []raft.Server {
+// raftServers returns the voters and learners of Raft's latest configuration, or nil on an agent.
+func (n *Node) raftServers() []raft.Server {
 	if n.raft == nil {
 		return nil
 	}

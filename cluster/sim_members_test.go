@@ -53,7 +53,7 @@ func (c *chaos) announce(id string) {
 // vote reports whether a server has a vote, and whether it is in Raft's configuration. It asks
 // the leader.
 func (c *chaos) vote(id string) (vote, member bool) {
-	for _, s := range c.leader().voters() {
+	for _, s := range c.leader().raftServers() {
 		if string(s.ID) == id {
 			return s.Suffrage == raft.Voter, true
 		}
@@ -198,8 +198,8 @@ func (c *chaos) replace(ctx context.Context, round int) {
 	if _, member := c.vote(victim); member {
 		c.t.Errorf("round %d: the removed server %s is a member again", round, victim)
 	}
-	if len(c.leader().voters()) != 3 {
-		c.t.Errorf("round %d: got servers %v, want 3", round, c.leader().voters())
+	if len(c.leader().raftServers()) != 3 {
+		c.t.Errorf("round %d: got servers %v, want 3", round, c.leader().raftServers())
 	}
 	c.check.tally("servers replaced")
 }
@@ -240,7 +240,7 @@ func TestSimulatedRemovalIsCompleted(t *testing.T) {
 				t.Errorf("after %d steps: %s is a member: %v, want false; removed servers: %+v", steps, victim, member, c.leader().removed())
 			}
 			c.boot(lead.id)
-			c.await("three voters", func() bool { return len(c.leader().voters()) == 3 })
+			c.await("three voters", func() bool { return len(c.leader().raftServers()) == 3 })
 		})
 	}
 }
@@ -326,7 +326,7 @@ func TestNewServerAtTheOldAddressOfAMovedServer(t *testing.T) {
 		c.mu.Unlock()
 		c.boot(moved)
 		c.await(added+" to get its vote", func() bool { vote, _ := c.vote(added); return vote })
-		for _, s := range c.leader().voters() {
+		for _, s := range c.leader().raftServers() {
 			if string(s.Address) != c.addr(string(s.ID)) {
 				t.Errorf("%s has the address %s in the configuration, want %s", s.ID, s.Address, c.addr(string(s.ID)))
 			}

@@ -189,7 +189,7 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 				from := time.Now()
 				tc.stop(s, n)
 				s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
-				within := 500*time.Millisecond + handover
+				within := 500*time.Millisecond + closeStepTimeout
 				if tc.node == "leader" {
 					within = time.Second // the next leader knows that the server has died, and does not wait for it
 				}

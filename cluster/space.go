@@ -69,7 +69,7 @@ func (n *Node) tryHandOver() {
 // possibleLeaders returns the other voters that are connected and have disk space.
 func (n *Node) possibleLeaders() []raft.Server {
 	var list []raft.Server
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		if s.Suffrage != raft.Voter || string(s.ID) == n.id {
 			continue
 		}

@@ -140,7 +140,7 @@ func (ps *peers) ids() map[string]bool {
 // removed, by id.
 func (n *Node) notes() map[string]string {
 	notes := make(map[string]string)
-	for id, old := range blockedServers(n.voters(), n.liveServers()) {
+	for id, old := range blockedServers(n.raftServers(), n.liveServers()) {
 		notes[id] = fmt.Sprintf("has come back without its data: run lockctl remove %s to let it join again", old)
 	}
 	for _, c := range n.removed() {
@@ -170,7 +170,7 @@ func (n *Node) voterIDs(ctx context.Context) map[string]bool {
 		}
 		return ids
 	}
-	for _, s := range n.voters() {
+	for _, s := range n.raftServers() {
 		if s.Suffrage == raft.Voter {
 			ids[string(s.ID)] = true
 		}

@@ -76,7 +76,7 @@ func (n *Node) transferTo(ctx context.Context, q transferQuery) adminReply {
 			return n.leaderReply(n.id)
 		}
 	}
-	target, err = chooseLeader(list, n.id, target, n.survey(ctx, n.voters()))
+	target, err = chooseLeader(list, n.id, target, n.survey(ctx, n.raftServers()))
 	if err != nil {
 		return adminReply{Refused: err.Error()}
 	}

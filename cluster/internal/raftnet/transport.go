@@ -198,15 +198,14 @@ func (a *Confirmations) note(id raft.ServerID, term, sent uint64) {
 	a.from[id] = confirmation{term: term, sent: sent}
 }
 
-// Confirmed reports whether a majority of the voters has confirmed the leader of a term. asked is
-// the number of a check, from [Confirmations.Ask]. An answer counts only if its request was sent
-// after that check began. The parameter own is the id of this server, which always counts as
-// confirmed.
-func (a *Confirmations) Confirmed(voters []raft.Server, own raft.ServerID, term, asked uint64) bool {
+// Confirmed reports whether a majority of the voters among servers has confirmed that this server,
+// whose id is own, leads in term. This server always counts. Another server counts only if it has
+// answered a request that was sent after check number asked began (see [Confirmations.Ask]).
+func (a *Confirmations) Confirmed(servers []raft.Server, own raft.ServerID, term, asked uint64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all, got := 0, 0
-	for _, s := range voters {
+	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
