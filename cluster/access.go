@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
-// Access has a node's keys, and says who may do what.
+// Access configures a node's keys, and who may do what.
 type Access = access.Config
 
 // Rule says who may take, break and list the locks whose names begin with a prefix.

@@ -92,8 +92,8 @@ func (n *Node) logState() logState {
 	return h
 }
 
-// survey asks each of the servers for its logState. Servers that do not answer within surveyTime
-// are missing from the result.
+// survey asks each server for its logState. Servers that do not answer within surveyTime are missing
+// from the result.
 func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
@@ -127,13 +127,12 @@ func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.Serve
 	return got
 }
 
-// namedServer is a server with all names that an operator may use for it: its name, id and
-// peer address.
+// namedServer is a server as an operator can name it: by its name, id or peer address.
 type namedServer struct {
 	raft.Server
 	Name   string
 	Member bool // the server is in Raft's configuration
-	Up     bool // connected
+	Up     bool // this node is connected to the server
 }
 
 // title returns the server's name for messages, or its id if the name is not known.
@@ -148,7 +147,7 @@ func (s namedServer) hasName(what string) bool {
 	return what != "" && (string(s.ID) == what || s.Name == what || string(s.Address) == what)
 }
 
-// namedServers lists the servers that Raft or gossip knows.
+// namedServers lists the servers in Raft's configuration, and the other live servers in gossip.
 func (n *Node) namedServers() []namedServer {
 	names := n.names()
 	var list []namedServer
@@ -166,8 +165,7 @@ func (n *Node) namedServers() []namedServer {
 	return list
 }
 
-// findServer returns the server that an operator has named. The parameter what is the server's
-// name, id or peer address.
+// findServer returns the server in list whose name, id or peer address equals what.
 func findServer(list []namedServer, what string) (namedServer, error) {
 	if i := slices.IndexFunc(list, func(s namedServer) bool { return string(s.ID) == what }); i >= 0 {
 		return list[i], nil

@@ -25,9 +25,9 @@ var (
 )
 
 // Anchor adds an anchor to the hold with this fence: until lift() is called, the hold outlives its
-// process p. When the node learns that the hold has ended, it calls over(). That call may come from
-// any goroutine, even before Anchor returns. Anchor also accepts a fence that this node's table
-// does not have yet, because the client may hear of its grant first.
+// process p. When the node learns that the hold has ended, it calls over(). That call may come from any
+// goroutine, even before Anchor returns. Anchor also accepts a fence that is not in this node's table
+// yet, because the grant may reach the client first.
 func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error) {
 	l := n.liveness
 	switch {
@@ -43,10 +43,10 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 	return lift, nil
 }
 
-// unanchored returns the fences that have no anchor at any node of this host. Several nodes of one
-// host may notice the end of a process, but only one of them has the anchor's connection, so this
-// node asks the others. Agents are not connected to each other, so an agent asks the leader, which
-// asks the other agents.
+// unanchored returns the fences that have no anchor at any node of this host. If several nodes run on
+// one host, each may notice that a process has ended, but the anchor is connected to only one of them.
+// This node therefore asks the others. Agents are not connected to each other, so an agent asks them
+// through the leader.
 func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	if len(fences) == 0 {
 		return fences, nil
@@ -68,10 +68,10 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
 }
 
-// anchored answers another node's question: which of the fences have an anchor? It returns those
-// with an anchor at this node. A server also asks the agents that watch a hold's process, but only
-// if there are several. If there is just one, the question came either from that agent, or from a
-// server on its host, which asks the agent directly.
+// anchored answers another node's question: which of the fences have an anchor? The result includes the
+// fences with an anchor at this node. If several agents watch a hold's process, a server also asks
+// those agents. A single agent need not be asked: either it sent the question itself, or a server on
+// its host did, and that server asks the agent directly.
 func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	anchored := n.liveness.Anchored(fences)
 	if n.replica == nil {

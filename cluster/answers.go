@@ -111,7 +111,7 @@ func (n *Node) answerers() map[byte]answerer {
 	}
 }
 
-// mayAsk returns an error if the other node's role does not allow a question.
+// mayAsk returns an error if the other node's role does not allow it to call this method.
 func (p *peer) mayAsk(method byte) error {
 	if method == peerwire.AskInvite {
 		return p.node.access.MustBeServer(p.conn, "create a cluster")
@@ -129,8 +129,8 @@ func (p *peer) answer(id uint64, method byte, payload []byte) {
 		}
 	}
 	if p.node.ctx.Err() != nil {
-		// This node is stopping, so send nothing. If it sent an error, the asking node would
-		// give up, although another node can answer.
+		// This node is stopping, so send nothing. The asking node would treat an error as final,
+		// instead of retrying with the next leader.
 		return
 	}
 	status := byte(peerwire.ReplyOK)
@@ -140,7 +140,8 @@ func (p *peer) answer(id uint64, method byte, payload []byte) {
 	p.out.Send(peerwire.FrameReply, append(append(binary.AppendUvarint(nil, id), status), b...))
 }
 
-// mustJSON encodes a value of a type of the peer protocol. That cannot fail.
+// mustJSON encodes a message of the peer protocol. It panics on an error, which these types never
+// cause.
 func mustJSON(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Backups says where a node saves the lock table by itself, and how often.
+// Backups configures where a node writes automatic backups of the lock table, and how often.
 type Backups = autobackup.Config
 
 // Backup returns a copy of the table, for [backup.Write]. Normally the read is linearizable. If

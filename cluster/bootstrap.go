@@ -17,11 +17,12 @@ const bootstrapEvery = 250 * time.Millisecond
 // bootstrapCluster makes a new cluster of Config.BootstrapExpect servers, once they have
 // found each other.
 //
-// The server with the smallest id invites the others. A server accepts invitations to only one
-// cluster, and saves that cluster's id on disk. When all have accepted, the inviter alone writes
-// the first configuration. The others get it from Raft. Two servers that see different members in
-// the gossip may both invite. A server that gets both invitations accepts only one. So only one of
-// the two inviters can succeed.
+// The server with the smallest id invites the others. When all have accepted, the inviter alone writes
+// the first Raft configuration, and Raft replicates it to the others.
+//
+// If two servers see different members in gossip, both may send invitations. But a server saves the
+// cluster id of the first invitation on disk, and rejects invitations to any other cluster. So only one
+// of the two inviters can succeed.
 func (n *Node) bootstrapCluster() {
 	if n.cfg.BootstrapExpect < 2 {
 		return

@@ -14,10 +14,9 @@ import (
 // callLeader calls the given function until it succeeds. If this node leads, own is its present
 // term. Otherwise own is nil, and other is the link to the leader.
 //
-// callLeader returns two kinds of error at once: a finalError, and peerwire.ErrGarbage (the answer
-// could not be decoded). After any other error, it tries again when the leader or the
-// connection to it changes, and at the latest after resendPause. If there has been no leader
-// for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
+// A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
+// error, callLeader retries as soon as the route to the leader changes, or after resendPause. If there
+// has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
 func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
 		changed := n.leaderChanged()
@@ -41,8 +40,8 @@ func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other 
 // finalError is an error that callLeader returns at once: another leader would answer the same.
 type finalError struct{ error }
 
-// finalIfAnswered marks an error as final if the other node answered with it. callLeader tries
-// again only if no answer came.
+// finalIfAnswered marks err as final if it is the other node's answer (a remoteError), so that
+// callLeader retries only if no answer came.
 func finalIfAnswered(err error) error {
 	var remote remoteError
 	if errors.As(err, &remote) {
@@ -51,8 +50,8 @@ func finalIfAnswered(err error) error {
 	return err
 }
 
-// leaderChanged returns a channel. It is closed when this node's route to the leader changes:
-// there is another leader, or the connection to it has opened or ended.
+// leaderChanged returns a channel that is closed when this node's route to the leader changes: there is
+// another leader, or the connection to it has opened or ended.
 func (n *Node) leaderChanged() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -16,17 +16,17 @@ import (
 // pendingRequests.mu guards its fields.
 type Claim struct {
 	pending     *pendingRequests
-	request     fsm.Acquire // for an attached hold, only Owner is set
+	request     fsm.Acquire // if attach is true, only Owner is set
 	made        time.Time   // when the request arrived
-	attach      bool        // made by Attach; the hold is an earlier request's, and must survive a refusal
-	ask         fsm.Ask     // the number of the latest request; it changes when the node joins again
+	attach      bool        // made by Attach for an existing hold, which must stay even if the Renew is refused
+	ask         fsm.Ask     // identifies the latest request; changes when the request gets a new number
 	notify      func(fsm.Event)
 	earlyEvents []fsm.Event   // events that came before the answer to the request
-	fence       fsm.Fence     // of the hold, or 0 if this node knows of none
+	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
 	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
-	undone      chan struct{} // closed when the cluster has undone the request; nil until undo has made the Withdraw
+	undone      chan struct{} // made when undo queues a Withdraw, and closed when that is answered
 }
 
 // Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
@@ -72,22 +72,23 @@ func (c *Claim) Cancel() {
 	case c.ask == (fsm.Ask{}):
 		return // the request has no number yet, and is never sent
 	case sent && open.repeated:
-		return // this request repeats an earlier one; when the answer comes, updateClaim undoes both
+		return // an earlier copy may have taken effect; updateClaim undoes both after the answer
 	case sent:
-		// Do not send the request again. The client may have got the lock at another node
-		// meanwhile, and a late copy of this request would take the lock away.
+		// Stop resending the request. If the client has meanwhile got the lock through another node, a
+		// late copy of this request would take the lock away from it.
 		pending.close(open)
 	case c.awaitsNumber():
-		// The claim's next request is either never sent, or undone by updateClaim after its answer.
+		// The claim's next request is still in unnumbered. Either it is dropped unsent, or updateClaim
+		// undoes it after the answer.
 		return
 	}
 	pending.undo(c)
 	pending.number()
 }
 
-// Withdraw cancels the request. It waits until the cluster has undone the request, or ctx ends.
-// There is an exception: if the node has sent the request again and has no answer yet, the
-// request can be undone only after the answer. Withdraw does not wait for that.
+// Withdraw cancels the request. It waits until the cluster has undone the request, or ctx ends. The
+// exception is a repeated request (call.repeated) that has no answer yet. It can be undone only after
+// its answer, and Withdraw does not wait for that.
 func (c *Claim) Withdraw(ctx context.Context) {
 	c.Cancel()
 	c.pending.mu.Lock()
@@ -106,13 +107,14 @@ func (c *Claim) awaitsNumber() bool {
 	return slices.ContainsFunc(c.pending.unnumbered, func(next *call) bool { return next.claim == c })
 }
 
-// undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the
-// number of the claim's request. A release by fence would be unsafe: the client may have repeated
-// its request at another node, and be using the hold there.
+// undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the number
+// of the claim's request. A Release by fence would be unsafe: the client may have repeated its request
+// at another node, got the same hold, and still be using it.
 //
-// There is an exception if the latest request is a Renew, because withdrawing a Renew ends no hold.
-// Then undo repeats the Acquire, and updateClaim withdraws that Acquire after its answer. If the
-// client has asked at another node meanwhile, the table ignores the Acquire, and the hold stays.
+// If the latest request is a Renew from resumeCall, withdrawing it would not end the hold. In that case
+// undo first repeats the original Acquire, which takes the hold over. When the answer comes,
+// updateClaim withdraws that Acquire. If the client has meanwhile retried at another node, the table
+// ignores the Acquire because of its older Turn, and the hold stays.
 func (p *pendingRequests) undo(c *Claim) {
 	if c.renewed && !c.attach {
 		c.renewed = false
@@ -124,7 +126,7 @@ func (p *pendingRequests) undo(c *Claim) {
 	p.unnumbered = append(p.unnumbered, &call{command: fsm.Withdraw{Ask: c.ask}, finish: func(fsm.Ask, fsm.Result) { close(undone) }})
 }
 
-// Forget ends the events for this claim: notify is not called again. A lock stays held.
+// Forget stops the calls of notify for this claim. Unlike Cancel, it releases nothing.
 func (c *Claim) Forget() {
 	pending := c.pending
 	pending.mu.Lock()
@@ -153,8 +155,8 @@ func (p *pendingRequests) updateClaim(open *call, res fsm.Result) {
 		}
 		return
 	case res.Code == fsm.Refused && open.sent > 1 && !c.renewed && !c.attach:
-		// The leader may have refused the request without a log entry. Another copy, sent to
-		// an earlier leader, may still be granted.
+		// The request was sent more than once. A leader can refuse a copy without writing to the log,
+		// while a copy that went to an earlier leader is still granted. So withdraw the request.
 		p.undo(c)
 	}
 	switch res.Code {
@@ -166,10 +168,12 @@ func (p *pendingRequests) updateClaim(open *call, res fsm.Result) {
 	}
 }
 
-// answerFromEvents reconstructs a lost answer from the request's events. The request was granted or
-// queued, but its hold or waiter ended before this node got an answer. If again is true, the client
-// still waits, and the request must be sent again. That is the case if no event came, if the last
-// event is the grant, or if the hold was suspended or ended without its owner's release.
+// answerFromEvents reconstructs a lost answer from the request's events. It is called if the request
+// was granted or queued, but the hold or waiter ended before this node got the answer.
+//
+// If the owner released the hold, the answer is Granted. If the waiter was withdrawn, or the request
+// was superseded, the answer is Queued, and the stored event follows it. In all other cases again is
+// true: the client is still waiting, and the request must be sent again.
 func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	if len(c.earlyEvents) == 0 {
 		return res, true
@@ -212,8 +216,8 @@ func (c *Claim) dropEarlyEvents() {
 	}
 }
 
-// resumeCall makes the command that continues a claim after the node has got a new incarnation.
-// For a hold it is a Renew, and for a waiter the same request again.
+// resumeCall returns the command that continues a claim under a new request number, usually in a new
+// incarnation. That is a Renew if the claim has a hold, and otherwise the original Acquire.
 func (c *Claim) resumeCall() *call {
 	if c.fence != 0 {
 		c.renewed = true
@@ -232,7 +236,7 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
-	// The request was queued before, so a deadlock now would be the fault of a later request.
+	// Do not fail on a deadlock now. The request was queued before, so a later request caused it.
 	c.request.NoDeadlock = false
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
@@ -261,7 +265,8 @@ func (p *pendingRequests) deliver(events []fsm.Event) {
 			continue
 		}
 		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
-			// The cluster has given this node up. Without an open request, this may be the first sign.
+			// The leader has ended this node's incarnation. If no command is open, this event may be
+			// the first sign of it.
 			calls = append(calls, p.rejoin()...)
 			continue
 		}
@@ -299,8 +304,8 @@ func (p *pendingRequests) applyEvent(c *Claim, e fsm.Event) bool {
 	return false
 }
 
-// claimStates lists the claims whose requests have been answered, with the state that this node
-// knows. The caller compares that with a newer table.
+// claimStates returns this node's view of each claim whose request has been answered. The caller
+// completes the list from the table (readClaimStates), and passes it to reconcile.
 func (p *pendingRequests) claimStates() []claimState {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -326,7 +331,7 @@ func (p *pendingRequests) claimStates() []claimState {
 // names of the fields must stay.
 type claimState struct {
 	Ask   fsm.Ask
-	Known fsm.Fence // the fence that the node knew, or 0
+	Known fsm.Fence // Claim.fence when the list was made
 	Owner string
 	ID    fsm.RequestID
 	Locks []string // the locks that are held if Fence is set, or else those that were asked for
@@ -354,8 +359,9 @@ func (s *claimState) readFrom(m *fsm.Machine) {
 	s.Waiting = wait != nil
 }
 
-// end returns how a request has ended, if the table no longer has it. If the node never heard
-// of a grant, end returns known = false: the client still waits, and the node asks again.
+// end returns the event that ended a request which is no longer in the table. known is false if the
+// node never saw a grant and the request was neither superseded nor suspended. The client is then still
+// waiting, so the node must send the request again.
 func (s *claimState) end() (kind fsm.EventKind, known bool) {
 	switch {
 	case s.Heir:
@@ -424,8 +430,8 @@ func (p *pendingRequests) askAgain(c *Claim) {
 // still take effect after an error, and the node keeps sending it. The exception is a Break: after
 // an error it is not sent again, because the lock may have a new holder.
 func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm.Result, err error) {
-	// Check the command here. If the leader cannot read a command, it closes the link. The node
-	// would reconnect and send the command again, without end.
+	// Validate before sending. The leader closes the link if it cannot decode a command, and this node
+	// would then reconnect and resend the command for ever.
 	if err := fsm.Validate(cmd); err != nil {
 		return fsm.Result{Code: fsm.Refused, Reason: err.Error()}, nil
 	}

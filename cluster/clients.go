@@ -19,8 +19,8 @@ func (n *Node) openClients() {
 	})
 }
 
-// clientAddr returns the address at which clients reach this node. Gossip spreads the address,
-// so that a node that stops can send its clients here. The result is empty without a TCP client
+// clientAddr returns the address at which clients reach this node. Gossip spreads the address, so that
+// other nodes can redirect their clients to it when they stop. The result is empty without a TCP client
 // port, or if that port listens on loopback while Config.Advertise names another address.
 func (n *Node) clientAddr() string {
 	for _, ln := range n.cfg.Clients {

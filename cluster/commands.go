@@ -18,8 +18,8 @@ import (
 // commandWait bounds the wait for command lines from another node. Older releases never send them.
 const commandWait = 300 * time.Millisecond
 
-// Commands returns the command lines of processes, or "" for those that are not known. The table
-// has no command lines, so a server asks a node on each process's host. An agent knows only the
+// Commands returns the command lines of processes, or "" for those that are not known. The table does
+// not store command lines, so a server asks a node on each process's host. An agent returns only the
 // command lines of its own host.
 func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	lines := n.ownCommands(list)

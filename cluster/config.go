@@ -24,7 +24,7 @@ type Config struct {
 	// unique in the cluster. It is required; the program lockerd uses the host's name by default.
 	Name string
 
-	// Version is the program's version. Clients and other nodes are told of it.
+	// Version is the program's version. The node reports it to clients and other nodes.
 	Version string
 
 	// DataDir is the directory with the identity, the log and the snapshots of a server. It is
@@ -32,16 +32,17 @@ type Config struct {
 	// DataDir. An agent that has one stores only the machine's id and its boot ids there.
 	DataDir string
 
-	// Agent makes a node without Raft, which serves clients through the servers.
+	// Agent makes the node an agent: it has no Raft log, and forwards its clients' requests to the
+	// leader.
 	Agent bool
 
-	// BootstrapExpect is the number of servers that form a new cluster. With 1, the default, a
-	// server without data creates a cluster of its own at once, unless Join is set. With a
-	// larger number, it waits until exactly that many servers, all with the same
-	// BootstrapExpect, have found each other. A node that already has a cluster ignores it.
+	// BootstrapExpect is the number of servers that form a new cluster. With 1, the default, a server
+	// without data creates a cluster of its own at once, unless Join is set. With a larger number, it
+	// waits until exactly that many servers, all with the same BootstrapExpect, have found each other.
+	// A node that already belongs to a cluster ignores BootstrapExpect.
 	BootstrapExpect int
 
-	// Join lists gossip addresses (host:port) of other nodes. One that answers is enough.
+	// Join lists gossip addresses (host:port) of other nodes. It is enough if one of them answers.
 	Join []string
 
 	// Advertise is the host name or address at which other nodes reach the peer port and the
@@ -52,8 +53,8 @@ type Config struct {
 	// for the protocol in internal/peerwire. Servers need it.
 	PeerListener net.Listener
 
-	// Dial connects to the peer ports of other nodes. Default: TCP with keepalive. With
-	// Access, the node adds TLS itself.
+	// Dial connects to the peer ports of other nodes. Default: TCP with keepalive. If Access requires
+	// TLS, the node wraps the connections itself.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// Gossip is the address (host:port) for gossip (package memberlist), over UDP and TCP. If
@@ -64,7 +65,7 @@ type Config struct {
 	// simulations.
 	Servers []Server
 
-	// Stores replaces the files in DataDir where Raft keeps its state, for simulations.
+	// Stores, if set, holds Raft's state instead of the files in DataDir. It is for simulations.
 	Stores *raftstore.Stores
 
 	// LogStore is the format of the log on disk: LogStoreWAL, the default, or LogStoreBolt. If
@@ -74,15 +75,15 @@ type Config struct {
 	// Clients are listeners for the client protocol. The node closes them.
 	Clients []net.Listener
 
-	// HTTP is the address (host:port) of the HTTP port, if the program has one. The client
-	// port tells this address to browsers and other HTTP clients.
+	// HTTP is the address (host:port) of the HTTP port, if the program has one. If an HTTP client
+	// connects to the client port by mistake, the answer points it to this address.
 	HTTP string
 
 	// HTTPNames are additional names of this host. The node adds them to the certificate that it
 	// issues for itself, so that programs such as curl accept them.
 	HTTPNames []string
 
-	// Access has the node's keys, and says who may do what.
+	// Access configures the node's keys, and who may do what.
 	Access Access
 
 	// MaxClients is the largest number of client connections and streams together. Further
@@ -115,13 +116,12 @@ type Config struct {
 	// larger value makes the start slower. A smaller value causes more writing.
 	SnapshotBytes int
 
-	// MinFreeBytes is the least free space on the data directory's file system. With less, a
-	// leader refuses new holds, and hands over to a server that has enough space. Default 64
-	// MiB.
+	// MinFreeBytes is the free space required on the data directory's file system. With less, a leader
+	// refuses new holds, and hands over to a server that has enough space. Default 64 MiB.
 	MinFreeBytes int64
 
-	// Host is the fully qualified name of this host. Local clients send this name in their
-	// requests, together with their process. The kernel's name of the host is accepted, too.
+	// Host is the fully qualified name of this host. Local clients send it in their requests, together
+	// with their pid. The node also accepts the name that os.Hostname returns.
 	Host string
 
 	// Processes opens the watcher for processes of this host. The watcher calls dead() when a
@@ -130,10 +130,10 @@ type Config struct {
 	// their processes.
 	Processes func(dead func(pidprobe.Process), warn func(error)) (Processes, error)
 
-	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks
-	// them whether processes there are alive, at most 100 times a second in all. Default 1752.
-	// Negative: the leader asks none. Then a hold on such a host does not end with its
-	// process. It has to be broken by hand, unless it has a lease or a time limit.
+	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks them
+	// whether processes there are alive, at most 100 times a second in all. Default 1752. If the port
+	// is negative, the leader does not ask, and a hold on such a host does not end with its process. It
+	// has to be broken by hand, unless it has a lease or a time limit.
 	PidstatPort int
 
 	// Remote opens the transport to the pidstatds. Nil: UDP. Only tests and simulations set it.
@@ -168,13 +168,13 @@ type Config struct {
 // The values of Config.LogStore.
 const (
 	LogStoreWAL  = "wal"  // append-only segment files: an append needs only one sync to disk
-	LogStoreBolt = "bolt" // raft.db, the format of the first release. That release can open no other format
+	LogStoreBolt = "bolt" // raft.db, the format of the first release. That release reads no other format
 )
 
 // Server names a voter of a fixed cluster.
 type Server struct {
 	ID   string
-	Addr string // of its peer port
+	Addr string // address of the server's peer port
 }
 
 // Stores are the places where Raft keeps its state.

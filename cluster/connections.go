@@ -12,10 +12,10 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// syncConnected writes to the table which nodes are connected to this new leader. This
-// replaces the record that the last leader wrote. Waiters of nodes that are not connected are
-// passed over until their node connects. syncConnected runs before this term's first command,
-// and returns the newest incarnation in the table.
+// syncConnected records in the table which nodes are connected to this new leader, replacing the
+// previous leader's record. Waiters of nodes that are not connected are passed over until their node
+// connects. syncConnected runs before this term's first command, and returns the newest incarnation in
+// the table.
 //
 // The log entries that it writes are stamped with base, which is the table's present time. With a
 // later timestamp, holds could expire and locks could be granted before the table knows which nodes
@@ -33,12 +33,15 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 	return last
 }
 
-// trackConnections keeps the table's record of connected nodes up to date while this node leads.
-// When a connection ends, trackConnections writes that to the log, after all requests that came
-// over the connection. The node's waiters are passed over until it connects again. One entry covers
-// many nodes. A node that connects is told its open orders. While no node connects or disconnects,
-// nothing is written. The signal peers.changed may come too early, for example before the table has
-// the node, so a ticker also repeats the check.
+// trackConnections keeps the table's record of connected nodes up to date while this node leads. When a
+// connection ends, it marks the node disconnected, after all requests that came over that connection.
+// The node's waiters are then passed over until it reconnects. One log entry can cover many nodes, and
+// nothing is written while no connection changes. Each round also resends open orders, so a node that
+// connects gets its parts.
+//
+// A round starts when peers.changed is signalled. The signal can come too early, for example before the
+// node is in the table, so a ticker also starts rounds. For the parameter before, see
+// connectionChanges.
 //
 // Marking a node disconnected ends the orders that need it, and all nodes of those orders thaw.
 // A new leader therefore gives the nodes of open orders time to reconnect. That time is
@@ -69,12 +72,12 @@ func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fs
 	}
 }
 
-// tellGivenUp tells connected nodes that the leader has given them up, that is, ended their
-// incarnations. This happens to a node that reconnects just as its grace runs out. An incarnation
-// that is missing from the table has ended and cannot be a new one, because this leader has applied
-// every log entry that created an incarnation.
+// tellGivenUp notifies each connected node whose incarnation has ended. That happens if a node
+// reconnects just as giveUpNodes gives it up. This leader has applied every entry that created an
+// incarnation, so an incarnation that is missing from the table must have ended.
 func (n *Node) tellGivenUp() {
-	// Copy the map first. Otherwise a node that joins in between would seem missing from the table.
+	// Copy the map before reading the table. Otherwise a node that joins in between would seem to have
+	// ended.
 	n.peers.mu.Lock()
 	by := maps.Clone(n.peers.byIncarnation)
 	n.peers.mu.Unlock()
@@ -98,12 +101,12 @@ func (n *Node) tellGivenUp() {
 // connectionChanges returns the commands that tell the table which nodes have connected or
 // disconnected.
 //
-// A node that has just joined may not have sent its incarnation over its connection yet. Until
-// then it has no waiters. The parameter before is the newest incarnation that the table had
-// when this term began. A later incarnation counts as disconnected only if it was once
-// connected to this server.
+// The parameter before is the newest incarnation at the start of this term. A later incarnation belongs
+// to a node that has just joined, and may not have sent the new number over its connection yet. Such a
+// node has no waiters so far. It counts as disconnected only if this server has seen the incarnation
+// connected before.
 //
-// The parameter awaited has the nodes that are given time to reconnect. Such a node is marked
+// The parameter awaited contains the nodes that are given time to reconnect. Such a node is marked
 // disconnected only if its process is known to have ended.
 func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
 	var nodes []fsm.Node
@@ -161,8 +164,8 @@ func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
 	return need
 }
 
-// deadServers returns the names of the servers whose process has ended and where no new process
-// has answered yet.
+// deadServers returns the names of the servers whose process is known to have ended, and has not been
+// restarted yet as far as this node can tell.
 func (n *Node) deadServers() map[string]bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

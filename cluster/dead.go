@@ -13,11 +13,13 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Dead handles a client's report that a process has ended. If the process ran on this host, this
-// node checks the report. Otherwise Dead picks the first node, by name, on the process's host. A
-// server there gets the report and checks it. If that node is an agent, it cannot be asked, and
-// Dead returns an error; the agent reports the death by itself. If that host has no node, Dead
-// believes the report, like the server of IPC::Locker.
+// Dead handles a client's report that a process has ended. If the process ran on this host, this node
+// checks the report. If the process's host has no node, Dead believes the report, like the server of
+// IPC::Locker.
+//
+// Otherwise the first node on that host, by name, has to check the report. If that node is a server,
+// Dead forwards the report to it. An agent cannot be asked, so Dead returns an error; the agent reports
+// the death by itself.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {

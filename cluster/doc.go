@@ -10,11 +10,10 @@
 //     session.execute (verbs.go) passes it to session.lock (lock.go). That calls the node
 //     through the interface clientport.Node, which nodeForSessions (session_node.go)
 //     implements.
-//  2. claim.go: Node.Acquire makes a Claim, which stands for the request and the hold that may
-//     follow. Node.submit hands the command to the pending requests.
-//  3. pending.go: pendingRequests.add numbers the command, and keeps it until it is answered.
-//     To send the command, it calls the method send of the route to the leader. The interface
-//     route is in pending.go, too.
+//  2. claim.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
+//     Node.submit hands the command to the pending requests.
+//  3. pending.go: pendingRequests.add numbers the command, and keeps it until it is answered. It sends
+//     the command over the present route to the leader (the interface route).
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
 //     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
 //  5. leaderterm.go: leaderTerm.enqueueEncoded adds the command to the leader's queue.
@@ -36,9 +35,9 @@
 // server, it also gets the same event from its own log. Only the copy that arrives first has an
 // effect.
 //
-// When the leader changes, pendingRequests.setRoute sends every unanswered command to the new one.
-// The table remembers its answers, so a command takes effect once, however often it arrives. The
-// client notices only a delay.
+// When the leader changes, pendingRequests.setRoute sends every unanswered command to the new one. The
+// table remembers the answer to each command, so a command takes effect once, however often it arrives.
+// The client notices only a delay.
 //
 // Each time a node joins, the table gives it a new number, its incarnation. If a node stays
 // disconnected for too long, the leader "gives it up": the incarnation ends, and its waiters are
@@ -54,23 +53,24 @@
 // # When a holder dies
 //
 // A client can ask for autounlock: the hold then ends with a process that the client names. Package
-// liveness watches such processes of this host. The table's events tell it which processes to
-// watch, and a pidprobe.Watcher tells it when one has ended. For a host without a node, the leader
-// asks pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds
-// stay until their lease or time limit ends (Machine.expire), or until its node returns: see
+// liveness watches such processes of this host. It learns from the table's events which processes to
+// watch, and a pidprobe.Watcher reports when one has ended. For a host without a node, the leader asks
+// pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds stay until
+// their lease or time limit ends (Machine.expire), or until its node returns: see
 // ../docs/guarantees.md.
 //
-// A command can outlive the process that took the lock for it, or leave descendants behind. So a
-// client can open a second connection to the node, the anchor (anchor.go), which the command and its
-// descendants inherit. The hold lasts until the last of them has closed the anchor or ended.
+// A command can outlive the process that took the lock for it, or leave descendants behind. To cover
+// these processes, a client can open a second connection to the node, the anchor (anchor.go), which the
+// command and its descendants inherit. The hold lasts until the last of them has closed the anchor or
+// ended.
 //
 //  1. internal/liveness/liveness.go: when a process has ended, Watch.died and Watch.report make
 //     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes.
 //  2. processes.go: the callback Report in Node.openLiveness submits the report like a client's
-//     command, and also spreads it by gossip. Gossip may reach the leader when this node
-//     cannot. After an election, it may reach the new leader first. The leader's node then
-//     proposes the report (the callback Heard in Node.openGossip, gossip.go).
+//     command, and also spreads it by gossip. Gossip may reach the leader when this node cannot, and
+//     after an election it may be faster than the command. The leader's node then proposes the report
+//     (the callback Heard in Node.openGossip, gossip.go).
 //  3. ../fsm/release.go: Machine.processGone ends the holds, and the next waiters get the locks. There
 //     is one exception: if a job dies while it restarts from a checkpoint, its hold is suspended again.
 //
@@ -88,7 +88,7 @@
 //	callleader.go, answers.go          questions between nodes
 //	bootstrap.go, gossip.go            forming a new cluster, and finding live nodes
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
-//	admin.go                           the common code of the operator's commands above
+//	admin.go                           code that remove.go and transfer.go share
 //	retire.go                          how a removed server learns of its removal, and stops
 //	format.go                          switching to a newer format after all nodes are upgraded
 //	space.go                           a disk that hangs or is nearly full
@@ -100,12 +100,12 @@
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
-//	internal/{clientport,adminhttp}    the ports for clients and people; internal/console has the pages
+//	internal/{clientport,adminhttp}    the client port and the HTTP port; internal/console has the web pages
 //	internal/{liveness,polls}          which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order
 //	internal/{raftstore,raftnet}       Raft's disk and connections
 //	internal/readindex                 the index that a linearizable read waits for
-//	internal/datadir                   who the node is, and other small files on its disk
+//	internal/datadir                   the node's identity, and other small files on its disk
 //	internal/{gossip,feed,view}        memberlist, events, the table as JSON
 //
 // # What must hold
@@ -113,24 +113,25 @@
 //   - A client gets an answer only for what a majority has written to disk.
 //   - A command is applied at most once. In the log, it is identified by the incarnation of its
 //     node and its number within that incarnation.
-//   - A waiting request is registered before it is sent. So its session is known when the grant
-//     arrives.
+//   - A node records a request's Claim before it sends the request, so that it can always find the
+//     client when the grant arrives.
 //   - Nothing is granted to a waiter whose node is disconnected from the leader, because the
 //     client could not be told of the grant.
-//   - If a client has gone, the node withdraws its grant by the number of the request. This
-//     cannot end a later request of the same owner.
-//   - A linearizable read takes an index from the leader. The leader answers only after it has
-//     applied the first entry of its term, and a quorum has confirmed that it still leads. It
-//     returns the index of the last committed command. Its applied index could be too low: a
-//     follower may have applied later entries, and may have answered a client from them.
+//   - If a client has gone, its node withdraws the grant by naming the request's number. Such a
+//     withdrawal cannot end a later request of the same owner.
+//   - A linearizable read asks the leader for a log index, and waits until that entry is applied. The
+//     leader answers only after it has applied the first entry of its term, and a quorum has confirmed
+//     that it still leads. The answer is the index of the last committed command. The leader's applied
+//     index could be too low: a follower may already have applied later entries, and shown their
+//     results to a client.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
 //     anchor open. The exception is a host without a node: Node.Dead then believes a client's
 //     report.
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
-//   - The table remembers removed servers, so the cluster does not take them back. A server
-//     hears of its removal only when it is out of Raft's configuration.
+//   - The table remembers removed servers, so the cluster does not take them back. A server is told of
+//     its removal only after it is out of Raft's configuration.
 //   - A restored or recovered cluster has a new id. No server of the lost one can join it with its
 //     old data.
 //   - Any error in reading or writing Raft's log stops the node. A server that cannot trust its
@@ -146,12 +147,11 @@
 // harm. A node carries out its part with its Executor, and reports to the table like a client.
 // Nodes prepare orders in the sequence of the log, so if two orders conflict, the earlier one wins.
 //
-// Nothing is frozen before every node of the order is ready. Without a leader, a working node keeps
-// nothing frozen for longer than Config.OrderGrace. A node with a part in an order keeps asking the
-// leader for the order's state, and thaws when it has had no answer for that long. If the node
-// hangs, its guard process thaws after twice that time (Task.Lease). A new leader gives nodes
-// Config.OrderGrace to reconnect before it ends their orders. It does not wait for a server whose
-// process has certainly ended.
+// Nothing is frozen before every node of the order is ready. A node with a part in an order keeps
+// asking the leader for the order's state. If it gets no answer for Config.OrderGrace, it thaws its
+// host. If the node itself hangs, its guard process thaws the host after twice that time (Task.Lease).
+// A new leader gives nodes Config.OrderGrace to reconnect before it ends their orders. It does not wait
+// for a server whose process has certainly ended.
 //
 // # Goroutines
 //

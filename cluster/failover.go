@@ -11,11 +11,10 @@ import (
 // splitting the vote, and is long enough for an election on a busy machine.
 const candidateGap = 150 * time.Millisecond
 
-// serverDied is called when a server's process has ended. The node knows that because the
-// server's port refuses connections, or because another process answers there. If that server
-// was the leader, the voters do not wait for the heartbeat timeout. They start elections at
-// once, one after the other in the order of their ids, until one wins. A voter whose log is
-// behind loses.
+// serverDied is called when a server's process has ended. A link detects that when the server's port
+// refuses connections, or when another process answers there. If that server was the leader, the voters
+// do not wait for the heartbeat timeout. They start elections at once, one after the other in the order
+// of their ids, until one wins. A voter whose log is behind loses.
 //
 // To start an election, a voter sends itself TimeoutNow, the message with which a leader hands
 // over. If the leader is alive after all, this costs only an election.

@@ -23,7 +23,8 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
-	// Set this first: a follower may apply UseFormat, and use the new format, before this node does.
+	// Set writeUnixTime before proposing UseFormat. A follower may apply UseFormat first, and send
+	// commands of the new format before lead.do returns.
 	lead.writeUnixTime.Store(shared >= fsm.FormatRuns)
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
@@ -42,9 +43,9 @@ func (n *Node) format() (f uint64) {
 // format a second or two after the last node was upgraded.
 const formatWait = 3 * time.Second
 
-// fitFormat adapts c, which uses fsm.FormatRuns, to the cluster's format. If that format is older,
-// it strips the newer fields from c. If stripping would change what c means, fitFormat waits up to
-// formatWait for the newer format, and then returns a refusal.
+// fitFormat adapts c, which uses fsm.FormatRuns, to the cluster's format. If that format is older, it
+// strips the newer fields from c. If that would change what c means, fitFormat waits for the cluster to
+// switch formats, and returns a refusal if the switch takes longer than formatWait.
 func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
 	plain, refusal := fsm.WithoutRuns(c)
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
@@ -59,8 +60,9 @@ func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, ref
 	}
 }
 
-// usedFormat returns the format that the cluster uses. A cluster never returns to an earlier
-// format, so usedFormat asks the leader only until the format is the latest.
+// usedFormat returns the format that the cluster uses. Unlike format, it asks the leader, so it also
+// works on an agent. Once the format is fsm.LatestFormat, it stops asking, because a cluster never
+// returns to an earlier format.
 func (n *Node) usedFormat(ctx context.Context) (uint64, error) {
 	if f := max(n.format(), n.heardFormat.Load()); f == fsm.LatestFormat {
 		return f, nil
@@ -72,14 +74,14 @@ func (n *Node) usedFormat(ctx context.Context) (uint64, error) {
 	f, err := decoded[uint64](n.askServer(ctx, peerwire.AskFormat, nil))
 	n.heardFormat.Store(f)
 	if errors.As(err, new(remoteError)) {
-		return 1, nil // the leader's release does not know the question
+		return 1, nil // the leader runs a release from before AskFormat
 	}
 	return f, err
 }
 
-// closeOutdated closes the connections of nodes that do not know the format that the cluster uses.
-// Such a node may have connected just before the format changed. It connects again, and is then
-// told the reason.
+// closeOutdated closes the connections of nodes that do not know the format that the cluster uses. Such
+// a node may have connected just before the format changed. When it reconnects, peer.handshake refuses
+// it and gives the reason.
 func (ps *peers) closeOutdated(format uint64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -90,10 +92,10 @@ func (ps *peers) closeOutdated(format uint64) {
 	}
 }
 
-// sharedFormat returns the latest format that all nodes of the cluster know, and the names of the
-// nodes that are not known to support fsm.LatestFormat. A disconnected node may come back with any
-// release. So it counts as knowing only the present format, until it is connected, removed or given
-// up.
+// sharedFormat returns the latest format that all nodes of the cluster know, and the names of the nodes
+// that are not known to support fsm.LatestFormat. A disconnected node may come back with any release,
+// so it is assumed to support only the present format. That lasts until the node reconnects, is
+// removed, or its incarnation ends.
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })

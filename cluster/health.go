@@ -60,7 +60,7 @@ func (n *Node) localFacts() health.Local {
 	return l
 }
 
-// ownReport returns what this node tells others about its health.
+// ownReport returns the health report that this node sends to others.
 func (n *Node) ownReport() health.Report {
 	return health.Report{DiskLow: n.space.IsLow(), DiskWrite: n.diskWrites.Value()}
 }

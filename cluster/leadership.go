@@ -21,8 +21,9 @@ const (
 
 	nodeCheckEvery = time.Second
 
-	// emptyGrace caps Config.NodeGrace for a node without waiters. Giving up such a node (see
-	// giveUpNodes) loses nothing. Keeping it would block every order with AllNodes.
+	// emptyGrace caps Config.NodeGrace for a node without waiters. Ending such a node's incarnation
+	// (see giveUpNodes) loses nothing. While the disconnected node stays in the table, every order for
+	// all nodes is refused.
 	emptyGrace = 10 * time.Second
 )
 
@@ -50,12 +51,12 @@ func (n *Node) watchLeadership(notify <-chan bool) {
 	}
 }
 
-// serveTerms runs serveTerm for each term in which this node leads, one after the other. Each
-// notice ends the present call of serveTerm. This includes a notice that this node leads,
-// because it may be for a later term.
+// serveTerms runs serveTerm for each term in which this node leads, one after the other. Every notice
+// ends the running call of serveTerm, even a notice that this node leads: it may have lost one term and
+// won a later one in between.
 func (n *Node) serveTerms(notices <-chan bool) {
-	// Raft answers no calls after its shutdown. Close therefore waits for this channel before
-	// it shuts Raft down.
+	// Close waits for termsOver before it shuts Raft down, because a call into Raft after the shutdown
+	// would never be answered.
 	defer close(n.termsOver)
 	next := func() (leads bool) {
 		select {
@@ -166,11 +167,10 @@ func (n *Node) deadline() (due fsm.Millis, ok bool) {
 	return due, ok
 }
 
-// giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for
-// emptyGrace if none of their clients waits for a lock. The grace counts from the node's last
-// contact with this leader, or from when this leader first saw the incarnation in the table,
-// whichever is later. The second time matters at the start of a term, and because a new node
-// connects only some time after the table has given out its incarnation.
+// giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for emptyGrace
+// if none of their clients waits for a lock. The grace counts from the node's last contact with this
+// leader. But it starts no earlier than when this leader first saw the incarnation in the table. That
+// gives nodes time to connect to a new leader, or after they have just joined.
 func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	since := make(map[fsm.Incarnation]time.Time) // when this leader first saw the incarnation
 	t := time.NewTicker(nodeCheckEvery)
@@ -217,9 +217,9 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	}
 }
 
-// refuse implements the type veto. While the disk is nearly full, it refuses requests for locks.
-// The exception is a repeated request. If that were refused, a waiter whose node has stopped could
-// not ask again at another node, and would lose its place in the queue.
+// refuse is the function for leaderTerm.refuse. While the disk is nearly full, it refuses requests for
+// locks. The exception is a repeated request. If that were refused, a waiter whose node has stopped
+// could not ask again at another node, and would lose its place in the queue.
 func (n *Node) refuse(lead *leaderTerm, c fsm.Command) (reason string, soon bool) {
 	accept := true
 	if a, ok := c.(fsm.Acquire); ok && n.space.IsLow() {

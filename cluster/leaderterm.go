@@ -17,10 +17,9 @@ import (
 )
 
 const (
-	// maxEntry is the largest size of a log entry in bytes, unless a single command is larger.
-	// With larger entries, a follower could be busy with one of them for as long as the time
-	// between two heartbeats, and the log could grow far beyond Config.SnapshotBytes before a
-	// snapshot is taken.
+	// maxEntry is the largest size of a log entry in bytes, unless a single command is larger. A larger
+	// entry could keep a follower busy for a whole heartbeat interval. The log could also grow far
+	// beyond Config.SnapshotBytes before a snapshot is taken.
 	maxEntry = 64 << 10
 
 	// entryHead is the largest size of an entry without its commands: a version and three numbers.
@@ -134,7 +133,7 @@ func (t *leaderTerm) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fs
 	signal(t.wake)
 }
 
-// do proposes a command of the leader's own and waits for its result.
+// do proposes a command that the leader itself has made, and waits for its result.
 func (t *leaderTerm) do(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	type answer struct {
 		res fsm.Result

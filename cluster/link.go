@@ -45,15 +45,15 @@ type link struct {
 	out       *outbox.Outbox // nil while there is no connection
 	boot      string         // identifies the server's process, from the last welcome
 	name      string         // the server's name, from the last welcome
-	ended     bool           // the process identified by the field boot is known to have ended
+	ended     bool           // the server's process that sent the last welcome is known to have ended
 	clusterID string         // the server's cluster, from the last welcome
 	place     liveness.Place // says which processes the server watches; from the last welcome
 	nextID    uint64
 	asks      map[uint64]chan peerReply
 	redial    chan struct{} // signalled when the address changes, so that run dials at once
-	refusal   string        // why the server refused the last connection; only for run's goroutine
+	refusal   string        // why the server refused the last connection; used only by run's goroutine
 
-	mayRest  bool          // the server allows an idle agent to rest, which means to send fewer pings: see pings.go
+	mayRest  bool          // the server allows an idle agent to rest, that is, send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
 	restOver chan struct{} // signalled when the rest is over
 }
@@ -89,8 +89,7 @@ func (l *link) up() bool {
 	return l.out != nil
 }
 
-// watchedBoot returns the field Boot of the server's Place: the boot id and the pid namespace
-// of the processes that it watches, in one string.
+// watchedBoot returns the boot id and pid namespace whose processes the server watches (Place.Boot).
 func (l *link) watchedBoot() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,8 +117,8 @@ func (l *link) run(ctx context.Context) {
 			l.node.serverDied(l.id)
 		}
 		if l.lastBoot() != "" && time.Since(began) > redialMax {
-			// The link was up, or this attempt took long. Dial again at once: a refused connection
-			// would show that the server's process has ended.
+			// The connection lasted a while, or the dial was slow. Redial at once, to learn quickly
+			// whether the server's process has ended.
 			delay = 0
 		}
 		timer := time.NewTimer(delay)
@@ -321,7 +320,7 @@ func (l *link) handle(kind byte, b []byte) error {
 		return err
 	case peerwire.FrameReportQuery:
 		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
-		l.node.run(send) // not here: an agent's report waits for answers that this goroutine must read
+		l.node.run(send) // in a new goroutine: an agent's report needs answers that this one must read
 		return err
 	case peerwire.FrameGivenUp:
 		inc, _, err := peerwire.Uvarint(b)
@@ -383,8 +382,8 @@ func (l *link) ask(ctx context.Context, method byte, payload []byte) ([]byte, er
 	defer l.node.openQuestions.Add(-1)
 	l.node.endRest()
 	if method == peerwire.AskClaimStates {
-		// Send a ping first, because the ping carries this node's incarnation. The server needs the
-		// incarnation to send this node the events that happen after its answer.
+		// Send a ping first, which carries this node's incarnation. Without the incarnation, the server
+		// could not send this node the events that follow the answer, and the node would miss them.
 		l.sendPing(out)
 	}
 	b := append(binary.AppendUvarint(nil, id), method)

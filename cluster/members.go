@@ -32,7 +32,7 @@ type membership struct {
 	node *Node
 
 	since       map[raft.ServerID]time.Time // since when each learner has been connected
-	commit      uint64                      // the commit index of the last round; a learner that has applied it has caught up
+	commit      uint64                      // the previous round's commit index, which a learner must reach
 	lastWarning map[string]string           // the last warning about each server, by id
 }
 
@@ -141,9 +141,9 @@ func (m *membership) warnOnce(id, msg string, args ...any) {
 	m.node.log.Warn(msg, args...)
 }
 
-// blockedServers returns the servers that cannot be added because another server in the
-// configuration has their address. The result maps each blocked id to the id that blocks it.
-// Normally the two ids belong to one server, which has lost its data and has got a new id.
+// blockedServers returns the live servers that cannot be added because their address belongs to another
+// id in Raft's configuration. The result maps each blocked id to the id that blocks it. Normally the
+// two ids belong to one server, which has lost its data and has got a new id.
 func blockedServers(servers []raft.Server, live []gossip.Member) map[string]string {
 	list := make(map[string]string)
 	for _, g := range live {

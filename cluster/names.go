@@ -6,8 +6,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 )
 
-// storesNames reports whether this node stores the names of servers. It does if it is a server
-// that keeps its log in its data directory.
+// storesNames reports whether this node saves the names of servers. Only a server that keeps its log in
+// a data directory does.
 func (n *Node) storesNames() bool { return !n.cfg.Agent && n.cfg.Stores == nil }
 
 // keepNames stores the names of the servers when gossip has reported a new or changed name.

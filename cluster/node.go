@@ -78,7 +78,7 @@ type Node struct {
 	id       string // identifies the node for Raft; stored in the data directory
 	boot     string // a random id of this start of the node
 	host     string
-	addr     string // of the peer port, as other nodes reach it
+	addr     string // address of the peer port, as other nodes reach it
 	started  time.Time
 	identity *datadir.Identity // nil with Config.Stores
 
@@ -88,11 +88,11 @@ type Node struct {
 	done   chan struct{} // closed when the node has failed or is closed
 
 	mu            sync.Mutex
-	wg            sync.WaitGroup // counts the goroutines; increased only under mu, and only until stopped
+	wg            sync.WaitGroup // counts the goroutines; Add only under mu, and not once stopped is set
 	stopped       bool
 	closed        chan struct{} // made when Close begins, closed when it ends
 	err           error
-	retired       bool   // told that it was removed from the cluster
+	retired       bool   // this server has learned that it was removed from the cluster
 	bootstrapWait string // why this server has no cluster yet
 	links         map[string]*linkRun
 	route         route
@@ -119,7 +119,7 @@ type Node struct {
 
 	liveness   *liveness.Watch
 	backups    autobackup.Schedule
-	successors successor.Watch // only for the goroutine of keepLinks
+	successors successor.Watch // used only by the goroutine of keepLinks
 
 	// Only servers have the fields in this group; they are nil or zero in an agent.
 	replica   *replica.Replica
@@ -131,7 +131,7 @@ type Node struct {
 	closers   []func() error
 
 	leading       atomic.Pointer[leaderTerm]
-	polls         atomic.Pointer[polls.Polls] // while leading
+	polls         atomic.Pointer[polls.Polls] // set while this node leads
 	termsOver     chan struct{}               // closed when this node will not lead again
 	applied       chan struct{}               // signalled after each entry, so that the leader rechecks deadlines
 	sinceSnapshot atomic.Int64                // bytes written to the log since the last snapshot
@@ -311,7 +311,7 @@ func (n *Node) fail(err error) {
 // Done is closed when the node has failed, or has been closed.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Err says why the node failed; nil if it did not.
+// Err returns the error that made the node fail, or nil.
 func (n *Node) Err() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -439,14 +439,14 @@ func (n *Node) thawAll(ctx context.Context) {
 	n.orders.Stop(ctx)
 }
 
-// handOver gives leadership to another server. That server starts an election at once, so the
-// cluster is without a leader for a shorter time.
+// handOver gives leadership to another server. That server starts an election at once, which is faster
+// than waiting for the heartbeat timeout.
 func (n *Node) handOver(ctx context.Context) {
 	if n.raft == nil || n.leading.Load() == nil || len(n.raftServers()) < 2 {
 		return
 	}
 	if errors.Is(n.Err(), raftstore.ErrDisk) {
-		return // Raft hangs with its disk, and would never answer
+		return // Raft is blocked on the failed disk, and would never answer
 	}
 	ctx, cancel := context.WithTimeout(ctx, closeStepTimeout)
 	defer cancel()

@@ -22,8 +22,8 @@ func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
 }
 
 // absent returns the names of the disconnected servers in Raft's configuration. Only the leader can
-// call it. The table says which nodes are connected. A server that is missing from the table was
-// disconnected for too long or never connected, so it counts as disconnected.
+// call it. It reads from the table which nodes are connected. A server that is not in the table counts
+// as disconnected: it has never connected, or was disconnected for too long.
 func (n *Node) absent() (list []string) {
 	here := make(map[string]bool)
 	n.replica.View(func(m *fsm.Machine) {

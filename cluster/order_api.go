@@ -55,7 +55,9 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 				if err == nil {
 					return
 				}
-				<-left // the order may open after all: once the caller has left, retry to learn its id, and end it
+				// The order may still open. Once OpenOrder has returned the error, submit c again
+				// to learn the order's id, and then end the order.
+				<-left
 			case <-left:
 				if err == nil && res.Order != 0 {
 					n.AbandonOrder(uint64(res.Order))
@@ -221,7 +223,7 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 		for o.State != fsm.OrderClosed.String() {
 			now, err := n.FollowOrder(ctx, o.ID, o.State)
 			if err != nil {
-				break // closing takes longer; return the last known state
+				break // not closed in time; return the last known state
 			}
 			o, list[i] = now, now
 		}

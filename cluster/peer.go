@@ -36,16 +36,16 @@ const (
 	maxPeers = 20_000
 
 	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes send a
-	// ping every second, unless they rest (see pings.go). Closing the connection drops requests
-	// that are stuck in the network. The limit is short so that a stuck request cannot arrive after
-	// its client has asked another node.
+	// ping every second, unless they rest (see pings.go). Closing the connection drops requests that
+	// are stuck in the network. The limit is short, so that such a request cannot arrive after its
+	// client has retried at another node.
 	peerSilence = 3 * time.Second
 
 	// maxPeerRequest is the largest size of a frame from a peer, in bytes.
 	maxPeerRequest = 16 << 20
 )
 
-// peers has the connections that other nodes have opened to this server. It knows which
+// peers is the set of connections that other nodes have opened to this server. It tracks which
 // incarnations are connected, and sends each event of the table to the nodes that need it.
 type peers struct {
 	mu            sync.Mutex
@@ -76,8 +76,8 @@ type peer struct {
 	conn  net.Conn
 	out   *outbox.Outbox
 	hello peerwire.Hello
-	inc   fsm.Incarnation // the latest one; guarded by peers.mu
-	gone  chan struct{}   // closed with the connection
+	inc   fsm.Incarnation // the other node's latest incarnation; guarded by peers.mu
+	gone  chan struct{}   // closed when the connection has ended
 
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
 	rests   atomic.Bool // the node reports that it rests: see pings.go
@@ -127,7 +127,7 @@ func (ps *peers) remove(p *peer) {
 	ps.noteDisconnected(p, p.inc)
 }
 
-// noteDisconnected notes that an incarnation is no longer connected through this connection.
+// noteDisconnected records that inc is no longer connected through p. The caller holds ps.mu.
 func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	if p != nil && ps.byIncarnation[inc] == p {
 		delete(ps.byIncarnation, inc)
@@ -140,7 +140,7 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 
 func (ps *peers) signalChange() { signal(ps.changed) }
 
-// noteConnected notes that an incarnation is connected through this connection.
+// noteConnected records that inc is connected through p.
 func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 	if inc == 0 {
 		return
@@ -174,7 +174,7 @@ func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
 	return ps.lastContact[inc]
 }
 
-// forget drops what is known of incarnations that the table no longer has.
+// forget deletes the contact times of the incarnations that are not in alive.
 func (ps *peers) forget(alive map[fsm.Incarnation]bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -321,7 +321,7 @@ func (n *Node) servePeer(conn net.Conn) {
 				n.log.Debug("connection of another node ended", "peer", p.hello.Name, "error", err)
 			}
 			if errors.Is(err, os.ErrDeadlineExceeded) {
-				_ = conn.Close() // ends a write that the silent node does not accept
+				_ = conn.Close() // unblocks the writer, in case the silent node has stopped reading
 			}
 			return
 		}
@@ -389,7 +389,7 @@ func (p *peer) handle(kind byte, b []byte) error {
 			return peerwire.ErrGarbage
 		}
 		method, payload := b[0], append([]byte(nil), b[1:]...)
-		// An answer may have to wait for the log. The next frames must not wait for it.
+		// Answer in a new goroutine: the answer may wait for the log, and must not delay later frames.
 		p.node.run(func() { p.answer(id, method, payload) })
 	case peerwire.FrameQueryReply:
 		return p.handleQueryReply(b)
@@ -397,9 +397,9 @@ func (p *peer) handle(kind byte, b []byte) error {
 	return nil
 }
 
-// submit queues a peer's command for the log. If this node does not lead, or cannot commit the
-// command, submit bounces it, and the other node sends it again. The parameter encoded is prop in
-// the form that the peer has sent.
+// submit queues a peer's command for the log. If this node does not lead, or cannot commit the command,
+// submit bounces it, and the other node sends it again. The parameter encoded is prop as it came over
+// the wire.
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.node.peers.noteConnected(p, prop.Ask.Node)
 	lead := p.node.leading.Load()

@@ -11,12 +11,13 @@ import (
 )
 
 // maxOpen is the size of the send window, which begins at the oldest unanswered command. Commands
-// beyond the window wait. To recognize repeated commands, the table remembers the answers within
-// the window. maxOpen is below the table's limit of remembered answers per node.
+// beyond the window wait. The table must remember every answer within the window, to recognize repeated
+// commands, so maxOpen must stay below the table's limit (fsm's maxAnswers).
 const maxOpen = 32 << 10
 
-// resendPause is the pause before a bounced command is sent again. A node bounces commands while it
-// does not lead. A newly elected leader needs about this long before it accepts commands.
+// resendPause is the pause before a bounced command is sent again. A node that does not lead bounces
+// commands, that is, tells the sender to retry. A newly elected leader needs about this long before it
+// accepts commands.
 const resendPause = 20 * time.Millisecond
 
 // A route carries commands to the present leader: directly if this node leads, or else over the
@@ -25,19 +26,19 @@ type route interface {
 	send(p fsm.Proposal)
 }
 
-// call is a command that waits to be sent, or for its answer.
+// call is a command that has not been sent yet, or has not been answered yet.
 type call struct {
 	seq      uint64
 	command  fsm.Command
 	claim    *Claim                            // set for an Acquire, and for a Renew with Attach
 	finish   func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
-	repeated bool                              // an earlier copy of the request may have taken effect
+	repeated bool                              // a copy with an earlier number may have taken effect
 	sent     int                               // how often it was sent
 }
 
-// pendingRequests keeps every command that this node has made until it is answered, and every
-// claim until its end. It sends the unanswered commands to each new leader, in order and with
-// the same numbers. It also finds the claim, and so the client, for an event of the table.
+// pendingRequests keeps every command that this node has made until it is answered, and every claim
+// until its end. It sends the unanswered commands to each new leader, in order and with the same
+// numbers. It also delivers the table's events to the claims that they concern.
 //
 // Invariant: floor <= seq < next for every command in open, and no answered command is in open.
 type pendingRequests struct {
@@ -50,9 +51,9 @@ type pendingRequests struct {
 	notifyMu sync.Mutex
 
 	mu           sync.Mutex
-	route        route              // to the leader; nil while there is none
-	noRouteSince time.Time          // since when there is no route; zero while there is one
-	node         fsm.Incarnation    // 0 until the table has given one to this node
+	route        route              // the route to the leader, or nil
+	noRouteSince time.Time          // when route became nil; zero while there is a route
+	node         fsm.Incarnation    // this node's incarnation; 0 until the node has joined
 	past         fsm.Incarnation    // the last incarnation of this node that has ended
 	next         uint64             // the number of the next command
 	floor        uint64             // all commands with lower numbers are answered
@@ -87,8 +88,8 @@ func (p *pendingRequests) add(c *call) {
 	p.number()
 }
 
-// number numbers and sends the commands in unnumbered, until the send window is full. It does
-// nothing while the node has no incarnation.
+// number moves commands from unnumbered to open, gives each a number and sends it, until the send
+// window is full. It does nothing while the node has no incarnation.
 func (p *pendingRequests) number() {
 	for len(p.unnumbered) > 0 && p.node != 0 && p.next-p.floor < maxOpen {
 		c := p.unnumbered[0]
@@ -229,8 +230,8 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 		c.sent-- // this copy had no effect
 		return p.rejoin()
 	case res.Code == fsm.Stale:
-		// The table counts an open command as answered. Only a bug in this file could
-		// cause that; with a new number the command is at least not lost.
+		// The table thinks that this node already has the answer. Only a bug in this file could cause
+		// that. Resend the command under a new number, so that it is at least not lost.
 		c.repeated = true
 		p.renumber(c)
 		return nil
@@ -263,9 +264,9 @@ func (c *call) acquires() bool {
 	return ok && c.claim != nil && !c.claim.ended
 }
 
-// unsure reports whether res leaves it open if this Release or Break ended the hold. That is the
-// case if the command was repeated under a new number, and the answer is NotHeld. The first copy,
-// whose answer was lost, may or may not have ended the hold.
+// unsure reports whether the outcome of a Release or Break is unknown. Suppose that the answer to the
+// first copy was lost, and a second copy with a new number gets NotHeld. The hold has ended, but the
+// node cannot tell whether the first copy ended it.
 func (c *call) unsure(res fsm.Result) bool {
 	switch c.command.(type) {
 	case fsm.Release, fsm.Break:
@@ -305,9 +306,8 @@ func (p *pendingRequests) joined(res fsm.Result) {
 	p.number()
 }
 
-// givenUp handles the message that the cluster has ended the incarnation inc (see rejoin). Without
-// the message, an idle node would find out only at its next request, which would delay that
-// request.
+// givenUp handles the leader's notice that the incarnation inc has ended (see rejoin). Without the
+// notice, an idle node would join again only at its next request, and so delay that request.
 func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
@@ -325,15 +325,16 @@ func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
 // perhapsBroken is what the client is told if the table's answer to a Break was lost.
 const perhapsBroken = "this node was disconnected before it had the answer, so the locks may be broken or not: see who holds them now"
 
-// rejoin begins a new incarnation after the cluster has given up the present one: the node was
-// disconnected for too long, and its waiters were withdrawn. All open requests are sent again,
-// except those whose answer no client needs any more. For a claim that already has its answer,
-// nothing is sent yet. The node first compares such a claim with the table, because the client
-// may have moved to another node meanwhile.
+// rejoin begins a new incarnation. It is called when the leader has ended the present one and withdrawn
+// its waiters, because the node was disconnected for too long.
 //
-// A Break without a fence is not sent again either. The first copy may have taken effect, and a
-// second could end the hold of a new holder. For each such Break, rejoin returns a function that
-// answers it with perhapsBroken. The caller must call them all.
+// Unanswered commands are sent again, unless no client needs the answer any more. Claims that already
+// have their answer move to pastClaims, and nothing is sent for them yet. Their clients may have moved
+// to another node, so reconcile must first compare them with the table.
+//
+// A Break without a fence is not sent a second time. The first copy may have taken effect, and a second
+// could end the hold of a new holder. For each such Break, rejoin returns a function that answers it
+// with perhapsBroken. The caller must call them all.
 func (p *pendingRequests) rejoin() (tell []func()) {
 	again := make([]*call, 0, len(p.open)+len(p.unnumbered))
 	for _, seq := range p.openSeqs() {

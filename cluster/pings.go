@@ -41,7 +41,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		}
 		l.sendPing(out)
 		if rests != was {
-			l.extendDeadline(conn) // not at every ping: only the server's frames show that it is alive
+			l.extendDeadline(conn) // the timeout depends on rests; sending a ping must not otherwise extend it
 		}
 		t.Reset(interval)
 		select {
@@ -59,9 +59,8 @@ func (l *link) decideRest() bool {
 	may := l.mayRest
 	l.mu.Unlock()
 	if may = may && l.node.idle(); may {
-		// Set Node.rests, and then check for work again, so that no work is missed. Work that
-		// arrives after this second check calls Node.endRest, which finds the flag set and ends the
-		// rest.
+		// Work may arrive right now, so set Node.rests and then check again. The second check sees any
+		// work that came earlier. Later work calls Node.endRest, which finds the flag set.
 		l.node.rests.Store(true)
 		may = l.node.idle()
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// pollGrace is how long a new leader waits for nodes to connect before it begins to poll. It
-// polls only processes that no connected node watches.
+// pollGrace is how long a new leader waits before it begins to poll. It polls only processes that no
+// connected node watches, so the nodes need time to connect first.
 const pollGrace = 3 * time.Second
 
 // Remote asks the pidstatds on other hosts whether processes are alive.

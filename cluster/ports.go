@@ -29,8 +29,8 @@ type AdminNode = adminhttp.Node
 // NewHTTPServer makes the server of the HTTP port: a console, /healthz, /readyz, /metrics
 // and the JSON API under /v1/. Closing it ends event streams too.
 //
-// Only administrators can give orders, and change the cluster. On the listener of [ListenAdmin],
-// the kernel tells which user connects. On a listener of [Node.SecureHTTP], the caller needs an
+// Only administrators can give orders, and change the cluster. On the listener of [ListenAdmin], the
+// kernel identifies the connecting user. On a listener of [Node.SecureHTTP], the caller needs an
 // administrator's key, certificate or token.
 //
 // Over TCP, the server checks the Host header of each request for lock data. It accepts an IP

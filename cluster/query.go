@@ -9,8 +9,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// query asks another node about its host, over the connection that it has opened to this
-// server. If that connection ends first, the error is errLinkDown.
+// query sends a question from this server to the other node, over the connection that the other node
+// has opened. It is the reverse of link.ask. If that connection ends first, the error is errLinkDown.
 func (p *peer) query(ctx context.Context, kind byte, question any, wait time.Duration) ([]byte, error) {
 	answer := make(chan []byte, 1)
 	p.mu.Lock()

@@ -31,9 +31,9 @@ const (
 	// logCacheEntries is how many log entries are kept in memory for followers.
 	logCacheEntries = 512
 
-	// If no new entry follows, a follower learns that an entry is committed after one to two
-	// times commitTimeout. Grants rarely wait for that, because the leader also sends them
-	// directly.
+	// commitTimeout is Raft's CommitTimeout. If no new entry follows, a follower learns of a commit
+	// only after one to two such timeouts. That rarely delays a grant, because the leader also sends
+	// the grant directly to the client's node.
 	commitTimeout = 10 * time.Millisecond
 )
 
@@ -176,8 +176,8 @@ func (n *Node) entryApplied(o fsm.Outcome) {
 	if len(o.Events) > 0 {
 		if n.leading.Load() != nil {
 			if slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
-				// A node must hear of earlier orders before the new one. Resend them, since the
-				// first messages may have been lost with a connection.
+				// Each node must receive earlier orders before the new one. Resend the earlier ones,
+				// since the first messages may have been lost with a connection.
 				n.resendOrders()
 			}
 			n.peers.push(o.Events)
@@ -217,7 +217,7 @@ func (n *Node) watchLeader() {
 	})
 	n.raft.RegisterObserver(obs)
 	defer n.raft.DeregisterObserver(obs)
-	// An observation may be dropped when many come at once; the ticker repairs that.
+	// Raft drops observations when ch is full, so also check the leader periodically.
 	t := time.NewTicker(pingInterval)
 	defer t.Stop()
 	for {
@@ -232,8 +232,8 @@ func (n *Node) watchLeader() {
 	}
 }
 
-// dialPeer connects to another node's peer port. The first byte that it sends is the parameter
-// header, which says what the connection is for.
+// dialPeer connects to another node's peer port. It sends header as the first byte, which says what the
+// connection is for.
 func (n *Node) dialPeer(ctx context.Context, addr string, header byte) (net.Conn, error) {
 	conn, err := n.cfg.Dial(ctx, addr)
 	if err != nil {

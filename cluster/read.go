@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Status says whether an owner holds one of several locks. If not, it names the owner of the
-// first busy one. See [fsm.Machine.Status]. The read is linearizable.
+// Status reports whether owner holds one of the locks. If not, the result names the owner of the first
+// busy lock. See [fsm.Machine.Status]. The read is linearizable.
 func (n *Node) Status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
 	if n.replica == nil {
 		b, err := n.askServer(ctx, peerwire.AskStatus, mustJSON(peerwire.StatusQuery{Owner: transport.ToUTF8(owner), Locks: transport.ListToUTF8(locks)}))
@@ -55,7 +55,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 		if err != nil {
 			return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
 		}
-		var r readIndex // for the leader's time; the table's own time advances only with log entries
+		var r readIndex // fetched for r.now, since m.Now advances only with log entries
 		if l := n.leaderLink(); l != nil {
 			r, _ = readIndexOf(ctx, l)
 		}
@@ -73,7 +73,7 @@ func (n *Node) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapsh
 	return max(now, leaderTime), snap, nil
 }
 
-// view calls f with a table that has everything that was committed before the call.
+// view calls f with a table that contains everything that was committed before the call.
 func (n *Node) view(ctx context.Context, f func(*fsm.Machine)) error {
 	if _, err := n.catchUp(ctx); err != nil {
 		return err
@@ -119,7 +119,7 @@ func recoded(list []claimState, f func([]string) []string) []claimState {
 	return list
 }
 
-// catchUp waits until this replica has everything that was committed before the call. It asks
+// catchUp waits until this replica has applied everything that was committed before the call. It asks
 // the leader for the read index, and waits until the entry with that index is applied here.
 func (n *Node) catchUp(ctx context.Context) (readIndex, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -202,8 +202,8 @@ func (n *Node) committed() (uint64, error) {
 	return readindex.LastCommand(n.entries, n.replica.AppliedIndex(), n.raft.CommitIndex())
 }
 
-// readIndex is the log index that a linearizable read has to wait for, and the leader's
-// replicated time. The time in the table is older if no entry was written lately.
+// readIndex is the log index that a linearizable read has to wait for, together with the leader's
+// replicated time. That time is ahead of the table's if no entry was written lately.
 type readIndex struct {
 	index uint64
 	now   fsm.Millis

@@ -20,11 +20,10 @@ type removeQuery struct {
 	Force bool   `json:"force,omitempty"`
 }
 
-// Remove removes a server from the cluster for good. The parameter node is the server's name,
-// id or peer address. The server may be down. If it leads, it first hands leadership over.
-// Normally a majority of the remaining servers must be connected; force skips this check. If
-// the server cannot be removed, the error is a [Refusal] that says why. Removing it again does
-// no harm.
+// Remove removes a server from the cluster for good. The parameter node is the server's name, id or
+// peer address. The server may be down. If it leads, it first hands leadership over. Normally a
+// majority of the remaining voters must be connected; force skips this check. If the server cannot be
+// removed, the error is a [Refusal] that says why. Removing it again does no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
 	q := removeQuery{Node: node, Force: force}
 	reply, err := n.admin(ctx, peerwire.AskRemove, q, func() adminReply { return n.removeServer(ctx, q) })
@@ -156,7 +155,7 @@ func (t *leaderTerm) recordRemoval(ctx context.Context, c fsm.RemoveServer) erro
 	return err
 }
 
-// removed returns the removals that this server's replica knows. On an agent, there are none.
+// removed returns the removals that are recorded in this server's replica. On an agent, there are none.
 func (n *Node) removed() (list replica.Removals) {
 	if n.replica != nil {
 		n.replica.View(func(m *fsm.Machine) { list = m.Removed() })

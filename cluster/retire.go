@@ -15,8 +15,8 @@ func removedFrom(dir string) error {
 	return fmt.Errorf("%w: wipe %s to let it join again as a new one", ErrRemoved, dir)
 }
 
-// tellRemoved tells removed servers that are still connected to this node that they were
-// removed. Removed servers that connect later are told at that time: see peer.handshake.
+// tellRemoved sends FrameRemoved to each removed server that is still connected to this node. A removed
+// server that connects later learns of its removal in peer.handshake.
 func (n *Node) tellRemoved() {
 	gone := n.removed()
 	if len(gone) == 0 {

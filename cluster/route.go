@@ -37,8 +37,8 @@ func (n *Node) leader() peerwire.Leader {
 	return n.knownLeader
 }
 
-// setLeader notes a new leader and sends the commands there. All servers tell an agent who
-// leads. Some may be late, so an agent ignores the leaders of earlier terms.
+// setLeader records a new leader, and routes commands to it. An agent gets the leader's id from every
+// server. Some of these messages may be late, so an agent ignores leaders of earlier terms.
 func (n *Node) setLeader(p peerwire.Leader) {
 	n.mu.Lock()
 	if n.knownLeader == p || n.cfg.Agent && p.Term < n.knownLeader.Term {
@@ -56,9 +56,10 @@ func (n *Node) setLeader(p peerwire.Leader) {
 	n.reloadIfAgent()
 }
 
-// reloadIfAgent is called when the known leader has changed, and when a link has connected.
-// An agent may have missed events: those sent over a link that has ended, and those that the
-// new leader applied before it began to lead. A server gets them from its own log.
+// reloadIfAgent is called when the known leader has changed, and when a link has connected. At these
+// times an agent may have missed events: the old connection may have lost some, and a new leader does
+// not send the events that it applied before it began to lead. A server needs no reload, because it
+// gets all events from its own log.
 func (n *Node) reloadIfAgent() {
 	if n.replica == nil {
 		n.reload()
@@ -78,9 +79,9 @@ func (n *Node) reload() {
 	n.run(func() { n.reloadOwned(ctx) })
 }
 
-// heardLeader handles a server's message that names the leader. Only agents need it. A message
-// without a leader is ignored: its sender has lost the leader, but other servers may still have
-// one.
+// heardLeader handles a server's message that names the leader. Only agents need it. If the message
+// names no leader, it is ignored: the sender has lost contact with the leader, but other servers may
+// not have.
 func (n *Node) heardLeader(p peerwire.Leader) {
 	if n.cfg.Agent && p.ID != "" {
 		n.setLeader(p)
@@ -223,7 +224,7 @@ func (n *Node) keepLinks() {
 	defer t.Stop()
 	for {
 		n.yieldToSuccessor()
-		n.learnCluster() // first, so that an agent connects to the servers of only one cluster
+		n.learnCluster() // before syncLinks, so that an agent connects to only one cluster
 		n.syncLinks()
 		n.tellRemoved()
 		n.peers.closeOutdated(n.format())
@@ -268,10 +269,10 @@ func (n *Node) syncLinks() {
 	}
 }
 
-// learnCluster stores the id of the cluster that this node has joined. A server takes the id
-// from its leader, once Raft has given it a log. An agent takes the id from any server. If the
-// agent sees both a cluster and a successor (made by a restore or a recovery), it chooses the
-// older cluster. yieldToSuccessor may move the agent to the successor later.
+// learnCluster stores the id of the cluster that this node has joined. A server takes the id from its
+// leader, once it has received log entries. An agent takes the id from any server. If the agent sees
+// both a cluster and a successor (made by a restore or a recovery), it chooses the older cluster.
+// yieldToSuccessor may move the agent to the successor later.
 func (n *Node) learnCluster() {
 	if n.identity == nil || n.clusterID() != "" || (n.raft != nil && n.raft.LastIndex() == 0) {
 		return

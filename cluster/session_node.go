@@ -32,9 +32,8 @@ func (n nodeForSessions) Stopped(p fsm.Process) bool {
 	return n.liveness.Watching() && n.liveness.Place().Counts(p) && pidprobe.Stopped(liveness.Probed(p))
 }
 
-// HostAt returns the name of the host with an IP address. A nil address means this host. If a
-// node runs on that host, the result is the host name that the node there has announced by
-// gossip. Otherwise HostAt returns the address as text.
+// HostAt returns the name of the host at ip, or this host's name if ip is nil. For other hosts, it uses
+// the name that a node there has announced in gossip. Without such a node, it returns ip as text.
 func (n nodeForSessions) HostAt(ip net.IP) string {
 	if ip == nil {
 		return n.host

@@ -45,15 +45,15 @@ func (n *Node) measureSpace() {
 }
 
 // tryHandOver hands leadership to a server that has disk space, if there is one. It is called
-// again and again while the disk is nearly full, because this node may be elected later, or
-// another server may get disk space later.
+// periodically while the disk is nearly full, because this node may be elected later, or another server
+// may get disk space later.
 func (n *Node) tryHandOver() {
 	candidates := n.possibleLeaders()
 	if !n.space.BeginHandOver(n.leading.Load() != nil, len(candidates) > 0) {
 		return
 	}
-	// This runs in a goroutine of its own: Raft hangs when its disk hangs, and watchDisk has
-	// to notice that.
+	// Use a new goroutine. If the disk hangs, the call into Raft hangs too, and watchDisk must keep
+	// running to notice that.
 	n.run(func() {
 		defer n.space.EndHandOver()
 		for _, s := range candidates {

@@ -61,7 +61,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	return s, err
 }
 
-// serverStatus lists the servers that Raft or gossip knows, sorted by name and id.
+// serverStatus lists the servers in Raft's configuration or in gossip, sorted by name and id.
 func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 	voters := n.voterIDs(ctx)
 	names := n.names()
@@ -106,7 +106,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	return n.gossipMembers(n.voterIDs(ctx)), nil
 }
 
-// gossipMembers lists the nodes that gossip knows.
+// gossipMembers lists the nodes in gossip.
 func (n *Node) gossipMembers(voters map[string]bool) []api.Member {
 	list, notes, lead, connected := []api.Member{}, n.notes(), n.leader().ID, n.peers.ids()
 	for _, m := range n.gossip.All() {

@@ -21,9 +21,9 @@ type transferQuery struct {
 	From string `json:"from,omitempty"`
 }
 
-// Transfer hands leadership to another server. The parameter "to" is that server's name,
-// id or peer address, or "" for the server with the longest log. Transfer waits until the new
-// leader serves, and returns its name. If the transfer is refused, the error is a [Refusal],
+// Transfer hands leadership to another server. The parameter "to" is that server's name, id or peer
+// address. If it is "", Transfer picks the suitable voter with the longest log. Transfer waits until
+// the new leader serves, and returns its name. If the transfer is refused, the error is a [Refusal],
 // which says why.
 func (n *Node) Transfer(ctx context.Context, to string) (leader string, err error) {
 	q := transferQuery{To: to}
@@ -112,7 +112,7 @@ func (n *Node) handOverTo(ctx context.Context, lead *leaderTerm, target namedSer
 	return id, nil
 }
 
-// leaderReply returns a reply which says that the server with this id is the leader.
+// leaderReply returns a reply that names the server id as the leader.
 func (n *Node) leaderReply(id string) adminReply {
 	return adminReply{ID: id, Name: cmp.Or(n.names()[id], id)}
 }

@@ -33,13 +33,13 @@ type RemoveRequest struct {
 // RemovedServer is a server that is out of the cluster.
 type RemovedServer struct {
 	ID   string `json:"id"`
-	Name string `json:"name"` // empty if no reachable node knows it
+	Name string `json:"name"` // empty if no reachable node knows the name
 	Addr string `json:"addr"` // address of its peer port
 }
 
 // RevokeRequest is the body of POST /v1/tokens/revoke, and its answer.
 type RevokeRequest struct {
-	ID string `json:"id"` // of the token: 16 hexadecimal digits
+	ID string `json:"id"` // the token's id: 16 hexadecimal digits
 }
 
 // Scopes of a pause.
@@ -53,7 +53,7 @@ const (
 type PauseRequest struct {
 	Scope  string `json:"scope"`
 	Name   string `json:"name"`
-	Reason string `json:"reason,omitempty"` // for people to read; only for a pause
+	Reason string `json:"reason,omitempty"` // free text for people to read; not used by a resume
 }
 
 // Pause keeps locks from being granted. It is the answer to POST /v1/pause.

@@ -39,10 +39,10 @@ type Waiter struct {
 	Locks  []string `json:"locks"`
 	Owner  string   `json:"owner"`
 	Ticket uint64   `json:"ticket"`
-	Place  int      `json:"place"`          // in the queue; 1 is next
+	Place  int      `json:"place"`          // position in the queue; 1 is next
 	Away   bool     `json:"away,omitempty"` // passed over: its node is disconnected, or its host is drained
 	Mode   string   `json:"mode"`
-	Choice string   `json:"choice"` // any or all of Locks
+	Choice string   `json:"choice"` // "any" if one of Locks is enough, or "all"
 	Host   string   `json:"host,omitempty"`
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`

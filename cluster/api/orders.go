@@ -23,7 +23,7 @@ const (
 type OrderRequest struct {
 	Action      string          `json:"action"`                 // freeze, fsfreeze, checkpoint or restart
 	Spec        json.RawMessage `json:"spec"`                   // what exactly to do; only the nodes' executors read it
-	Nodes       []string        `json:"nodes,omitempty"`        // by name
+	Nodes       []string        `json:"nodes,omitempty"`        // names of the nodes that carry out the order
 	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes
 	TimeoutMS   int64           `json:"timeout_ms,omitempty"`   // how long the order may last, counted from when all nodes are ready; 0: 60 s; negative: no timeout
 	WithinMS    uint64          `json:"within_ms,omitempty"`    // how long the nodes may take to carry out the order, counted from when all are ready; 0: 60 s
@@ -70,9 +70,9 @@ type OrderInfo struct {
 	ReleaseLock bool   `json:"release_lock,omitempty"`
 }
 
-// OrderNode is one node's part of an order. State is preparing, ready, frozen, failed or thawed. It
-// is unknown if the node is disconnected and has reported neither failed nor thawed. Cause says why
-// the node thawed:
+// OrderNode is one node's part of an order. State is "preparing", "ready", "frozen", "failed", "thawed"
+// or "unknown". The last means that the node is disconnected, and has reported neither a failure nor a
+// thaw. Cause says why the node thawed:
 //
 //   - asked: the order had ended
 //   - deadline: the order timed out by the node's own clock
@@ -102,7 +102,7 @@ var OrderReasons = []string{
 	"lock",      // the hold that the order depends on (Fence) has ended
 }
 
-// ThawRequest is the body of POST /v1/orders/thaw: which orders are to end. Exactly one of ID,
+// ThawRequest is the body of POST /v1/orders/thaw. It selects the orders to end. Exactly one of ID,
 // Node and All is set. If Action is set, only orders with that action end.
 type ThawRequest struct {
 	ID     uint64 `json:"id,omitempty"`
@@ -113,7 +113,7 @@ type ThawRequest struct {
 
 // OrderList is the answer to GET /v1/orders and to POST /v1/orders/thaw.
 type OrderList struct {
-	Orders []OrderInfo `json:"orders"` // by id
+	Orders []OrderInfo `json:"orders"` // sorted by id
 }
 
 // Matches reports whether the request asks to thaw the order o.
@@ -129,7 +129,7 @@ func (r ThawRequest) Matches(o OrderInfo) bool {
 	return r.All || slices.ContainsFunc(o.Nodes, func(p OrderNode) bool { return p.Node == r.Node })
 }
 
-// Validate says what is wrong with a request.
+// Validate returns an error unless exactly one of ID, Node and All is set.
 func (r ThawRequest) Validate() error {
 	n := 0
 	for _, set := range [...]bool{r.ID != 0, r.Node != "", r.All} {

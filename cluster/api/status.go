@@ -17,7 +17,7 @@ type Status struct {
 
 	Problems []Problem `json:"problems,omitempty"` // the worst first; none if all is well
 
-	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // of the present waiters; 0 on an agent
+	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // how long the oldest waiter has waited; 0 on an agent
 	CommitMS      float64 `json:"commit_ms,omitempty"`       // recent average time to commit a log entry; only on the leader
 	DiskWriteMS   float64 `json:"disk_write_ms,omitempty"`   // recent average time to write to the log on disk
 
@@ -31,7 +31,7 @@ type Status struct {
 
 	Leader     string `json:"leader"` // the leader's name; empty if there is no leader or its name is not known yet
 	LeaderID   string `json:"leader_id"`
-	LeaderAddr string `json:"leader_addr"` // of its peer port
+	LeaderAddr string `json:"leader_addr"` // address of the leader's peer port
 
 	Term    uint64         `json:"term"`
 	Commit  uint64         `json:"commit_index"`
@@ -65,7 +65,7 @@ type Problem struct {
 type ServerStatus struct {
 	Name      string `json:"name,omitempty"` // empty until gossip reports it
 	ID        string `json:"id"`
-	Addr      string `json:"addr"` // of its peer port
+	Addr      string `json:"addr"` // address of the server's peer port
 	Voter     bool   `json:"voter"`
 	Leader    bool   `json:"leader"`
 	Reachable bool   `json:"reachable"`
@@ -73,13 +73,13 @@ type ServerStatus struct {
 
 // TableCounts are the sizes of the lock table.
 type TableCounts struct {
-	Locks  int    `json:"locks"` // held or waited for
+	Locks  int    `json:"locks"` // locks with a holder or a waiter
 	Holds  int    `json:"holds"`
 	Waits  int    `json:"waits"`
 	Nodes  int    `json:"nodes"`           // nodes that are registered in the table
 	Fence  uint64 `json:"fence"`           // the last fence given out
 	Ticket uint64 `json:"ticket"`          // the last ticket given out
-	Floor  uint64 `json:"floor,omitempty"` // where fences and tickets continued after a restore or a recovery
+	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, new fences and tickets start above this
 
 	Orders      int               `json:"orders"`       // open orders
 	OrdersEnded map[string]uint64 `json:"orders_ended"` // orders ended since the cluster began, by reason

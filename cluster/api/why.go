@@ -5,10 +5,10 @@ package api
 type Why struct {
 	Lock    string   `json:"lock"`
 	Holds   int      `json:"holds"`
-	Holders []Holder `json:"holders"` // the oldest 20
+	Holders []Holder `json:"holders"` // the 20 oldest holds
 	Queue   int      `json:"queue"`   // the number of waiters
-	Waiters []Waiter `json:"waiters"` // the first 20, and up to 20 later ones that belong to the asking user
-	Runs    []Run    `json:"runs"`    // the last 10 that have ended, the latest first
+	Waiters []Waiter `json:"waiters"` // the first 20 waiters, and up to 20 later ones that belong to the asking user
+	Runs    []Run    `json:"runs"`    // the last 10 finished runs, the latest first
 
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count.
@@ -33,5 +33,5 @@ type Run struct {
 	Took   int64  `json:"took_ms"`
 	Status *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
 	Cause  string `json:"cause"`            // why the hold ended, as in Event
-	Once   bool   `json:"once,omitempty"`   // it counts for lockersh --once
+	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once
 }

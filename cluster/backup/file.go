@@ -34,7 +34,7 @@ import (
 //	the line "lockerd backup 1"
 //	a line with the Header, as JSON
 //	the table: see fsm.Snapshot.Encode
-//	SHA-256 of all before it, 32 bytes
+//	the SHA-256 of all preceding bytes (32 bytes)
 const (
 	magic   = "lockerd backup "
 	version = "1"
@@ -50,7 +50,7 @@ var ErrDamaged = errors.New("the backup is damaged or incomplete")
 type Header struct {
 	Cluster string    `json:"cluster"`
 	Node    string    `json:"node"`    // name of the node that made the copy
-	Version string    `json:"version"` // of that node
+	Version string    `json:"version"` // that node's program version
 	Time    time.Time `json:"time"`
 	Stale   bool      `json:"stale,omitempty"` // the leader has not confirmed that the table was current at that time
 }

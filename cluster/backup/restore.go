@@ -18,8 +18,8 @@ const (
 	// the cluster, and jobs that have lost their locks must end.
 	DefaultSettle = time.Minute
 
-	// MaxSettle is the longest time for which a new cluster may be told to grant nothing. Once
-	// the cluster has started, no command can shorten its settle time.
+	// MaxSettle is the longest settle time that can be chosen. There is a limit because, once the
+	// cluster has started, no command can shorten its settle time.
 	MaxSettle = time.Hour
 )
 

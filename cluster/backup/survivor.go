@@ -21,13 +21,13 @@ import (
 // lockerd can start with this data until Close is called.
 type Survivor struct {
 	Header Header       // Time is when a leader made the last entry of the log; zero if that is not known
-	Table  *fsm.Machine // with all entries of the log
-	Index  uint64       // of the last entry
-	Term   uint64       // of the last entry; the most recent survivor has the highest Term, then the highest Index
+	Table  *fsm.Machine // the table after all entries of the log are applied
+	Index  uint64       // index of the last entry
+	Term   uint64       // term of the last entry; the best survivor has the highest Term, then the highest Index
 	Others []string     // names of the other servers, or their addresses if the names are not known
 
-	// Skipped has the directories of damaged snapshots that may be ahead of Table. Changes that
-	// only these snapshots contain are lost.
+	// Skipped lists the directories of damaged snapshots that may be ahead of Table. Changes that only
+	// these snapshots contain are lost.
 	Skipped []string
 
 	id    *datadir.Identity
@@ -74,7 +74,7 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the data in %s: %w", dir, err)
 	}
-	names, _ := datadir.LoadNames(dir) // they are only for people to read
+	names, _ := datadir.LoadNames(dir) // the names are only for display, so errors do not matter
 	s.Header.Cluster, s.Header.Node, s.Header.Stale = id.Cluster, names[id.ID], true
 	for _, v := range servers.Servers {
 		if string(v.ID) != id.ID {
@@ -84,8 +84,8 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 	return s, nil
 }
 
-// replay makes the table from the newest snapshot and the log, and returns the latest list of
-// servers. It also applies the entries that this server does not know to be committed: the lost
+// replay makes the table from the newest snapshot and the log, and returns the latest list of servers.
+// It applies every entry, even if this server never learned that the entry was committed: the lost
 // servers may have committed them. raft.RecoverCluster does the same.
 func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration, err error) {
 	r := replica.New(replica.Hooks{})

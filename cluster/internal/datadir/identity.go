@@ -1,5 +1,6 @@
-// Package datadir has the small files in a node's data directory: who the node is, where it has
-// run, and what the other servers are called. The log and the snapshots are in package raftstore.
+// Package datadir manages the small files in a node's data directory: the node's identity, the machine
+// and boots in which it has run, and the names of the other servers. The log and the snapshots are in
+// package raftstore.
 package datadir
 
 import (
@@ -22,12 +23,13 @@ const (
 	IdentityFile = "node.json"
 	AgentFile    = "agent.json"
 
-	// Format 1 had no checksums in the log, and format 2 had none in snapshots. In format 3 the
-	// log is in raft.db. In format 4 it may be in segments, which older releases do not know.
+	// These are the values of Identity.Version, the format of the data directory. Format 1 had no
+	// checksums in the log, and format 2 had none in snapshots. In format 3 the log is in raft.db. In
+	// format 4 it may be in segments, which older releases do not know.
 	boltVersion    = 3
 	segmentVersion = 4
 
-	// Format 5 has a Seed.
+	// Format 5 marks a directory whose Identity.Seed is set.
 	seedVersion = 5
 )
 
@@ -123,9 +125,9 @@ func ForAgent(dir string, log hclog.Logger) *Identity {
 	return id
 }
 
-// refuseForeign returns an error if dir contains any files. It is called if dir has no identity
-// file: then other files show that dir belongs to another program. The directory lost+found of
-// a file system does not count, nor does an identity file that an interrupted start left unfinished.
+// refuseForeign returns an error if dir contains any files. It is called if dir has no identity file,
+// in which case any files must belong to another program. It ignores lost+found, and temporary files
+// that an interrupted start has left.
 func refuseForeign(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -18,18 +18,17 @@ const (
 	machineIDFile = "/etc/machine-id" // machine-id(5)
 )
 
-// Machine identifies a computer and the present boot of its kernel. It is empty if these are
-// not certain. Name consists of the machine id and the host's name, because copies of a disk
+// Machine identifies a computer and the present boot of its kernel. It is the zero value if they cannot
+// be identified reliably. Name consists of the machine id and the host's name, because copies of a disk
 // image may have the same machine id.
 type Machine struct {
 	Name string
 	Boot string
 }
 
-// ThisMachine returns the machine on which this program runs. In a container the machine is
-// not certain, so the result is empty: between two starts, the container may move to another
-// computer. Its data directory and everything that could identify the machine then move with
-// it.
+// ThisMachine returns the machine on which this program runs. In a container it returns the zero value.
+// A container may move to another computer between two starts, and take along its data directory and
+// everything that could identify the machine.
 func ThisMachine(host string) Machine {
 	boot, namespace, _ := strings.Cut(pidprobe.Here(), "/")
 	id, err := os.ReadFile(machineIDFile)
@@ -40,9 +39,9 @@ func ThisMachine(host string) Machine {
 	return Machine{Name: string(id) + " " + host, Boot: boot}
 }
 
-// NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same
-// machine. All processes of those boots have ended, also in containers. The node reports their
-// end at every start, because the report of an earlier start may have failed.
+// NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same machine.
+// All processes of those boots have ended, including those in containers. The node reports their deaths
+// at every start, because the report of an earlier start may have failed.
 //
 // If the data directory comes from another machine, the old boot ids are dropped: that machine
 // may still be running.

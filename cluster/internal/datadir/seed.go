@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// SeedFile has the table from which a restored or recovered cluster begins. The file has
-	// the format of a backup.
+	// SeedFile contains the table from which a restored or recovered cluster begins. The file has the
+	// format of a backup.
 	SeedFile = "origin.backup"
 
 	// A cluster's id has 32 characters. A successor is a cluster that a restore or a recovery
@@ -33,7 +33,8 @@ type Seed struct {
 // SeedPath returns the path of SeedFile.
 func (id *Identity) SeedPath() string { return filepath.Join(filepath.Dir(id.path), SeedFile) }
 
-// SetSeed marks the directory for a new cluster. Releases that do not know seeds refuse it.
+// SetSeed marks the directory for a new cluster. Older releases, which do not support Seed, then refuse
+// the directory.
 func (id *Identity) SetSeed(settle time.Duration) error {
 	id.Version, id.Seed = seedVersion, &Seed{SettleMS: settle.Milliseconds()}
 	return id.Save()

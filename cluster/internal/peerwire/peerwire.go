@@ -1,4 +1,4 @@
-// Package peerwire has the frames and messages of the protocol between nodes.
+// Package peerwire defines the frames and messages of the protocol between nodes.
 package peerwire
 
 import (
@@ -10,9 +10,13 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// These are the frames of the protocol between nodes. Raft has connections and a protocol of
-// its own. Each node keeps one connection to every server. The node sends requests, and the
-// server sends answers and events. The first frames are hello and welcome.
+// These are the frames of the protocol between nodes. Raft has connections and a protocol of its own.
+// Each node keeps one connection to every server. The node sends requests, and the server sends answers
+// and events. The first frames are FrameHello and FrameWelcome.
+//
+// Questions go both ways. The node sends FrameAsk, which is answered by FrameReply. The server sends
+// one of the query frames, which is answered by FrameQueryReply. An id matches each answer to its
+// question. The comments below describe the payloads.
 const (
 	// From the node that dialed.
 	FrameHello      = 'h' // Hello as JSON
@@ -29,8 +33,8 @@ const (
 	FrameBounced      = 'b' // the server could not commit a proposal, usually because it does not lead: send it again
 	FrameEvents       = 'e' // events that concern the node's clients, or the processes of an agent's host
 	FrameReply        = 'y' // id, status, payload
-	FrameRemoved      = 'x' // the node was removed: id of the cluster
-	FrameGivenUp      = 'g' // the node's incarnation, which is no longer in the table
+	FrameRemoved      = 'x' // id of the cluster from which the node was removed
+	FrameGivenUp      = 'g' // an incarnation of the node that the leader has ended
 	FrameOrders       = 'd' // events of orders in which the node has a part; other nodes' parts are left out
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
@@ -44,7 +48,7 @@ const (
 	// MaxFrame is the largest size of a frame from a server, in bytes. It must fit the answer to
 	// AskTable, which is the whole table.
 	MaxFrame = 256 << 20
-	MaxHello = 16 << 10 // the same for FrameHello and FrameWelcome
+	MaxHello = 16 << 10 // the largest size of a FrameHello or a FrameWelcome, in bytes
 )
 
 // Hello describes the node that dials.
@@ -70,7 +74,7 @@ type Welcome struct {
 	Boot     string         `json:"boot"`
 	Version  string         `json:"version"`
 	Error    string         `json:"error,omitempty"`   // why the server refuses the connection
-	Removed  bool           `json:"removed,omitempty"` // the reason is that the node was removed from the cluster
+	Removed  bool           `json:"removed,omitempty"` // with Error: the dialing node was removed from the cluster
 	Leader   Leader         `json:"leader"`
 	Place    liveness.Place `json:"place"`
 	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see cluster/pings.go
@@ -86,16 +90,16 @@ type Leader struct {
 // Methods of FrameAsk. The comments read "question -> answer". Types that are not defined here are
 // in package cluster or api, unless a package is named.
 const (
-	AskIndex       = 'i' // linearizable read index; answered by the leader
+	AskIndex       = 'i' // -> index for a linearizable read, and the replicated time; answered by the leader
 	AskStatus      = 's' // StatusQuery -> fsm result
 	AskTable       = 't' // stale flag -> snapshot of the table
 	AskClaimStates = 'k' // []claimState -> []claimState, filled in from the table
 	AskEnded       = 'e' // fsm.Fence -> fsm.Cause: why that hold has ended
 	AskVoters      = 'o' // -> ids of the servers with a vote
 	AskDead        = 'd' // fsm.Process: a client reports that this process has ended
-	AskOwned       = 'c' // place -> []liveness.Hold: holds and waiters that end with its processes
+	AskOwned       = 'c' // liveness.Place -> []liveness.Hold: the Autounlock holds and waiters of processes there
 	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
-	AskInvite      = 'v' // invitation to form a new cluster
+	AskInvite      = 'v' // Invitation to form a new cluster
 	AskHealth      = 'h' // -> logState: the state of the disk and of the log
 	AskReport      = 'p' // name of a node -> api.Status
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold

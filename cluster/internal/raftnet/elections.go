@@ -14,11 +14,11 @@ type Elections struct {
 	mu   sync.Mutex
 	last time.Time
 
-	lost   string // id of the last leader that Raft has forgotten
+	lost   string // id from the latest call of NoteLost
 	lostAt time.Time
 }
 
-// NoteLost notes that Raft has forgotten its leader.
+// NoteLost records that Raft no longer reports a leader. The argument is the former leader's id.
 func (e *Elections) NoteLost(leader string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -32,7 +32,8 @@ func (e *Elections) LostWithin(id string, d time.Duration) bool {
 	return e.lost == id && time.Since(e.lostAt) < d
 }
 
-// Allow reports whether the node may start an election now. If so, it counts the election.
+// Allow reports whether the node may start an election now. After it has returned true, it returns
+// false for electionEvery.
 func (e *Elections) Allow() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

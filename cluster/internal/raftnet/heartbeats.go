@@ -10,8 +10,8 @@ import "github.com/hashicorp/raft"
 // (https://github.com/hashicorp/raft/issues/695). A delayed handler could also set the term back.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// answerHeartbeats makes the transport answer the heartbeats of r's current term by itself. The
-// main loop of r may be waiting for the disk, and a leader steps down if answers are late.
+// answerHeartbeats makes the transport answer the heartbeats of r's current term by itself. Otherwise a
+// slow disk could block the main loop of r and delay the answers, and the leader would step down.
 //
 // The answer says only that this server has not begun a later term. Raft raises its term before
 // it votes (Raft.requestVote, Raft.electSelf), so it is enough to read the term.

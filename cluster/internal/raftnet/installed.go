@@ -40,8 +40,9 @@ func (s installed) skipCheck(req *raft.AppendEntriesRequest) {
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, s.index+uint64(len(req.Entries)))
 }
 
-// dropConflict deletes the log up to the end of the snapshot, if the two disagree. If this server
-// later became the leader, it could otherwise send entries that were never committed.
+// dropConflict deletes the log up to the snapshot's last index, if the log's entry at that index has a
+// different term. Such a log contains entries that were never committed, and this server could send
+// them to others if it became the leader.
 func (s installed) dropConflict(log raft.LogStore) error {
 	if s.index == 0 {
 		return nil

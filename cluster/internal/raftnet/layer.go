@@ -17,8 +17,8 @@ import (
 // accepted stay open until the Mux closes, because raft's NetworkTransport does not close
 // them.
 //
-// After its first byte, a connection names the server that it is for. If that is not this
-// server, the connection ends.
+// A connection begins with one byte for the Mux, followed by the id of the server that the dialer wants
+// to reach. Any other server closes the connection.
 type layer struct {
 	net.Listener
 	dial      func(context.Context, string) (net.Conn, error)
@@ -32,18 +32,16 @@ type layer struct {
 
 var _ raft.StreamLayer = (*layer)(nil)
 
-// newLayer returns a layer that accepts connections from ln, and connects to other nodes with
-// the function dial. The parameter first is the first byte of every connection that the layer
-// opens. The parameter own is the id of this server. The layer accepts only connections for
-// this server. The parameter advertise is the address that other nodes are told; nil means the
-// address of ln.
+// newLayer returns a layer for the server with the id own. It accepts connections from ln, and opens
+// connections with dial. Each connection that it opens begins with the byte first. Other nodes reach
+// the layer at advertise, or at the address of ln if advertise is nil.
 func newLayer(ln net.Listener, dial func(context.Context, string) (net.Conn, error), first byte, own raft.ServerID, advertise net.Addr) *layer {
 	l := &layer{Listener: ln, dial: dial, first: first, own: own, advertise: advertise}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
 
-// Addr is the address that other nodes are told.
+// Addr returns the address at which other nodes reach this server.
 func (l *layer) Addr() net.Addr {
 	if l.advertise != nil {
 		return l.advertise

@@ -36,9 +36,9 @@ import (
 type Transport struct {
 	*raft.NetworkTransport
 	layer       *layer
-	ctx         context.Context // of the node
+	ctx         context.Context // ends when the node stops
 	currentAddr func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
-	requests    chan raft.RPC // to Raft's main loop; the buffer lets a heartbeat wait there
+	requests    chan raft.RPC // read by Raft's main loop; buffered so that one heartbeat can wait
 
 	*Confirmations
 }
@@ -61,7 +61,7 @@ type Config struct {
 	Dial      func(context.Context, string) (net.Conn, error)
 	First     byte // the first byte of every connection
 	ID        raft.ServerID
-	Advertise string // the address that other nodes are told
+	Advertise string // the address at which other nodes reach this server
 
 	// Place returns the current address of a server, given its id and its earlier address.
 	Place func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
@@ -153,11 +153,12 @@ func brokenConn(err error) bool {
 		errors.As(err, &op) && (op.Op == "read" || op.Op == "write")
 }
 
-// Confirmations records which servers have confirmed this leader, and when. To check whether
-// this node still leads, Raft itself counts every answer that arrives after the check began.
-// But if this process was stopped for a while, old answers may have waited in the socket, and
-// another leader may have been elected meanwhile. So Confirmations counts only answers to
-// requests that were sent after the check began.
+// Confirmations records which servers have confirmed this leader, and when. Raft's own check,
+// VerifyLeader, counts every answer that arrives after the check began. That is not enough. Suppose
+// that the leader sends heartbeats, and is then stopped by a signal. The answers wait in its sockets
+// while the others elect a new leader. When the old leader continues and starts a check, Raft counts
+// those old answers. Confirmations therefore counts an answer only if its request was sent after the
+// check began.
 //
 // The checks are numbered by [Confirmations.Ask]. Comparing these numbers tells which came first, a
 // request or a check, without reading a clock.
@@ -169,7 +170,7 @@ type Confirmations struct {
 
 // confirmation is the latest answer of a server.
 type confirmation struct {
-	term uint64 // of this leader
+	term uint64 // this leader's term in the request
 	sent uint64 // the number of the latest check when the request was sent
 }
 

@@ -34,9 +34,10 @@ const (
 // boltWait is how long to wait for a file that another process has open.
 const boltWait = time.Second
 
-// Spans reads a whole bbolt file, and returns which log entries it contains. Call it before opening
-// the file for writing. bbolt then reads the whole file too, but on its own goroutine, where damage
-// causes a panic that lockerd cannot recover from. The caller of Spans can recover from a panic.
+// Spans reads a whole bbolt file, and returns which log entries it contains. Call it before opening the
+// file for writing. At that point bbolt also reads the whole file, but on its own goroutine, where a
+// panic from damaged data would crash lockerd. Spans meets the damage first, on the caller's goroutine,
+// where the panic can be recovered.
 func Spans(path string) (logSpans, error) {
 	if err := checkBoltSize(path); err != nil {
 		return nil, err

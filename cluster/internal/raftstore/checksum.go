@@ -22,9 +22,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // flipped bit in an entry went unnoticed, this server's lock table would differ from the
 // others.
 //
-// An entry without a checksum is always damaged. It cannot have an older format, because
-// package datadir refuses a data directory from before the checksums. datadir recognizes such a
-// directory by the format version in node.json.
+// An entry without a checksum is always damaged. It cannot come from a release before the checksums,
+// because package datadir refuses such a data directory by the version in node.json.
 type checkedLog struct {
 	raft.LogStore
 	path string

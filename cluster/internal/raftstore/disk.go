@@ -20,9 +20,9 @@ const HangTime = 10 * CheckEvery
 // CheckEvery is the time between two calls of [Disk.Hung].
 const CheckEvery = time.Second
 
-// Disk stands between Raft and its stores, and ends the node at the first error. Raft itself
-// would retry or panic. But after a failed fsync, the kernel may have dropped the dirty pages.
-// A later read therefore does not prove what is on the disk.
+// Disk wraps Raft's stores, and stops the node at the first error. Raft itself would retry or panic.
+// But after a failed fsync, the kernel may have dropped the dirty pages. A later read therefore does
+// not prove what is on the disk.
 //
 // A call that has failed never returns, because Raft must not act on the failure. The process
 // is about to end.

@@ -9,11 +9,10 @@ import (
 
 // logSpans lists the entries in a log, as ranges of indexes in ascending order.
 //
-// Raft never leaves a gap between what a snapshot covers and the end of the log. But below the
-// index of the newest snapshot, the log may have gaps, or no entries at all. When a server
-// receives a snapshot, Raft keeps the older entries, and continues the log after the snapshot
-// (raft, compactLogs). If the log is wrapped in a FollowingLog, the next append drops the
-// entries before the gap.
+// From the newest snapshot onwards, Raft's log has no gaps. Below the snapshot's index it may have
+// gaps, or no entries at all: a server that receives a snapshot keeps its older entries, and continues
+// the log after the snapshot (compactLogs in Raft). If the log is wrapped in a FollowingLog, the next
+// append drops the entries before the gap.
 type logSpans []logSpan
 
 type logSpan struct{ First, last uint64 }
@@ -103,8 +102,9 @@ func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 // range.
 type FollowingLog struct{ *raft.LogCache }
 
-// IsMonotonic implements raft.MonotonicLogStore. FollowingLog accepts an entry that does not
-// follow the last one, so Raft need not delete the whole log when it gets a snapshot.
+// IsMonotonic implements raft.MonotonicLogStore. It returns false, so that Raft does not delete the
+// whole log when it gets a snapshot. StoreLogs deletes the old entries instead, if there would be a
+// gap.
 //
 // If IsMonotonic returned true, Raft would delete the log, but still remember the index of the last
 // entry. If that index is higher than the snapshot's, Raft would append after that index. The log

@@ -84,7 +84,7 @@ func (o *Options) openMoved(list *segmentMeta) (*checkedLog, *segments, error) {
 	return &checkedLog{s, dir}, s, nil
 }
 
-// checkSegments reads all entries, and returns the span that they have.
+// checkSegments verifies all entries, and returns the range of their indexes.
 func (c *checkedLog) checkSegments(s *segments) (logSpans, error) {
 	first, err := c.FirstIndex()
 	if err != nil {

@@ -43,7 +43,7 @@ type segments struct {
 	*wal.WAL
 	dir     string
 	end     *logEnd
-	failure *atomic.Pointer[error] // the first error from writing the list or making a new segment
+	failure *atomic.Pointer[error] // the first error from writing segments.json or creating a segment
 }
 
 // watchedFiles records the first error from creating a segment file, for segments.StoreLogs.
@@ -61,7 +61,7 @@ func (w watchedFiles) Create(dir, name string, size uint64) (types.WritableFile,
 	return f, err
 }
 
-// openSegments opens the segments in dir that list names.
+// openSegments opens the log in dir. The parameter list says which segments belong to it.
 func openSegments(dir string, list *segmentMeta, log hclog.Logger) (*segments, error) {
 	return openSegmentsOn(fs.New(), dir, list, log)
 }
@@ -137,9 +137,10 @@ func (s *segments) DeleteRange(from, to uint64) error {
 // Close closes the files.
 func (s *segments) Close() error { return errors.Join(s.WAL.Close(), s.end.Close()) }
 
-// logEnd is a file with the index of the log's last entry. If the end of the log is damaged,
-// raft-wal assumes that a power failure has interrupted an append, and drops the entries of
-// that append. logEnd shows whether the append had in fact been confirmed.
+// logEnd is a file with the index of the log's last entry. If the end of the log is damaged, raft-wal
+// assumes that a power failure has interrupted an append, and drops the entries of that append. If
+// logEnd records a higher index, that append had in fact completed, and dropping it would lose
+// acknowledged entries.
 //
 // A new end is written without fsync, which costs little. If only the process dies, the file
 // still has the latest end. After a power failure, it may have an older value. A value that is
@@ -191,14 +192,14 @@ func (e *logEnd) get() (uint64, error) {
 // Close closes the file.
 func (e *logEnd) Close() error { return e.f.Close() }
 
-// segmentMeta stores the list of the segments, with a checksum. It implements types.MetaStore.
-// The file exists if and only if the log is in segments: it is written for the first time when
-// the segments have all entries.
+// segmentMeta stores the list of the segments, with a checksum. It implements types.MetaStore. The file
+// exists if and only if the log is in segments: it is first written when a move has copied all entries
+// to the segments.
 type segmentMeta struct {
 	path     string
 	deferred *types.PersistentState // set during a move: CommitState stores the list here, not in the file
 
-	failure atomic.Pointer[error] // see segments
+	failure atomic.Pointer[error] // see segments.failure
 }
 
 type segmentListFile struct {

@@ -15,17 +15,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checkedSnapshots are snapshots with a checksum of their metadata. Raft's own checksum covers
-// only the table. It does not cover the index, the term and the list of servers. If a flipped
-// bit in the index went unnoticed, this server would skip or repeat entries and have a
-// different table than the others. If the bit were in the id of a server, this server would no
-// longer know the server with that id.
+// checkedSnapshots are snapshots with a checksum of their metadata. Raft's own checksum covers only the
+// table. It does not cover the index, the term and the list of servers. If a flipped bit in the index
+// went unnoticed, this server would skip or repeat entries and have a different table than the others.
+// A flipped bit in a server's id would replace that member of the cluster with an unknown one.
 //
 // The checksum is stored before the table. It is not sent to other servers, which make their
 // own.
 type checkedSnapshots struct {
 	*raft.FileSnapshotStore
-	dir string // it has a subdirectory for each snapshot
+	dir string // contains a subdirectory for each snapshot
 }
 
 // Files of a snapshot; the names are Raft's.
@@ -68,9 +67,9 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 	return sink, nil
 }
 
-// syncingSink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs
-// only once, at the end. If Raft's sink were used alone, a write to the log would wait until
-// the whole snapshot is on the disk.
+// syncingSink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs only
+// once, at the end, and a write to the log would then have to wait until the whole snapshot is on the
+// disk.
 //
 // syncingSink also removes all files of a snapshot that has failed. If the disk is full, Raft's own
 // sink leaves these files behind, and they keep the disk full.
@@ -132,8 +131,8 @@ func (c *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	}), err
 }
 
-// after returns the directories of the snapshots that end after index, and whose last entry is not
-// in the log. logEnd is the last entry of the log; pass a zero entry to ignore the log.
+// The method after returns the directories of the snapshots that end after index, and whose last entry
+// is not in the log. logEnd is the last entry of the log; pass a zero entry to ignore the log.
 //
 // To decide whether the log has a snapshot's last entry, the method compares the terms as well
 // as the indexes. A former leader keeps its uncommitted entries, so its log can be longer than

@@ -17,7 +17,7 @@ type Space struct {
 	mu           sync.Mutex
 	low          bool
 	known        bool
-	free         int64     // bytes, once known
+	free         int64     // free bytes; valid if known is true
 	since        time.Time // when low last became true
 	otherCanLead bool      // another server has a vote and disk space, and could lead
 	handingOver  bool      // a hand-over is under way

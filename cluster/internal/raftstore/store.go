@@ -33,8 +33,8 @@ type Stores struct {
 	Snapshot raft.SnapshotStore
 	ID       string // the node's Raft id
 
-	// Skipped has the directories of damaged snapshots whose last entries are neither in the log
-	// nor in an undamaged snapshot.
+	// Skipped lists the directories of damaged snapshots whose last entries are neither in the log nor
+	// in an undamaged snapshot.
 	Skipped []string
 }
 
@@ -122,9 +122,10 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 // TermKey is the key of the current term in the stable store: keyCurrentTerm in Raft's raft.go.
 const TermKey = "CurrentTerm"
 
-// undoHalfBootstrap is called if the log is empty. raft.BootstrapCluster writes term 1, and then
-// the first entry. After a crash between the two, Raft would never create the cluster, because it
-// finds a term. Elections begin with term 2, so no vote is lost if term 1 is forgotten.
+// undoHalfBootstrap is called if the log is empty. raft.BootstrapCluster writes term 1, and then the
+// first entry. After a crash between the two, Raft would never create the cluster, because it finds a
+// term. undoHalfBootstrap therefore resets term 1 to 0. That loses no vote, because elections begin
+// with term 2.
 func (s *Stores) undoHalfBootstrap() error {
 	switch term, err := s.Stable.GetUint64([]byte(TermKey)); {
 	case notFound(err):

@@ -31,11 +31,11 @@ func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	return applied, nil
 }
 
-// Checker checks whether this node still leads. Every linearizable read needs this check. All
-// readers that come during one check share the next check.
+// Checker checks whether this node still leads. Every linearizable read needs this check. Readers that
+// arrive while a check is running wait, and share the next one.
 type Checker struct {
 	Committed func() (uint64, error) // returns the index that a read must wait for
-	Verify    func() error           // asks a quorum
+	Verify    func() error           // asks a quorum to confirm that this node still leads
 	Run       func(func())           // starts a goroutine
 
 	mu      sync.Mutex

@@ -1,4 +1,4 @@
-// Package replica has a server's copy of the lock table, which Raft keeps up to date.
+// Package replica implements a server's copy of the lock table, which Raft keeps up to date.
 package replica
 
 import (
@@ -23,8 +23,8 @@ const maxSnapshot = 4 << 30
 
 var errHalted = errors.New("an earlier entry could not be applied")
 
-// Hooks tell the node what happens to its replica. They run on Raft's goroutine, and must not
-// block. Each of them may be nil.
+// Hooks notify the node of changes in its replica. They run on Raft's goroutine, and must not block.
+// Each of them may be nil.
 type Hooks struct {
 	Applied  func(o fsm.Outcome, entryBytes int) // after every entry, before its commands are answered
 	Restored func()                              // a snapshot has replaced the table, so events were skipped
@@ -39,8 +39,8 @@ type Replica struct {
 	mu      sync.RWMutex
 	machine *fsm.Machine
 	ended   feed.Endings
-	index   uint64        // of the last entry applied
-	changed time.Time     // when it was applied
+	index   uint64        // index of the last entry applied
+	changed time.Time     // when that entry was applied
 	moved   chan struct{} // closed and replaced when index grows while WaitFor is waiting
 	waiting int
 	halted  bool
@@ -180,7 +180,7 @@ func (r *Replica) Now() fsm.Millis {
 	return r.machine.Now() + fsm.Millis(time.Since(r.changed).Milliseconds())
 }
 
-// Cause returns why a hold has ended, if it is one of those that ended most recently.
+// Cause returns why a hold has ended. It remembers only the holds that ended most recently.
 func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -60,8 +60,9 @@ func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 	if err := wipe(dir); err != nil {
 		return fmt.Errorf("remove the data of the lost cluster: %w", err)
 	}
-	// Agents ignore the leaders of earlier terms, so the first term must be above every term of
-	// the lost cluster. The Unix time is higher: terms grow by less than one a second.
+	// Agents ignore the leaders of earlier terms, so the first term must be above every term of the
+	// lost cluster. The Unix time in seconds is high enough, because terms grow by less than one per
+	// second.
 	if err := store(dir, raft.Server{ID: raft.ServerID(server), Address: raft.ServerAddress(addr)}, uint64(now.Unix()), table); err != nil {
 		return fmt.Errorf("create the restored cluster: %w", err)
 	}

@@ -11,9 +11,9 @@ const (
 	// election and the start of a node both take less time.
 	lostAfter = 5 * time.Second
 
-	// worksAfter is counted from when a node first sees a successor. If the node's own cluster
-	// still works after this time, the node ignores the successor. An agent can mistake a lost
-	// server for the leader, but only for less than this time.
+	// worksAfter is how long a node's own cluster must keep working after the node first sees a
+	// successor. The node then ignores that successor. The time is longer than an agent can mistake a
+	// lost server for the leader.
 	worksAfter = 30 * time.Second
 
 	// heardAfter is how long a starting agent waits before it joins a successor. This is enough for
@@ -32,9 +32,10 @@ type Watch struct {
 	offered time.Time            // when MayJoin was first asked about a successor
 }
 
-// MayJoin reports whether a starting agent may now join the oldest cluster that it knows. Gossip
-// reports the members one by one, so the agent may hear of a restored test copy before the real
-// cluster. The agent therefore waits for heardAfter before it joins a successor.
+// MayJoin reports whether a starting agent may now join the cluster id, which is the oldest cluster
+// that the agent has seen. Gossip reports the members one by one, so the agent may hear of a restored
+// test copy before the real cluster. The agent therefore waits for heardAfter before it joins a
+// successor.
 func (w *Watch) MayJoin(id string) bool {
 	if !datadir.IsSuccessor(id) {
 		return true
@@ -45,9 +46,9 @@ func (w *Watch) MayJoin(id string) bool {
 	return time.Since(w.offered) >= heardAfter
 }
 
-// Yield returns the id of the successor that the node must give way to, or "". The parameter own
-// is the id of the node's cluster, and the parameter lost is how long that cluster has looked lost.
-// The list others has the cluster id of each live server that belongs to another cluster.
+// Yield returns the id of the successor that the node must give way to, or "". The parameter own is the
+// id of the node's cluster, and the parameter lost is how long that cluster has looked lost. The list
+// others contains the cluster id of each live server that belongs to another cluster.
 func (w *Watch) Yield(own string, others []string, lost time.Duration) (to string) {
 	for _, id := range others {
 		if !datadir.Succeeds(id, own) || w.ignored[id] {
