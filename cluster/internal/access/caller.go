@@ -18,9 +18,9 @@ import (
 
 // Caller is the other end of a connection, or the sender of a request.
 type Caller struct {
-	// Role is the role of its certificate (server, agent or client), the role of its token
-	// (admin, operator or reader), or none. On a UNIX socket, root and the node's own user have
-	// the role admin.
+	// Role comes from the caller's certificate (server, agent or client) or from its token (admin,
+	// operator or reader). Without either, it is "none". On a UNIX socket, root and the node's own
+	// user have the role admin.
 	Role string
 
 	User string     // empty if it is not known
@@ -50,8 +50,8 @@ func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operato
 // OnSocket reports whether the caller has connected to a UNIX socket.
 func (c Caller) OnSocket() bool { return c.unix }
 
-// Claiming returns c with User set to the name that a request gives without proof. If c already has
-// a user, Claiming returns c unchanged.
+// Claiming returns c with User set to user, an unverified name taken from a request. If c already
+// has a user, Claiming returns c unchanged.
 func (c Caller) Claiming(user string) Caller {
 	if c.User == "" {
 		c.User, c.proof = user, "name not proved"

@@ -19,7 +19,7 @@ import (
 // Config has a node's settings for access. With the zero value, the node has no credentials,
 // and every client may take, list and break every lock.
 type Config struct {
-	// KeyFile has the cluster keys, one on each line.
+	// KeyFile is the path of a file that contains the cluster keys, one per line.
 	KeyFile string
 
 	// TLSCert, TLSKey and TLSCA are PEM files, for a site that runs its own certificate authority.

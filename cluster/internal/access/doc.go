@@ -1,12 +1,12 @@
-// Package access decides who may do what at a node's ports. It finds out who is at the other end
-// of a connection, applies the node's settings and lock rules, and logs and counts each refusal.
-// Package keys has the cryptography, and docs/security.md the design.
+// Package access decides who may do what at a node's ports. It finds out who is at the other end of
+// a connection, applies the node's settings and lock rules, and logs and counts each refusal. The
+// cryptography is in package keys, and docs/security.md explains the design.
 //
-// Each port gets its connections through a [Control]. A connection that begins with the first
-// byte of TLS gets a handshake; any other one is plaintext. [CallerOf] then tells who has
-// connected.
+// Each port gets its connections through a [Control]. The first byte of a connection decides
+// whether it is TLS or plaintext. Once that byte has been read, [CallerOf] can identify the other
+// end.
 //
-// # What must hold
+// # Invariants
 //
 //   - A node with credentials and without Config.Insecure sends and accepts nothing in
 //     plaintext on its peer port. It never falls back to plaintext.

@@ -10,7 +10,7 @@ import (
 )
 
 // HoldQuery asks for the hold that has the given Fence. If Fence is 0, it asks for the holds of
-// Locks. Nodes send HoldQuery and [Hold] as JSON, so the names in both are encoded with
+// Locks. Nodes send HoldQuery and [Hold] as JSON, so their lock names and owners are encoded with
 // transport.ToUTF8.
 type HoldQuery struct {
 	Locks []string  `json:"locks,omitempty"`
@@ -82,10 +82,12 @@ func (a *Control) withoutTakeable(c Caller, locks []string) []string {
 	return slices.DeleteFunc(slices.Clone(locks), func(lock string) bool { return r.decides(take, lock) != nil && r.allow(c, take, lock) })
 }
 
-// MayUse finds a hold by its fence, and calls MayTake for the hold's locks. If exists is false, the
-// port must not submit the request: a new hold could get this fence a moment later, and the request
-// would act on that hold unchecked. If the caller is an administrator, or if there are no rules for
-// Take, MayUse checks nothing, and exists is always true.
+// MayUse looks up the hold with the given fence, and checks the hold's locks with MayTake. If the
+// caller is an administrator, or if there are no rules for Take, MayUse checks nothing, and exists
+// is always true.
+//
+// If exists is false, the port must not submit the request. The table could grant a hold with this
+// fence a moment later, and the request would then act on a hold that was never checked.
 func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return true, nil

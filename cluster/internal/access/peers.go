@@ -64,8 +64,9 @@ const proofTime = 2 * time.Second
 // proof returns the line with which a server confirms its id and address.
 func proof(id, addr string) string { return id + " " + addr + "\n" }
 
-// ServeProofs tells each connection the id and the advertised address of this server, until ln
-// is closed. The text fits into the socket's buffer, so no connection can delay the next one.
+// ServeProofs writes this server's id and advertised address to each connection that ln accepts,
+// until ln is closed. One goroutine is enough: the line fits into the socket's buffer, so the write
+// does not block.
 func ServeProofs(ln net.Listener, id, addr string) {
 	for {
 		conn, err := ln.Accept()

@@ -99,8 +99,8 @@ func secured(conn net.Conn) *keys.Conn {
 	return nil
 }
 
-// Exempt keeps a connection open when its key is removed. It is for anchors: closing an anchor
-// would free the lock of a running job.
+// Exempt makes [Control.Reload] leave conn open even if its key is no longer trusted. It is for
+// anchors: closing an anchor would free the lock of a running job.
 func Exempt(conn net.Conn) {
 	if s := secured(conn); s != nil {
 		s.Exempt()
@@ -160,8 +160,8 @@ func hasEnded(err error) bool {
 	return slices.ContainsFunc(ends, func(e error) bool { return errors.Is(err, e) })
 }
 
-// handshake performs the server side of the TLS handshake. The parameter "first" has the bytes that
-// were already read from the connection.
+// handshake performs the server side of the TLS handshake. The parameter "first" contains the bytes
+// that were already read from the connection.
 func (c *eitherConn) handshake(first []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTime)
 	defer cancel()
@@ -176,9 +176,9 @@ func (c *eitherConn) handshake(first []byte) error {
 	if err != nil {
 		return err
 	}
-	// Lift the limit of handshakeBytes. This also drops any bytes of "first" that TLS has
-	// not read. Such bytes exist only if the other side has sent more without waiting for this
-	// side's reply.
+	// The handshake is done, so read directly from the socket, without the limit of handshakeBytes.
+	// This discards any bytes of "first" that TLS has not consumed. There are none, unless the
+	// client sent more data before it got the server's first reply.
 	below.in = c.Conn
 	c.tls.Store(s)
 	return nil
@@ -193,8 +193,8 @@ type replayConn struct {
 
 func (c *replayConn) Read(b []byte) (int, error) { return c.in.Read(b) }
 
-// MayConnect returns an error if Config.Plaintext demands a key of the caller, and the caller has
-// proved no role. It applies to the client port, and to breaks over HTTP.
+// MayConnect returns an error if Config.Plaintext requires this caller to authenticate, and the
+// caller has not done so. It applies to the client port, and to breaks over HTTP.
 func (a *Control) MayConnect(c Caller, what string) error {
 	switch {
 	case a.cfg.Plaintext == "any", c.unix, c.Role != keys.None.String():

@@ -13,7 +13,7 @@ import (
 type Reason string
 
 const (
-	Handshake  Reason = "handshake"  // no certificate, one that is not trusted, or an older TLS
+	Handshake  Reason = "handshake"  // a missing or untrusted certificate, or a TLS version that is too old
 	Plaintext  Reason = "plaintext"  // no TLS where it is required
 	WrongRole  Reason = "role"       // a node's certificate does not allow what the node tries
 	Gossip     Reason = "gossip"     // gossip without the right key, or about a server that cannot prove itself

@@ -15,10 +15,13 @@ import (
 )
 
 // Rule says who may use the locks whose names begin with Prefix. Take, Break and List name the
-// callers that may perform each action; a nil list says nothing about its action. Among the rules
-// that match a lock and have a list for the action, the rule with the longest prefix decides. If
-// there is no such rule, everybody may take or list the lock. A break then follows the rule for
-// Take, except that operators may break the lock anyway. Administrators may do everything.
+// callers that may take, break and list these locks. If one of the lists is nil, the rule does not
+// apply to that action.
+//
+// If several rules apply to a lock and an action, the rule with the longest prefix decides. If none
+// applies, the default is that everybody may take and list the lock. The default for a break is
+// that operators may break the lock, and so may the callers that may take it. Administrators may do
+// everything.
 //
 // A caller must match one entry of the list. An entry is either "*" or up to three conditions
 // separated by blanks, which must all be true: "role:NAME", "user:NAME" and "host:HOST". HOST is an
@@ -39,7 +42,7 @@ const (
 
 func (a action) String() string { return [...]string{"take", "break", "list"}[a] }
 
-// rules has the rules of each action, the longest prefix first.
+// rules contains the compiled rules for each action, the longest prefix first.
 type rules [list + 1][]allowed
 
 // allowed is a compiled rule for one action: who may perform it on the locks with this prefix.
@@ -48,7 +51,8 @@ type allowed struct {
 	who    []match
 }
 
-// match is one entry of a list. Empty fields match all callers.
+// match is one parsed entry of a [Rule]'s list, such as "user:ann host:192.0.2.0/24". Empty fields
+// match all callers.
 type match struct {
 	role, user string
 	hosts      []netip.Prefix
@@ -65,9 +69,9 @@ var roles = []string{
 }
 
 // SetRules replaces the lock rules. After an error, the old rules stay. SetRules resolves the host
-// names in the rules. A name that does not resolve is no error, because a DNS outage must not keep
-// a node from starting. Such a name matches no caller until [Control.KeepLookingUp] has found its
-// address.
+// names in the rules. A name that does not resolve is not an error, because a DNS outage must not
+// keep a node from starting. Such a name matches no caller until [Control.KeepLookingUp] has found
+// its address.
 func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 	a.setting.Lock()
 	defer a.setting.Unlock()

@@ -23,7 +23,7 @@ type Refusal string
 func (r Refusal) Error() string { return string(r) }
 
 // readAdminRequest checks that an administrator has sent the request, and decodes its body into
-// req. After an error, it answers the request, and ok is false.
+// req. If either step fails, it writes the error response, and ok is false.
 func (p *webPort) readAdminRequest(w http.ResponseWriter, r *http.Request, req any) (who access.Caller, ok bool) {
 	if who, ok = p.admin(w, r); !ok {
 		return who, false

@@ -91,9 +91,9 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 			if wanted && enc.Encode(view.Event(e)) != nil {
 				return
 			}
-			// While more events are queued, skip the flush, so that one flush covers them all. But
-			// a filtered stream flushes after each event that it writes. On a busy cluster,
-			// unwanted events could keep the queue from ever becoming empty.
+			// While more events are queued, skip the flush, so that one flush covers them all. A
+			// filtered stream cannot wait for that: on a busy cluster, unwanted events could keep
+			// the queue from ever becoming empty. So it flushes after each event that it writes.
 			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
 				continue
 			}

@@ -65,7 +65,7 @@ func (p *webPort) identify(r *http.Request) (access.Caller, error) {
 	return p.access.WithToken(ctx, connected(r), token, describe(r))
 }
 
-// caller calls identify. After an error, it answers the request, and ok is false.
+// caller calls identify. If that fails, it writes the error response, and ok is false.
 func (p *webPort) caller(w http.ResponseWriter, r *http.Request) (c access.Caller, ok bool) {
 	c, err := p.identify(r)
 	if err != nil {

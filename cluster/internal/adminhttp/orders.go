@@ -36,11 +36,12 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, api.OrderList{Orders: list})
 }
 
-// openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of
-// the order. An attached order lasts only while its client is connected, so its stream ends when
-// the order is closed. Any other stream ends when the order is frozen or closed. If the connection
-// is lost before the stream ends, the node ends the order. Otherwise the order could freeze
-// something without the client knowing.
+// openOrder answers POST /v1/orders. It writes one JSON object per line for each new state of the
+// order. The stream ends when the order is frozen or closed. The exception is an attached order,
+// which lasts only while its client is connected: its stream stays open until the order is closed.
+//
+// If the connection breaks before the stream ends, the node ends the order. Otherwise the order
+// could freeze something without the client knowing.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	var req api.OrderRequest
 	who, ok := p.readAdminRequest(w, r, &req)
@@ -142,8 +143,8 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 }
 
 // logFailure logs a request that the cluster has refused or has not answered. Without an answer,
-// the outcome is unknown. For a refused order the message is "order refused", the same message that
-// a node logs when it refuses its own part of an order.
+// the outcome is unknown. The message "order refused" also appears in a node's log when that node
+// refuses its own part of an order.
 func (p *webPort) logFailure(what string, err error, asked []any) {
 	text := what + ": no answer from the cluster"
 	if no := Refusal(""); errors.As(err, &no) {

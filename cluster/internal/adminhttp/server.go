@@ -57,8 +57,8 @@ type Node interface {
 	// AbandonOrder makes sure that an order ends after its requester has gone.
 	AbandonOrder(id uint64)
 	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
-	// Thaw ends orders and waits for them to be closed, but not longer than ctx. If req gives
-	// an id, and that order does not exist or has another action than req, the error is a
+	// Thaw ends orders and waits for them to be closed, but not longer than ctx. If req gives an
+	// id, and that order does not exist or its action differs from req.Action, the error is a
 	// [Refusal].
 	Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.OrderInfo, error)
 	// Ready returns nil if the node can serve, and otherwise the reason why not.
@@ -66,7 +66,7 @@ type Node interface {
 	Name() string
 }
 
-// webPort serves people, scrapers and lockctl.
+// webPort implements the handlers of the HTTP port.
 type webPort struct {
 	node    Node
 	access  *access.Control
@@ -80,13 +80,16 @@ type webPort struct {
 	orderStreams chan struct{} // semaphore that limits the requests that wait for an order
 }
 
-// New makes the server of the HTTP port: the console, /healthz, /readyz, /metrics and the
-// JSON API under /v1/. Closing the server also ends its event streams. The caller must serve the
-// UNIX socket of [Listen] with the same server. On that socket the kernel identifies the user, so
-// administrators need no key. Lock data is served only if the Host header is an IP address, a name
-// without a public domain, this host's name, or one of the names that were passed to New. A program
-// that uses another name must send [transport.ProgramHeader]. If control is nil, the node has no
+// New makes the server of the HTTP port: the console, /healthz, /readyz, /metrics and the JSON API
+// under /v1/. Closing the server also ends its event streams. If control is nil, the node has no
 // keys and no lock rules.
+//
+// The caller must serve the UNIX socket of [Listen] with the same server. On that socket the kernel
+// identifies the user, so administrators need no key.
+//
+// To prevent DNS rebinding (see hosts.go), the server checks the Host header before it serves lock
+// data. The header must be an IP address, a name without a public domain, this host's name, or one
+// of the given names. A program that uses any other name must send [transport.ProgramHeader].
 func New(node Node, control *access.Control, log hclog.Logger, names ...string) *http.Server {
 	if control == nil {
 		control = access.Open(access.Cluster{Submit: node.Submit}, log)
@@ -150,8 +153,8 @@ func (p *webPort) routes() http.Handler {
 }
 
 // checkOrigin refuses requests that a browser sends for a web page of another site. Probes and
-// metrics are exempt, because they name no locks. So load balancers and scrapers may call a node
-// by any name.
+// metrics are exempt, because they name no locks. So load balancers and scrapers may send any Host
+// header.
 func (p *webPort) checkOrigin(r *http.Request) error {
 	switch r.URL.Path {
 	case "/healthz", "/readyz", "/metrics":

@@ -17,8 +17,8 @@ func (s *session) caller(q transport.Request) access.Caller {
 	return s.client.Claiming(access.UserOf(q.User))
 }
 
-// checkPlaintext returns an error if this client needs TLS and does not use it. It lets
-// "proto 2" pass, so that the client gets the error in the protocol that it expects.
+// checkPlaintext returns an error if this client needs TLS and does not use it. The line "proto 2"
+// is exempt, so that the error for the client's next request is sent in protocol 2.
 func (s *session) checkPlaintext(q transport.Request) error {
 	if !s.cfg.Access.LimitsPlaintext() || q.Verb == transport.VerbProto {
 		return nil
@@ -62,8 +62,9 @@ func (s *session) checkHold(q transport.Request) error {
 	}
 	if q.Verb == transport.VerbUnlock {
 		if q.Exit.Known {
-			// If the hold ended with its process, the table still needs the exit status in this
-			// request. The request is safe to submit, because no later hold can get this fence.
+			// The hold may have ended with its process just before this UNLOCK arrived. The table
+			// still needs the exit status that the request carries, so let the request through.
+			// That is safe: the fence has been used, so no later hold can get it.
 			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
 				return nil
 			}

@@ -15,16 +15,17 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// slowLock is how long a LOCK may be pending before the session checks whether its client has hung
-// up. It must be longer than a commit takes on a busy disk. The reason is that some clients close
-// their sending side and then wait for the answer. The check cannot tell that from a hangup, and
-// would withdraw their requests.
+// slowLock is how long a LOCK may be pending before the session starts to watch for a hangup.
+//
+// Some clients send LOCK, close their sending side, and then wait for the answer. To the session
+// this looks like a hangup, and it would withdraw the request. So slowLock must be longer than a
+// commit takes on a busy disk: such a client then gets its answer before the watch starts.
 const slowLock = time.Second
 
-// cancelWait is how long the session waits for the cluster to undo a request that the client has
-// given up. The session answers only afterwards, so the request is normally gone from the table
-// when the client gets the answer. Clients wait one second for that answer, so cancelWait must be
-// shorter.
+// cancelWait is how long the session waits for the cluster to undo a request that was cancelled or
+// has timed out. The session answers only afterwards, so the request is normally gone from the
+// table when the client gets the answer. Clients wait one second for that answer, so cancelWait
+// must be shorter.
 const cancelWait = 750 * time.Millisecond
 
 // These errors say why a LOCK ends without a grant.
@@ -172,7 +173,8 @@ func (s *session) watchForHangup(giveUp context.CancelCauseFunc) {
 	}
 }
 
-// startRead reports whether the watch goroutine should read, or read again.
+// startRead reports whether watchForHangup should start another read. It returns false once
+// endWatch has been called.
 func (s *session) startRead() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,8 +184,7 @@ func (s *session) startRead() bool {
 	return s.watch == watched
 }
 
-// endWatch ends the watch goroutine, and waits for it. That goroutine closes the given channel
-// when it ends.
+// endWatch interrupts watchForHangup, and waits until its goroutine has closed the channel "over".
 func (s *session) endWatch(over <-chan struct{}) {
 	s.mu.Lock()
 	s.watch = watchEnding
@@ -195,9 +196,10 @@ func (s *session) endWatch(over <-chan struct{}) {
 	s.mu.Unlock()
 }
 
-// await waits for the grant of h, and reports whether the session goes on. If the client hangs
-// up, its request is withdrawn. But once a proto 2 client is told that this server stops, its
-// request stays: the client repeats it at another server, and keeps its place in the queue.
+// await waits for the grant of h, and reports whether the session goes on. If the client hangs up,
+// its request is withdrawn. The exception is a shutdown of this server. The session then sends a
+// proto 2 client to another server, and the client hangs up to repeat its request there. That
+// request stays in the queue, so that the client keeps its place.
 func (s *session) await(h *sessionHold) bool {
 	toldToMove := false
 	for {
@@ -277,8 +279,8 @@ func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 	return nil
 }
 
-// answerWait answers a LOCK whose wait has ended with the notice n. The parameter "later" has the
-// notices that came after n.
+// answerWait answers a LOCK whose wait has ended with the notice n. The parameter "later" contains
+// the notices that came after n.
 func (s *session) answerWait(n notice, later []notice) bool {
 	h := n.hold
 	if n.event.Kind == fsm.EventGranted {
@@ -316,8 +318,8 @@ func (s *session) answerWait(n notice, later []notice) bool {
 // stoppedEvery is the time between two checks whether a stopped waiter runs again.
 const stoppedEvery = 100 * time.Millisecond
 
-// waitWhileStopped waits until a stopped process runs again, and then repeats the LOCK. The caller
-// has given the grant back, because a stopped process (for example after Ctrl-Z) cannot use it, and
+// waitWhileStopped waits until a stopped process runs again, and then repeats the LOCK. answerWait
+// has cancelled the grant, because a stopped process (for example after Ctrl-Z) cannot use it, and
 // would block all other waiters.
 func (s *session) waitWhileStopped(h *sessionHold, p fsm.Process) bool {
 	q, end := h.request, s.waitEnd
@@ -354,7 +356,7 @@ func (s *session) holder(q transport.Request) string {
 	case err != nil:
 		return ""
 	case res.Code == fsm.Granted:
-		return q.User // the same owner has the lock, over its other connection
+		return q.User // the same owner holds the lock through another connection
 	}
 	return res.Owner
 }

@@ -25,8 +25,8 @@ type Config struct {
 	MaxClients int
 
 	// Idle is how long a connection may go without a complete request before the server ends it. It
-	// does not apply to a client that waits for a lock, has a hold over protocol 2, or has an
-	// anchor.
+	// does not apply to a client that waits for a lock, to a proto 2 client that holds a lock, or
+	// to an anchor.
 	Idle time.Duration
 
 	// WriteTimeout is how long a client may take to accept a reply before the server ends the
@@ -50,7 +50,7 @@ type Config struct {
 
 	Logger hclog.Logger
 
-	memory *transport.Memory // for the input of all connections
+	memory *transport.Memory // memory budget for long requests, shared by all connections
 }
 
 // httpAnswer is the answer to an HTTP request.

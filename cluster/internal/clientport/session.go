@@ -98,8 +98,8 @@ type watchState uint8
 
 const (
 	unwatched   watchState = iota // the session's own goroutine reads
-	watched                       // a LOCK is slow on its way to the leader, and the watch goroutine reads
-	watchEnding                   // the LOCK is answered, and the watch goroutine must end
+	watched                       // a LOCK has been pending for slowLock, and watchForHangup reads
+	watchEnding                   // the LOCK is answered, and watchForHangup must return
 )
 
 // notice is an event that the node has delivered for one of the session's requests or holds.
@@ -168,8 +168,8 @@ func (s *session) endOnError(err error) {
 	}
 }
 
-// end stops the notices about the session's holds. Holds that the client knows of stay. A
-// grant that the client was not told of is undone.
+// end cleans up after the session. The holds that were reported to the client stay in the table,
+// but send no more notices. A grant that was not reported is cancelled.
 func (s *session) end() {
 	s.in.Release()
 	for _, h := range s.held {
@@ -236,10 +236,10 @@ func (s *session) dropHold(h *sessionHold) {
 	s.since = time.Now()
 }
 
-// notify is called by the node for each event of h. When the server stops, a waiter stays in
-// the queue, so that its client can repeat the request at another server and keep its place.
-// If the waiter is granted after this session has ended, notify cancels the grant, because the
-// client cannot be told of it.
+// notify is called by the node for each event of h. It may be called after the session has ended:
+// when the server stops, a waiter stays in the queue, so that its client can repeat the request at
+// another server. If the table grants the lock before the client has done so, no connection can
+// deliver the grant. notify then cancels it.
 func (s *session) notify(h *sessionHold, e fsm.Event) {
 	s.mu.Lock()
 	over := s.ended
@@ -372,8 +372,8 @@ func (s *session) sendMoved() {
 	s.out = transport.Status{Fault: errStopping}.Append(s.out, s.proto)
 }
 
-// closeGracefully reads and discards the client's remaining input, for at most this time and
-// up to this many bytes.
+// These constants limit how long closeGracefully discards the client's remaining input, and how
+// many bytes it discards.
 const (
 	closingTime  = time.Second
 	closingBytes = 1 << 20

@@ -7,9 +7,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// carryStreams answers VERSION if the client has sent the line "streams" before it. After the
-// answer, the connection carries streams, and each stream has a session of its own.
-// carryStreams returns when the connection has ended.
+// carryStreams switches the connection to multiplexing (see package streams). A client asks for
+// this with the line "streams", followed by VERSION. After the answer, each stream on the
+// connection gets its own session. carryStreams returns when the connection has ended.
 func (s *session) carryStreams() bool {
 	s.out = transport.AppendStreams(s.out)
 	if s.flush() != nil || !s.in.Empty() { // frames may come only after the answer

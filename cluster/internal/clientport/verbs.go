@@ -96,7 +96,7 @@ func (s *session) refuse(f *transport.Fault) bool {
 	return s.answer(transport.Status{Fault: f})
 }
 
-// unlock ends the user's holds and queued requests, on any connection.
+// unlock ends the user's holds and queued requests, no matter which connection made them.
 func (s *session) unlock(q transport.Request) bool {
 	if len(q.Locks) == 0 && q.Fence == 0 {
 		return s.answer(transport.Status{})
@@ -129,8 +129,9 @@ func exitOf(e transport.Exit) fsm.Exit {
 	return fsm.ExitUnknown
 }
 
-// tellCause tells the client what ended a hold, if that is known. A client may retry a release
-// because it lost the answer. The cause then shows that its first release ended the hold.
+// tellCause sends the client the reason why its hold has ended, if the node knows it. Suppose that
+// a client sends UNLOCK, loses the answer, and retries. The retry finds no hold. The cause then
+// shows the client that its first UNLOCK succeeded.
 func (s *session) tellCause(q transport.Request) {
 	if s.proto != 2 || q.Fence == 0 {
 		return
@@ -194,10 +195,12 @@ func (s *session) breakLock(q transport.Request) bool {
 	return s.answerAfter(q, res)
 }
 
-// answerAfter answers a command that has ended holds. res.Owner is the owner of the first lock that
-// is still busy. This can be the client's own user, if a freed lock went to another waiter of that
-// user. In that case the answer must say that the user holds the lock, so answerAfter answers like
-// STATUS. STATUS needs lock names, so a command that gives only a fence gets the plain answer.
+// answerAfter answers an UNLOCK or a break that has succeeded. Normally the answer only names
+// res.Owner, the owner of the first lock that is still busy.
+//
+// But a freed lock may have gone straight to another waiter of the client's own user. The answer
+// must then say that this user holds the lock, so answerAfter runs STATUS instead. STATUS needs
+// lock names, so a request that gives only a fence gets the normal answer.
 func (s *session) answerAfter(q transport.Request, res fsm.Result) bool {
 	if res.Owner == q.User && len(q.Locks) > 0 {
 		return s.status(q)
@@ -272,8 +275,8 @@ func (s *session) renew(q transport.Request) bool {
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence})
 }
 
-// cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it before it
-// saw the answer to its last LOCK. If that LOCK was granted, cancelLast releases the hold.
+// cancelLast answers a CANCEL that arrives while no LOCK waits. Such a CANCEL has crossed with the
+// answer to the client's last LOCK. If that LOCK was granted, cancelLast releases the hold.
 func (s *session) cancelLast() bool {
 	h := s.last
 	if h == nil {

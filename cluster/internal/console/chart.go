@@ -14,18 +14,18 @@ const (
 	chartHeight  = 100 // in SVG units; a minute is 10 units wide
 )
 
-// minute has the totals of one minute.
+// minute contains the totals of one minute.
 type minute struct {
 	number                  int64 // minutes since 1970
 	grants, queued, waiters uint64
 }
 
-// totals has the numbers for the charts. They come from the table's counters and not from
+// totals contains the numbers for the charts. They come from the table's counters and not from
 // events, so they stay right when the recorder (recorder.go) misses events.
 type totals struct {
 	mu      sync.Mutex
 	minutes [chartMinutes]minute
-	last    *api.TableCounts // nil if the next sample has nothing to compare with
+	last    *api.TableCounts // the counters of the previous sample; nil if there is none to compare with
 }
 
 // Sample adds the counters of a node's status to the charts. The recorder calls it every few seconds.

@@ -16,9 +16,9 @@ const (
 	// host delays a page only a little.
 	commandWait = 400 * time.Millisecond
 
-	commandsKept = 10 * time.Second
-	maxCommands  = 1024 // in the cache
-	maxCommand   = 512  // bytes that are kept of a command line
+	commandsKept = 10 * time.Second // how often the cache is emptied
+	maxCommands  = 1024             // entries in the cache
+	maxCommand   = 512              // bytes that are kept of a command line
 )
 
 // commands caches command lines. A page may be fetched several times a second, and each command

@@ -44,8 +44,8 @@ const (
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 
-// Node is what the console needs of a node. The methods are those of adminhttp.Node. A node may
-// also be a [Commander] and a [Stopper].
+// Node is what the console needs of a node. The methods are documented at adminhttp.Node. A node
+// may also be a [Commander] and a [Stopper].
 type Node interface {
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
@@ -61,9 +61,10 @@ type Commander interface {
 	Commands(ctx context.Context, list []fsm.Process) []string
 }
 
-// Stopper is a node that says when it has stopped. Only such a node gets the recorder: the
-// goroutine behind history, charts and live updates. The recorder needs Done to know when to end,
-// because a subscription also closes for other reasons.
+// Stopper is a node that says when it has stopped. History, charts and live updates work only with
+// such a node. They come from the recorder (see [Console.Attach]), which must exit when the node
+// stops. A closed event channel does not show that, because the channel also closes when events are
+// lost.
 type Stopper interface {
 	Done() <-chan struct{}
 }

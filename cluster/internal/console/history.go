@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	perLock = 32 // events that are kept of one lock
+	perLock = 32 // events kept per lock
 
 	// generationBytes is the estimated size at which a generation of the history is full.
 	generationBytes = 4 << 20
 
-	// These estimates include the unused room in slices and maps.
+	// Estimated sizes of a record and of a ring, without their strings. They include the unused
+	// room in slices and maps.
 	recordBytes, ringBytes = 256, 128
 )
 
@@ -37,7 +38,7 @@ func (r *record) bytes() int {
 	return n
 }
 
-// ring has the latest events of one lock.
+// ring keeps the latest events of one lock.
 type ring struct {
 	records []record
 	oldest  int // index in records
@@ -55,14 +56,14 @@ func (g *ring) add(r record) {
 	g.oldest = (g.oldest + 1) % perLock
 }
 
-// history has the latest events of recently used locks. Each lock has its own ring, so a busy
+// history keeps the latest events of recently used locks. Each lock has its own ring, so a busy
 // lock cannot push out the events of a quiet one. To bound the memory, the rings are kept in two
 // generations. A new event moves the ring of its lock to the young generation. When the young
 // generation is full, it replaces the old one, whose rings are dropped.
 type history struct {
 	mu         sync.Mutex
 	young, old map[string]*ring
-	bytes      int        // of young
+	bytes      int        // estimated size of the young generation
 	latest     fsm.Millis // time of the last event
 	gap        time.Time  // when events were last missed
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	maxRows  = 50 // of a list
-	maxNames = 4  // of the locks of one hold or waiter
+	maxRows  = 50 // rows shown per list
+	maxNames = 4  // lock names shown per hold or waiter
 )
 
 // party is a hold or a waiter.
@@ -93,7 +93,7 @@ func queuesOf(t fsm.Table) (list []*queue) {
 	return list
 }
 
-// blocked says what keeps a lock from being granted, apart from its holders. It knows only the
+// blocked says what keeps a lock from being granted, apart from its holders. It considers only the
 // pauses that the viewer may list.
 func (p *page) blocked(name string) string {
 	switch {

@@ -16,10 +16,10 @@ import (
 // Limits of the lists on the first page.
 const (
 	topWaits   = 15
-	topHolders = 3 // of one lock
+	topHolders = 3 // holders shown per lock
 	topHolds   = 10
 	topNodes   = 20
-	topParts   = 8 // nodes of one order
+	topParts   = 8 // nodes shown per order
 )
 
 // verdict is the line at the top of every page.

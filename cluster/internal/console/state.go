@@ -18,8 +18,8 @@ const (
 	// table.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
 
-	// agentRetry is how long an agent waits before it asks again for a table that was too large
-	// or too slow. An agent learns the size only from the table itself.
+	// agentRetry is how long an agent waits before it asks again for a table that was too large or
+	// too slow. Unlike a server, an agent has to fetch the whole table to find out its size.
 	agentRetry = time.Minute
 )
 
@@ -97,8 +97,9 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	return st, nil
 }
 
-// readServerTable prefers a linearizable read, because only that read has the leader's time.
-// The time in the server's own copy advances only with log entries.
+// readServerTable prefers a linearizable read, because it returns the leader's current time, which
+// the pages need for durations. The fallback is the server's own copy, whose time advances only
+// when a log entry is applied.
 func (s *states) readServerTable(ctx context.Context, st *state) {
 	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
 		st.note("%s", tooLarge(n))

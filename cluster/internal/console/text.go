@@ -23,7 +23,8 @@ var helpers = template.FuncMap{
 	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
 }
 
-// userOf returns the user of an owner, or the whole owner if the client did not know its user.
+// userOf returns the USER part of an owner of the form HOST_PID_USER. If that part is missing or
+// empty, it returns the whole owner.
 func userOf(owner string) string { return cmp.Or(access.UserOf(owner), owner) }
 
 func lockURL(name string) string { return "/console/lock?name=" + url.QueryEscape(name) }
@@ -71,7 +72,7 @@ func (p *page) action(label, question, path string, request any) *action {
 	return &action{Label: label, Question: question, Path: path, Body: string(body)}
 }
 
-// some is the beginning of a list.
+// some is a list that was truncated for display.
 type some[T any] struct {
 	Rows []T
 	More int // how many are left out
@@ -82,7 +83,7 @@ func first[T any](list []T, n int) some[T] {
 	return some[T]{Rows: list[:n], More: len(list) - n}
 }
 
-// describe converts only the first n elements of a list.
+// describe truncates a list to n elements, and converts each of them to a row.
 func describe[A, B any](list []A, n int, convert func(A) B) some[B] {
 	head := first(list, n)
 	out := some[B]{More: head.More}

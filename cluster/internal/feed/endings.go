@@ -9,8 +9,8 @@ import (
 // such retries even at a few thousand releases a second. Each cause takes eight bytes.
 const rememberedEnds = 1 << 17
 
-// Endings tells why the latest holds have ended, as far as this server has seen it. It is not
-// replicated, and empty when the process starts.
+// Endings records why recent holds have ended. It covers only the events that this server has seen:
+// it is not replicated, and is empty when the process starts.
 //
 // Endings is a ring. Fences are consecutive, so the index of a hold is its fence modulo
 // rememberedEnds.

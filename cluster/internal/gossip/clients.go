@@ -5,9 +5,9 @@ import (
 	"strconv"
 )
 
-// ClientAddr returns the address of a client port, for Member.Client. In advertise, pass a name or
-// an address of this host. If advertise includes a port, that port is meant for other nodes, and
-// ClientAddr ignores it. If advertise is empty, the result is always the address of the listener.
+// ClientAddr returns the address of a client port, for Member.Client. The parameter advertise is a
+// name or an address of this host. Any port in it is the port for other nodes, and is ignored. If
+// advertise is empty, the result is the address of the listener.
 //
 // Clients on other hosts cannot connect to a port that listens on a loopback address. For such a
 // port the result is empty, unless advertise is empty, localhost or a loopback address.
@@ -27,8 +27,8 @@ func ClientAddr(listen *net.TCPAddr, advertise string) string {
 	return ""
 }
 
-// ClientAddrs returns the client ports of these members, those of the servers first. It leaves out
-// the ports that only clients on the member's own host can reach.
+// ClientAddrs returns the client ports of these members, servers before agents. It leaves out the
+// ports that only clients on the member's own host can reach.
 func ClientAddrs(members []Member) []string {
 	var servers, agents []string
 	for _, m := range members {

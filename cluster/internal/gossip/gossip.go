@@ -1,6 +1,6 @@
 // Package gossip uses memberlist to tell nodes about each other, and about processes that have
-// ended. With keys, it encrypts (keys.go), and lists a server only after the server has proved its
-// id and address (proof.go).
+// ended. If the node has keys, gossip is encrypted (keys.go), and a server counts as a member only
+// after it has proved its id and address (proof.go).
 package gossip
 
 import (
@@ -73,7 +73,7 @@ type Config struct {
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // true if two clusters have a common ancestor, so their nodes may meet; may be nil
+	Related   func(a, b string) bool     // whether two clusters have a common ancestor; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when gossip reports an ended process; must tolerate repeats
@@ -114,7 +114,7 @@ type Gossip struct {
 
 	replacing sync.Mutex // held while list is replaced or closed
 	stopped   bool       // list has been shut down
-	closed    bool
+	closed    bool       // Close was called
 
 	mu         sync.Mutex
 	generation int               // how often a memberlist was created
@@ -122,7 +122,7 @@ type Gossip struct {
 	unproved   map[string]Member // servers that Config.Prove has not confirmed yet, by id
 	foreign    map[string]bool   // ids of other clusters that the log has already reported
 
-	lost map[string]bool // by logKey: members whose loss was logged
+	lost map[string]bool // members that were logged as lost, by logKey
 
 	lastGossip map[string]string // gossip addresses of servers by id, including lost servers
 	lastAddr   map[string]string // peer addresses of servers by id, including servers that are long gone
@@ -438,6 +438,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 		g.foreign[m.Cluster] = true
 	}
 	g.mu.Unlock()
+	// Nodes of related clusters meet after a restore or a recovery, so that is not an error.
 	if warnOfCluster && (g.Related == nil || !g.Related(own, m.Cluster)) {
 		g.log.Error("a node of another cluster has connected by gossip: correct --join, or start one of the two nodes with an empty --data-dir",
 			"name", m.Name, "addr", node.Address(), "cluster", m.Cluster, "own", own)

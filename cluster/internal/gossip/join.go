@@ -118,9 +118,9 @@ func (g *Gossip) alone() bool {
 // other server joins the addresses of the lost servers. An agent does not look for lost
 // servers, because the servers do that.
 //
-// If all is true, the caller must join every address, not only the first that answers. If the
-// caller stopped at the first answer, new servers might find each other only in pairs, and each
-// pair would wait for the rest.
+// As long as toJoin returns all == true, the caller must try the remaining addresses even after one
+// has answered. Otherwise new servers might find each other only in pairs, and each pair would wait
+// for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {
 		return g.Join, len(g.Join) > 0
@@ -141,7 +141,7 @@ func (g *Gossip) toJoin() (addrs []string, all bool) {
 		case at != "":
 			addrs = append(addrs, at)
 		default:
-			return g.Join, false // the server was lost before this process started
+			return g.Join, false // address unknown: the server was lost before this process started
 		}
 	}
 	return addrs, false

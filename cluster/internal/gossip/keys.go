@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A node decrypts gossip with each of its keys, but encrypts with only one. So it must choose a
-// key that all members have. To allow that choice, each member announces the ids of its keys. The
-// same choice moves a cluster from plaintext to its first key, and from one key to the next.
+// A node decrypts gossip with each of its keys, but encrypts with only one. So it must choose a key
+// that all members have. For this purpose, each member announces the ids of its keys. A node
+// chooses again whenever these change. That is how a running cluster moves from plaintext to its
+// first key, and from one key to the next.
 
 // Key is a key for gossip.
 type Key struct {
@@ -36,7 +37,8 @@ const (
 	// replaceList).
 	rejoinCount = 5
 
-	// staleAfter is how long a member stays listed if the new memberlist does not report it.
+	// staleAfter is how long after replaceList a node keeps the members that the new memberlist has
+	// not reported (see dropStale).
 	staleAfter = time.Minute
 
 	// choosePause is the least time between two choices of the key. A choice looks at all members.
@@ -121,7 +123,7 @@ func (g *Gossip) keepKeyed() {
 		switch at := slices.Index(choices, g.sending); {
 		case len(members) > 0:
 			next = bestKey(choices, members)
-		case failed, at < 0: // the cluster may use any of the choices, so try each in turn
+		case failed, at < 0: // no member is known, so guess the cluster's key: try each in turn
 			next = choices[(at+1)%len(choices)]
 		}
 		// If all members still accept plaintext, delay the switch to encryption: see settleTime.
@@ -183,9 +185,10 @@ func installKeys(ring *memberlist.Keyring, keys []Key, id string) {
 	}) {
 		return
 	}
-	// Keyring.RemoveKey shifts the later keys within a list that a decryption may be reading.
-	// So first move the wanted keys to the front, and then remove from the end. The calls fail
-	// only for a key of the wrong length.
+	// Keyring.RemoveKey shifts the following keys in place, while a concurrent decryption may be
+	// reading the same slice. Removing the last key shifts nothing. So first move the wanted keys
+	// to the front with UseKey, and then remove the others from the end. The calls fail only for a
+	// key of the wrong length.
 	for _, k := range append(slices.Clone(keys), primary) {
 		_ = ring.AddKey(k.Secret)
 		_ = ring.UseKey(k.Secret)

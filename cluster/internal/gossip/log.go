@@ -19,7 +19,7 @@ type memberlistLog struct {
 	unresolved sync.Map // its keys are the join addresses that the log has reported as unresolved
 }
 
-// routineLines has a part of each line that memberlist repeats while a node does not answer.
+// routineLines are substrings of the lines that memberlist repeats while a node does not answer.
 var routineLines = []string{
 	"Suspect ", "Marking ", "Refuting ", "Failed UDP ping", "Failed fallback", "Got ping for unexpected", "Push/Pull with", "Was able to connect",
 }
@@ -47,8 +47,8 @@ func (l *memberlistLog) Write(line []byte) (int, error) {
 }
 
 // isRoutine reports whether a line belongs at debug level. The first line about each unresolved
-// name keeps its level. If another join address answers, keepJoined logs no warning, so this line
-// is the only report of the name.
+// join address is not routine. It may be the only sign of a wrong name, because keepJoined logs no
+// warning as long as another address answers.
 func (l *memberlistLog) isRoutine(line []byte) bool {
 	if m := unresolved.FindSubmatch(line); m != nil {
 		_, reported := l.unresolved.LoadOrStore(string(m[1]), true)

@@ -17,8 +17,8 @@ const (
 )
 
 // needsProof reports whether a member announces a peer address other than the last one that this
-// node has verified for it. This includes a known server that now announces no address, as agents
-// do. Otherwise forged gossip could erase a server's address. The caller holds g.mu.
+// node has verified for it. An empty address counts too. Otherwise forged gossip could erase a
+// known server's address, by announcing that server as an agent. The caller holds g.mu.
 func (g *Gossip) needsProof(m Member) bool {
 	return g.Prove != nil && m.ID != g.ID && m.Addr != g.lastAddr[m.ID]
 }

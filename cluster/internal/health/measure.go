@@ -23,7 +23,8 @@ func (r Report) Append(b []byte, now time.Time) []byte {
 	return binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
 }
 
-// Heard keeps the latest reports of a server. The zero value is ready for use.
+// Heard keeps the latest reports that this node has received from one server. The zero value is
+// ready for use.
 type Heard struct {
 	mu     sync.Mutex
 	latest Report
@@ -53,9 +54,9 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }
 
-// Report returns the latest report. A report that was slow to arrive makes the server's clock look
-// behind. So Ahead is the largest clock difference in the last clockSamples reports. It is 0 until
-// two reports have arrived.
+// Report returns the latest report. Its Ahead is the maximum over the last clockSamples reports, or
+// 0 until two reports have arrived. The maximum is the best estimate, because any delay in the
+// network makes the server's clock look further behind than it is.
 func (h *Heard) Report() Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -2,10 +2,10 @@ package liveness
 
 import "github.com/lockerd/lockerd/fsm"
 
-// An anchor is a client connection that a process and all its descendants inherit. The
-// connection stays open while any of them lives. It keeps the hold even if the process itself
-// has ended. A release, a break, a limit or a lease still ends the hold, and the anchor with
-// it.
+// An anchor is a client connection that a process and all its descendants inherit. The connection
+// stays open while any of them lives. While it is open, the hold stays, even if the process itself
+// has ended. A release, a break, a hold limit or an expired lease still ends the hold, and closes
+// the anchor.
 //
 // Only the node that accepted the connection knows of the anchor. When that lockerd ends, the
 // connection ends too. After a restart, the node finds the hold without an anchor, and ends the
@@ -14,9 +14,9 @@ type anchor struct {
 	over func() // called when the hold has ended; must not block
 }
 
-// Anchor adds an anchor to a hold. Until the function lift is called, the hold outlasts its
-// process. When the node learns that the hold has ended, it calls the function named over. The
-// call may come from any goroutine, and even before Anchor returns.
+// Anchor adds an anchor to a hold. The hold then outlasts its process, until the caller calls the
+// returned function "lift". When the hold ends, the Watch calls the function "over". That call may
+// come from any goroutine, and even before Anchor returns.
 func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 	a := &anchor{over: over}
 	l.mu.Lock()
@@ -55,7 +55,7 @@ func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
 	}
 }
 
-// endFence forgets a hold that has ended. The hold's anchors are told later, in l.unlock.
+// endFence forgets a hold that has ended. The callbacks of its anchors run later, in l.unlock.
 func (l *Watch) endFence(f fsm.Fence) {
 	l.dropFence(f)
 	for a := range l.anchors[f] {

@@ -44,9 +44,9 @@ const (
 
 // watchedProcess is a process whose holds and waiters end with it.
 type watchedProcess struct {
-	process   fsm.Process      // as a report names it
-	key       pidprobe.Process // the process, as procs watches it
-	inner     fsm.Process      // the process, if it is named by its pid in another pid namespace; else zero
+	process   fsm.Process      // the process, as it is named in reports to the cluster
+	key       pidprobe.Process // the process, as it is passed to Watch.procs
+	inner     fsm.Process      // the process, if requests give its pid in another pid namespace; else zero
 	fences    map[fsm.Fence]struct{}
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
@@ -62,12 +62,13 @@ type watchedProcess struct {
 // may die while it waits, and be granted the lock before the report arrives. Watch then reports
 // that hold too. While a hold has an anchor, it is not reported.
 //
-// Old clients name a process by its pid alone. The node looks up the start time of the process
-// when it first hears of each hold and each waiter. So it can tell apart two processes that had
-// the same pid at different times. The end of the first does not end the holds of the second.
-// But the pid may be reused before the node hears of a hold, for example while the node is down.
-// Then the hold counts as the new process's. Such a hold may last too long, but never ends too
-// early.
+// Old clients name a process by its pid alone. Watch therefore looks up the start time of the
+// process as soon as it learns of a hold or a waiter. If two processes have the same pid one after
+// the other, the end of the first does not end the holds of the second.
+//
+// The lookup can come too late. Suppose that a holder ends while the node is down, and a new
+// process gets its pid. After the restart, Watch attributes the hold to the new process. Such a
+// hold may last too long, but never ends too early.
 type Watch struct {
 	Config
 	place Place
@@ -110,7 +111,7 @@ func New(c Config, hosts ...string) *Watch {
 }
 
 // Start begins to watch processes. It calls open to create the watcher, and passes it one callback
-// for ended processes and one for problems. The parameter "past" has the ids of this machine's
+// for ended processes and one for problems. The parameter "past" lists the ids of this machine's
 // earlier boots.
 func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn func(error)) (Processes, error)) error {
 	l.place.Past = past
@@ -222,10 +223,12 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 	return fences, tickets
 }
 
-// Adopt brings the watch up to date with a copy of the table. list has the holds and waiters of
-// that copy. fences and tickets must come from a call of Known that was made before the copy was
-// taken. Adopt drops each of them that is missing from the copy. Holds and waiters that are newer
-// than the copy are safe, because that call could not return them.
+// Adopt brings the watch up to date after missed events. The caller first calls Known to get fences
+// and tickets, then reads list from the table, and then calls Adopt. Adopt watches everything in
+// list, and drops the fences and tickets that list lacks.
+//
+// The order of the steps matters. A hold that is granted after the read is missing from list, but
+// must not be dropped. Calling Known first keeps that hold out of fences.
 func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -318,7 +321,9 @@ func (l *Watch) find(p fsm.Process) *watchedProcess {
 		}
 	}
 	if w.process.Boot != p.Boot {
-		w.process.Boot = "" // the report must match requests both with and without a pid namespace
+		// Some requests of this process name its pid namespace, and some do not. A report without
+		// Boot matches both kinds.
+		w.process.Boot = ""
 	}
 	return w
 }
@@ -338,8 +343,8 @@ func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process
 	}
 	_, namespace, _ := strings.Cut(p.Boot, "/")
 	key, err = l.procs.(locator).Locate(Probed(p), namespace)
-	// Another request may name the same process by its pid in this node's namespace. One report
-	// cannot match both names, so each name gets its own key.
+	// A process in a container has two pids: one in its own namespace, and one in this node's.
+	// Requests may use either, but a report can match only one. So each pid gets its own key.
 	key.Host += " " + namespace
 	return key, p, err
 }

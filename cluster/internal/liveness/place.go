@@ -89,12 +89,12 @@ func Probed(p fsm.Process) pidprobe.Process {
 	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: boot}
 }
 
-// Lost reports whether a process that names this host is dead. If the pid belongs to another
-// pid namespace, such as a container's, the result is false.
+// Lost reports whether q is dead. The caller must know that q ran on this host. If the pid belongs
+// to another pid namespace, such as a container's, the result is false.
 //
-// Read the process's hold from the table before you call Lost. If Lost came first, a new
-// process could reuse the pid and take the lock between the two steps. The caller would then
-// treat the new process's hold as lost.
+// Read q's hold from the table before calling Lost, not afterwards. Suppose that Lost returns true,
+// and then a new process reuses the pid and takes the lock. A later read would find the new
+// process's hold, and the caller would treat it as lost.
 func (p Place) Lost(q fsm.Process) bool {
 	return (q.Boot == "" || p.Counts(q) || p.Outlived(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
 }

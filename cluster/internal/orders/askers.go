@@ -7,14 +7,16 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Askers lets the leader find nodes that have stopped asking about an open order. For each node
-// of the order, it notes the time of the last question. Until a node's first question, it uses
-// the time when [Askers.Silent] first saw the order.
+// Askers lets the leader detect nodes that have gone silent during an order. A node that has a part
+// in an open order keeps asking the leader for the order's state (see [Duties]). Askers records
+// when each node last asked. Until a node's first question, it uses the time when [Askers.Silent]
+// first saw the order.
 //
-// This covers a network that works in one direction only. A node's messages reach the leader, but
-// the answers are lost. The node then thaws, and cannot report that because it knows no leader. For
-// the same reason it stops asking. A node thaws when its last answered question is one Config.Grace
-// old. So a node that has been silent for twice that time has certainly thawed.
+// Suppose that the network works in one direction only: a node's messages reach the leader, but the
+// leader's heartbeats do not reach the node. The leader still counts the node as connected. The
+// node, however, knows no leader, so it stops asking. One Config.Grace after its last answered
+// question it thaws, and cannot report that. So the leader can be sure that a node has thawed if it
+// has been silent for twice that time.
 type Askers struct {
 	mu sync.Mutex
 	at map[asker]time.Time

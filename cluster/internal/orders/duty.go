@@ -15,8 +15,8 @@ import (
 // thawPause is the pause before a failed thaw is tried again.
 const thawPause = time.Second
 
-// duty is this node's part of one order. It has two goroutines. The method run carries the
-// duty out, and the method report sends its state to the table. So a thaw never waits for the
+// duty is this node's part of one order. It has two goroutines: [duty.run] does the work, and
+// [duty.report] sends its state to the table. They are separate so that a thaw never waits for the
 // cluster.
 type duty struct {
 	orders *Duties
@@ -59,10 +59,10 @@ func newDuty(s *Duties, o *fsm.Order, inc fsm.Incarnation) *duty {
 // guard has to thaw only if the node hangs.
 const leasePerGrace = 2
 
-// renew extends the lease of each prepared task, because the leader has answered a question. The
-// parameter is the time when this node sent the question. renew ignores the answer if the question is
-// more than Grace old: the node may have lost the leader since. Such a delay happens when lockerd
-// itself was stopped for a while.
+// renew extends the lease of each prepared task. askLeader calls it when the leader has answered a
+// question, and passes the time when that question was sent. If that was more than Grace ago, renew
+// does nothing, because the node may have lost the leader since. This can happen if lockerd itself
+// was stopped for a while.
 func (s *Duties) renew(sent time.Time) {
 	if time.Since(sent) > s.Grace {
 		return
@@ -192,10 +192,10 @@ func (d *duty) thaw(prepared Prepared) {
 	select {
 	case <-prepared.Done():
 	default:
-		// Even though Done is still open, the task may have begun to thaw by itself. The report has
-		// to say so, because some targets then thawed before the order ended. So every cause except
-		// "asked" counts as the task's own. This includes "failed": the guard may have begun that
-		// thaw before this call.
+		// Done is still open, but the task may already be thawing by itself, for example because
+		// its deadline has passed. The report must say so, because some processes or file systems
+		// then thawed before the order ended. Only the cause "asked" proves that our call started
+		// the thaw. Even "failed" may come from a thaw that the guard began earlier.
 		d.undo(prepared)
 		cause := prepared.Cause() // empty if this node stops before the thaw is complete
 		own = cause != "" && causeOf(cause) != fsm.ThawAsked
@@ -236,11 +236,12 @@ func (d *duty) prepare() (Prepared, error) {
 	return s.Executor.Prepare(d.ctx, d.task)
 }
 
-// awaitEarlierPrepared waits until the table knows that the earlier orders are prepared here.
-// Two orders for the same target block each other. If one node began with the first order and
-// another node with the second, neither order would be carried out. So a node prepares an
-// order only when the table has its reports on all earlier ones. If both orders need the same
-// nodes, all nodes are then ready for the earlier order first.
+// awaitEarlierPrepared waits until the table has this node's first report on each earlier order.
+//
+// Two orders for the same target block each other. Suppose that node A began with order 1, and node
+// B with order 2. Then neither order could be carried out on both nodes. With this wait, each node
+// reports on order 1 before it prepares order 2. If both orders need the same nodes, order 1 is
+// therefore the first for which all nodes are ready.
 func (d *duty) awaitEarlierPrepared() {
 	d.awaitClosed(d.orders.preparedBefore(d.order))
 }
@@ -268,10 +269,11 @@ func (s *Duties) preparedBefore(id fsm.OrderID) (list []<-chan struct{}) {
 	return list
 }
 
-// awaitEarlierFrozen waits until the earlier orders are frozen here. It skips an earlier order
-// if some node is not ready for that order yet. Several orders may be prepared before the first
-// one is frozen. Without this wait, one node could begin with the first order and another node
-// with the second, and the two orders could block each other.
+// awaitEarlierFrozen waits until this node has frozen each earlier order for which all nodes are
+// ready.
+//
+// Suppose that orders 1 and 2 are both ready before either is frozen. Without this wait, node A
+// could freeze order 1 first and node B order 2, and the two orders could block each other.
 func (d *duty) awaitEarlierFrozen() {
 	d.awaitClosed(d.orders.frozenBefore(d.order))
 }
@@ -295,9 +297,10 @@ func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 }
 
 // awaitAllReady waits until all nodes are ready. It returns false if the duty or its task ends
-// first; the caller must not freeze then. The news that all nodes are ready may be old. So
-// awaitAllReady also waits until the leader has answered a question from askLeader: see
-// Duties.answered.
+// first; the caller must not freeze then.
+//
+// The message that all nodes are ready may be stale, and this node may have lost the leader since.
+// So awaitAllReady also waits until the leader has answered askLeader: see Duties.answered.
 func (d *duty) awaitAllReady(prepared Prepared) bool {
 	for _, ch := range [...]<-chan struct{}{d.allReady, d.orders.leaderAnswered()} {
 		select {
@@ -350,7 +353,8 @@ func (d *duty) setReport(r fsm.OrderReport) {
 	}
 }
 
-// report sends the latest report to the table, until the table has "failed" or "thawed".
+// report sends each new report to the table, and retries after errors. It returns when the cluster
+// has answered a final report (PartFailed or PartThawed), or when the node stops.
 func (d *duty) report() {
 	s := d.orders
 	defer d.orders.done(d)

@@ -140,8 +140,8 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 	case res.Code != fsm.NotHeld:
 		return 0, adminhttp.Refusal(res.Reason)
 	}
-	// The command may have been sent twice, and the first answer lost. In that case, the
-	// process already has the hold.
+	// NotHeld may be the answer to a retry: the first attempt succeeded, but its answer was lost.
+	// In that case, the process already has the hold.
 	t, err := l.Table.Table(ctx, false)
 	if err != nil {
 		return 0, fmt.Errorf("read the lock table: %w", err)

@@ -20,8 +20,8 @@ const maxFinished = 4096
 // askPause is the pause before the node repeats a question that the leader has not answered.
 const askPause = 20 * time.Millisecond
 
-// MaxWords is the largest number of [Word] questions, one for each order, that a node may send at
-// once. It is larger than the limit on open orders.
+// MaxWords is the largest number of Words that a node may send in one request. A node sends one
+// [Word] per order, and MaxWords is larger than the limit on open orders.
 const MaxWords = 16 * fsm.MaxOpenOrders
 
 // Config is what Duties need from their node.
@@ -42,13 +42,15 @@ type Config struct {
 
 // Duties are a node's parts of the orders in the table.
 //
-// A node learns its duties from the leader. A server may learn them earlier from its own log.
-// The leader sends an order to every node that has a part in it, and repeats that each second
-// until the node has reported its part done. The state of an order only moves forward, so a
-// late or repeated message does no harm. While there are duties, the node keeps asking the
-// leader about them. The answers tell the node what it has missed, and prove that it is
-// connected. After Config.Grace without an answer the node thaws, since the leader may have
-// told the other nodes to thaw.
+// A node learns its duties from the leader. A server may learn them earlier from its own log. The
+// leader sends an order to every node that has a part in it, and repeats that each second until the
+// node has reported its part done. The state of an order only moves forward, so a late or repeated
+// message does no harm.
+//
+// While there are duties, the node also keeps asking the leader for the states of their orders (see
+// askLeader). The answers make up for lost messages, and prove that the node is connected. After
+// Config.Grace without an answer the node thaws, since the leader may have told the other nodes to
+// thaw.
 type Duties struct {
 	Config
 
@@ -61,7 +63,7 @@ type Duties struct {
 	answered     chan struct{} // closed when the leader answers; replaced when askLeader starts, and when the node loses the leader
 	asking       bool          // askLeader runs
 
-	heard chan struct{} // closed and replaced when this node has heard of an order
+	heard chan struct{} // closed and replaced by Tell; see Heard
 }
 
 // New makes Duties for a node that has no part in any order yet.
@@ -165,7 +167,8 @@ func (s *Duties) signalIdle() {
 	}
 }
 
-// Stop thaws everything that is frozen. It waits until the table knows that, or ctx ends.
+// Stop thaws everything that is frozen. It waits until the thaws have been reported to the table,
+// or ctx ends.
 func (s *Duties) Stop(ctx context.Context) {
 	s.mu.Lock()
 	s.stopping = true
@@ -181,14 +184,16 @@ func (s *Duties) Stop(ctx context.Context) {
 	}
 }
 
-// Word is a node's question about a duty, and the state that the leader answers with.
+// Word is both a question and its answer. A node sets Order and Node to ask for the state of an
+// order, and the leader fills in State.
 type Word struct {
 	Order fsm.OrderID     `json:"order"`
 	Node  fsm.Incarnation `json:"node"`
 	State fsm.OrderState  `json:"state"`
 }
 
-// questions returns a question for each duty. If there are none, askLeader must end.
+// questions returns a question for each duty. If there are no duties, it clears s.asking, and
+// askLeader must return.
 func (s *Duties) questions() []Word {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -289,9 +294,9 @@ func (s *Duties) leaderAnswered() <-chan struct{} {
 	return s.answered
 }
 
-// Pending tells the leader which nodes to remind of an open order in state s. kind is the event
-// that announces this state. waits takes the state of a node's part, and reports whether the order
-// still waits for that node to act or to report.
+// Pending helps the leader to send an open order in state s to its nodes. The result "kind" is the
+// event to send. The result "waits" selects the nodes: given the state of a node's part, it reports
+// whether the order still waits for that node to act or to report.
 func Pending(s fsm.OrderState) (kind fsm.EventKind, waits func(fsm.PartState) bool) {
 	switch s {
 	case fsm.OrderPreparing:

@@ -18,7 +18,7 @@ const (
 	lookupLimit = 5 * time.Second
 	maxLookups  = 8
 
-	// maxRemotes bounds the hosts known by name. When this limit is reached, the leader does not
+	// maxRemotes limits the size of Polls.hosts. When this limit is reached, the leader does not
 	// poll processes on any additional host.
 	maxRemotes = 4096
 
@@ -26,7 +26,7 @@ const (
 	nodeHostsKeep = time.Second
 )
 
-// remoteHost is a host, under the name that its processes have given.
+// remoteHost is a host with processes to poll. Its name is the host name in their requests.
 type remoteHost struct {
 	name         string
 	addrs        []netip.Addr
@@ -157,9 +157,9 @@ type nodeHosts struct {
 	at      time.Time
 }
 
-// hasNode reports whether a process is on a host that has a node of this cluster. That node
-// reports when the process ends. It also knows whether an anchor keeps the hold, and a
-// pidstatd does not. So the leader asks no pidstatd, even while that node is disconnected. Names
+// hasNode reports whether a process is on a host that has a node of this cluster. The leader must
+// not ask a pidstatd about such a process, even while that node is disconnected. The node reports
+// the end of the process itself, and only the node knows whether an anchor keeps the hold. Names
 // are compared loosely (see SameHost): if in doubt, it is safer not to ask a pidstatd.
 func (m *nodeHosts) hasNode(q fsm.Process) bool {
 	if m.Watched(q) {

@@ -25,7 +25,7 @@ type Remote interface {
 }
 
 // errThisHost says that no question is sent for a host name, because the name resolves to this
-// host, or to no single host.
+// host, or to an unspecified or multicast address.
 var errThisHost = errors.New("the name means this host")
 
 // pidstats is a Remote that speaks the pidstat protocol over one socket.
@@ -64,11 +64,10 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // /etc/hosts. Each host resolves such a name to itself, so this node might ask the wrong
 // pidstatd. The result is errThisHost, as it is for an unspecified or multicast address.
 //
-// A name may also resolve to another address of this host. If watches is false, that address may
-// be asked. If watches is true, the result is errThisHost, because the question is either needless
-// or unsafe. It is needless for a known name of this host: the node already watches the process.
-// It is unsafe for any other name, which may belong to a container that uses the host's address
-// but has its own pids.
+// A name may also resolve to a non-loopback address of this host. That address may be asked only if
+// watches is false; otherwise the result is errThisHost. If the name is one of this host's known
+// names, the node already watches the process. Any other name may belong to a container that shares
+// the host's address but has its own pids, so the host's pidstatd would check the wrong process.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
 	for _, a := range found {

@@ -23,11 +23,12 @@ const (
 	pollEach = time.Second
 	Gap      = 10 * time.Millisecond
 
-	// pollFresh is how long after the latest question about a process an answer still counts.
-	// pidstat has no request ids, so an answer cannot be matched to its question. The answer
-	// may be about an earlier process whose pid has since been reused. So an answer ends only
-	// the holds that the leader has known for longer than pollFresh. [Polls.fill] has an
-	// exception.
+	// pollFresh is how long an answer is accepted after the latest question about a process.
+	//
+	// The pidstat protocol has no request ids, so an answer cannot be matched to its question.
+	// Suppose that a process dies, and the answer "dead" is delayed. Meanwhile a new process reuses
+	// the pid and takes a lock. The answer must not end that new hold. So an answer ends only the
+	// holds that the leader has known for longer than pollFresh. [Polls.fill] makes one exception.
 	pollFresh = 5 * time.Second
 
 	// maxExamined is how many processes one call of [Polls.ask] examines before it gives up. pollPause
@@ -61,9 +62,9 @@ type Config struct {
 // disconnects, the next scan of the table adds that node's processes to the list. Only the
 // answer "dead" ends a hold; a host that does not answer keeps its locks.
 //
-// pidstat knows only pids, so a process whose pid was reused seems to live. For the same
-// reason Polls never asks about processes in containers: the host's pidstatd sees other pids
-// for them.
+// The pidstat protocol identifies a process only by its pid. So a dead process whose pid was reused
+// seems to live. Polls never asks about processes in containers, because their pids mean other
+// processes to the host's pidstatd.
 //
 // Polls also skips the processes that have this host's current boot id. A node that runs on this
 // host outside any container already watches them. That node may miss those in containers, but a
@@ -87,16 +88,16 @@ type Polls struct {
 	fences      map[fsm.Fence]*polled
 	tickets     map[fsm.Ticket]*polled
 	hosts       map[string]*remoteHost
-	lookupQueue []*remoteHost // to be looked up
-	lookups     int           // under way
+	lookupQueue []*remoteHost // hosts whose addresses must be looked up
+	lookups     int           // number of lookups under way
 }
 
 // polled is a process that the leader asks about.
 type polled struct {
 	process   fsm.Process
 	host      *remoteHost
-	ringIndex int                     // in ring
-	fences    map[fsm.Fence]time.Time // when the leader learned of each
+	ringIndex int                     // index in Polls.ring
+	fences    map[fsm.Fence]time.Time // when the leader learned of each hold
 	tickets   map[fsm.Ticket]time.Time
 	asks      int                      // number of questions so far; selects the next address to ask
 	asked     time.Time                // time of the latest question
@@ -200,7 +201,7 @@ func (p *Polls) next() (fsm.Process, bool) {
 	return t.process, time.Since(t.asked) >= pollEach
 }
 
-// listen receives answers until the context named slot ends.
+// listen receives answers until the context "slot" ends, which is when the next question is due.
 func (p *Polls) listen(ctx, slot context.Context) {
 	if p.remote == nil {
 		<-slot.Done()
@@ -356,14 +357,13 @@ func (p *Polls) fill(list []liveness.Hold) {
 		return
 	}
 	// No question has been sent yet, so no answer can be about an earlier process with the same
-	// pid. An answer may therefore end these holds and waiters at once, without the usual wait
-	// of pollFresh. Otherwise each new leader would restart that wait, and the holds would never
-	// end while the leader changes more often than every pollFresh.
+	// pid. An answer may therefore end these holds and waiters at once, without the usual wait of
+	// pollFresh. Without this exception, each new leader would restart that wait. If leaders
+	// changed faster than pollFresh, the holds would never end.
 	for _, t := range p.ring {
 		if t.process.Boot != "" {
-			// A process with a boot id is the exception, and keeps the wait. Its client may
-			// have an anchor at a node that has not reconnected yet. The wait gives that node
-			// more time.
+			// A process with a boot id still gets the usual wait. Its client may have an anchor at
+			// a node that has not reconnected yet. The wait gives that node more time.
 			continue
 		}
 		for f := range t.fences {

@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// View describes the holds and waiters of a table one by one, because a table with a million
-// locks does not fit into one answer.
+// View converts the holds and waiters of a table one at a time. This lets the caller stream a table
+// with a million locks, which would not fit into one answer.
 type View struct {
 	table   fsm.Table
 	waiters []int // for each hold, how many requests wait for it
@@ -61,8 +61,8 @@ func Select(t fsm.Table, lock, prefix string) api.Locks {
 	return l
 }
 
-// HasLock reports whether locks has the lock that a query names. The query may give the name as raw
-// bytes, or encoded with transport.ToUTF8 as the API shows it.
+// HasLock reports whether locks contains the lock that a query names. The query may give the name
+// as raw bytes, or encoded with transport.ToUTF8 as the API shows it.
 func HasLock(locks []string, query string) bool {
 	return slices.Contains(locks, query) || slices.Contains(locks, transport.FromUTF8(query))
 }
@@ -100,9 +100,9 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 }
 
-// Of returns a View of a table. It goes over the queues only once, however long they are. Holds
-// that have several locks cost more: Of visits such a hold again for each waiter that wants one of
-// the hold's locks.
+// Of returns a View of a table. It counts the waiters of all holds in one pass over the queues.
+// Only a hold of several locks costs more: Of visits it once for each waiter that wants one of
+// those locks.
 func Of(t fsm.Table) *View {
 	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits))}
 	queued := make(map[string]int)

@@ -45,8 +45,8 @@ func NodesAway(m *fsm.Machine) map[fsm.Incarnation]bool {
 	return away
 }
 
-// Order describes an order of the table. A disconnected node thaws by itself and cannot report
-// it, so its state is unknown.
+// Order describes an order of the table. The part of a disconnected node is shown as "unknown",
+// because such a node thaws by itself and cannot report that.
 //
 // The parameter now is the replicated time.
 func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.OrderInfo {

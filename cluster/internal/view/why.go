@@ -28,9 +28,8 @@ type Lock struct {
 }
 
 // LockOf copies the state of one lock from the table. The parameter now is the table's present
-// time. The copy has the first maxListed waiters. It also has up to maxListed of the asker's own
-// waiters from further back in the queue. These are the waiters whose owner ends with the text in
-// asker.
+// time. The copy contains the first maxListed waiters. So that users can find themselves in a long
+// queue, it also contains up to maxListed later waiters whose owner ends with the string asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
@@ -103,7 +102,7 @@ func usual(runs []*fsm.Run) *int64 {
 	return new(int64(list[(len(list)-1)/2].Took+list[len(list)/2].Took) / 2)
 }
 
-// HideArguments leaves only the name of the program in each holder's command. Arguments may have
+// HideArguments leaves only the name of the program in each holder's command. Arguments may contain
 // secrets, so only administrators get them.
 func HideArguments(why api.Why) {
 	for i := range why.Holders {
