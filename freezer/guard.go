@@ -86,6 +86,8 @@ func guardMain() int {
 		case e.msg.Op == opThaw:
 			return g.end(opThawed, nil)
 		case e.msg.Op == opRenew: // nothing is frozen yet, so there is no lease to renew
+		case e.msg.Op == opFailed: // an invalid message: see listen
+			g.answer(e.from, e.msg)
 		default:
 			g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: %.20q came before the freeze", errMessage, e.msg.Op)))
 		}
@@ -136,7 +138,7 @@ func (g *guard) setUp() error {
 }
 
 // listen turns the messages from a socket into events, until the connection ends. An invalid
-// message becomes an opFailed event, which handle sends back as the answer.
+// message becomes an opFailed event with the parse error, which the guard sends back as the answer.
 func (g *guard) listen(p *packets) {
 	for {
 		m, fd, err := p.receive()
@@ -259,6 +261,8 @@ func (g *guard) handle(e *event) (over bool, why error) {
 	case e.msg.Op == opThaw:
 		return true, nil
 	case e.msg.Op == opRenew:
+	case e.msg.Op == opFailed: // an invalid message: see listen
+		g.answer(e.from, e.msg)
 	case !g.frozen:
 		g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: nothing is frozen yet", ErrOrder)))
 	case e.msg.Op == opState:
@@ -269,8 +273,6 @@ func (g *guard) handle(e *event) (over bool, why error) {
 			break
 		}
 		g.answer(e.from, message{Op: opState, State: g.state()})
-	case e.msg.Op == opFailed:
-		g.answer(e.from, e.msg)
 	default:
 		g.answer(e.from, errorMessage(opFailed, fmt.Errorf("%w: %.20q", errMessage, e.msg.Op)))
 	}

@@ -160,3 +160,41 @@ func TestFailedThawKeepsBothReasons(t *testing.T) {
 		theirs.close()
 	}
 }
+
+// The guard's answer to an invalid message says what is wrong with the message, whether the
+// guard is idle, is still freezing, or has frozen everything.
+func TestGuardSaysWhyAMessageIsInvalid(t *testing.T) {
+	needIsolation(t)
+	target := startCommand(t, exec.Command("sh", "-c", "echo ready; exec sleep 600"))
+	g := mustStart(t)
+	check := func(when string) {
+		t.Helper()
+		_, err := g.ask(t.Context(), message{Op: opPrepare})
+		if err == nil || !strings.HasSuffix(err.Error(), "it has no order") {
+			t.Errorf("%s, no order: got %v, want the parse error", when, err)
+		}
+		_, err = g.ask(t.Context(), message{Op: opPrepare, Order: &Order{}})
+		if !errors.Is(err, ErrOrder) || !strings.HasSuffix(err.Error(), "it has no targets") {
+			t.Errorf("%s, empty order: got %v, want the error of Validate", when, err)
+		}
+	}
+	check("before the freeze")
+
+	unlock := must(lockDir(t.Context(), g.dir)) // the guard cannot complete its freeze until unlock
+	defer unlock()
+	if err := g.sock.send(message{Op: opFreeze, Order: &Order{Targets: []Target{Processes(target.pid())}}}, -1); err != nil {
+		t.Fatal(err)
+	}
+	check("while freezing")
+	unlock()
+	select {
+	case m := <-g.answers:
+		if m.Op != opFrozen {
+			t.Fatalf("got %+v, want %s", m, opFrozen)
+		}
+	case <-g.Done():
+		t.Fatal(g.Err())
+	}
+	check("when frozen")
+	mustThaw(t, g)
+}
