@@ -40,6 +40,11 @@ func run(args []string) int {
 		return program.Answer(o.Standard, flags(&options{}))
 	case o.query:
 		return query(o)
+	}
+	// freezefs prints while everything is frozen, so its output must not be on a frozen file
+	// system. A dry run refuses such an output too, because it predicts the real run.
+	o.order.Protect = append(o.order.Protect, outputFiles()...)
+	switch {
 	case o.dryRun:
 		return survey(o)
 	case !o.wait && os.Getpid() == 1:
@@ -60,9 +65,6 @@ func freeze(ctx context.Context, o *options) int {
 	if err := getopt.CanPrint(); err != nil {
 		return program.Complain(fmt.Errorf("%w; nothing is frozen", err))
 	}
-	// freezefs prints while everything is frozen, so its output must not be on a frozen file
-	// system.
-	o.order.Protect = append(o.order.Protect, outputFiles()...)
 	guard, err := freezer.Start(ctx, "")
 	var report freezer.Report
 	if err == nil {

@@ -258,7 +258,10 @@ func TestLostOutputLeavesNothingFrozen(t *testing.T) {
 		{74, "broken pipe; nothing is frozen\n", `f=$(mktemp -u -p .); mkfifo $f; exec 5<>$f 6>$f 5<&-; rm $f; exec "$@" >&6`},
 		{77, "must not be frozen", `"$@" >` + point + `/log`},
 		{77, "must not be frozen", `"$@" 2>` + point + `/log || { code=$?; cat ` + point + `/log >&2; exit $code; }`},
-		{0, "", `"$@" --dry-run >` + point + `/log`},
+		{77, "must not be frozen", `"$@" --dry-run >` + point + `/log`},
+		{77, "must not be frozen", `"$@" --dry-run 2>` + point + `/log || { code=$?; cat ` + point + `/log >&2; exit $code; }`},
+		{0, "", `"$@" --dry-run >` + point + `/../log`}, // another file system
+		{0, "", `"$@" -q >` + point + `/log`},
 	} {
 		code, out, errs := sh("cd /dev/shm; "+c.script, freezefs, "-t", "60", point)
 		if code != c.code || out != "" || !strings.Contains(errs, c.said) || strings.Count(errs, "\n") > 1+strings.Count(errs, "warning: ") {
