@@ -24,8 +24,8 @@ type cgroup struct {
 	order          *Order
 	inode          uint64
 	control, event int    // cgroup.freeze and cgroup.events; -1 before open
-	mustThaw       bool   // we have frozen it, and have to thaw it
-	frozen         bool   // it is frozen, by us or already before
+	mustThaw       bool   // we have frozen the cgroup, and have to thaw it
+	frozen         bool   // the cgroup is frozen, whether we froze it or found it frozen
 	thawedByOthers string // describes what another program thawed before us; empty if nothing
 }
 
@@ -119,9 +119,9 @@ func (c *cgroup) openFiles(excluded []int32) error {
 
 func (c *cgroup) prepare(*host) error { return nil }
 
-// freeze returns when all processes are frozen. Its time limit is the order's patience, but at
-// least a second. At that limit, it reports the processes in uninterruptible sleep, and fails
-// unless the order is partial.
+// freeze returns when all processes are frozen. It waits for Order.Patience or one second,
+// whichever is longer. After that, it adds the processes in uninterruptible sleep to r, and
+// fails unless Order.Partial is set.
 func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Report) error {
 	running, err := c.isSetToRun()
 	if err != nil {
@@ -217,13 +217,13 @@ func (c *cgroup) isSetToRun() (bool, error) {
 }
 
 // detectThaw returns a description of the cgroup if another program has thawed it, else "". It
-// decides by the file cgroup.freeze. The file cgroup.events is not reliable for this: it also
-// says "not frozen" for a moment when a process of the cgroup is killed, or a process is moved
-// in. If another program thaws and freezes the cgroup between two of our checks, we do not
-// notice.
+// checks cgroup.freeze, because cgroup.events is not reliable for this: that file also says "not
+// frozen" for a moment when a process of the cgroup is killed, or a process is moved in. If
+// another program thaws and freezes the cgroup between two of our checks, we do not notice.
 func (c *cgroup) detectThaw() string {
-	// Read cgroup.events before cgroup.freeze. The poll(2) in await reports changes since the
-	// last read of cgroup.events, so it notices a thaw that comes after this check.
+	// The poll(2) in await reports only changes since the last read of cgroup.events, so read
+	// that file first. Otherwise a thaw between the two reads would be lost: it would come too
+	// late for our check of cgroup.freeze, and too early for the poll.
 	if _, err := isFrozen(c.event); err != nil {
 		return "" // the cgroup was removed, so it had no processes
 	}
@@ -304,7 +304,7 @@ func cgroupOf(pid int32) (string, error) {
 		return "", err
 	}
 	for line := range strings.Lines(string(text)) {
-		// proc_pid_cgroup(5): hierarchy 0 is that of version 2.
+		// proc_pid_cgroup(5): the line for version 2 has the hierarchy ID 0.
 		if rest, ok := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "0::"); ok {
 			mount, err := cgroupMount()
 			if err != nil {

@@ -32,17 +32,18 @@
 // a file longer.
 //
 // All mounts of a file system are frozen together, including bind mounts and btrfs subvolumes.
-// If an order names several file systems, they are frozen one after the other, the youngest
-// mount first. If one cannot be frozen, none stays frozen. A file system cannot be unmounted
-// while a guard keeps it frozen. The guard refuses to freeze a file system that the operating
-// system needs, or that the program responsible for the thaw needs ([ErrProtected]). It
-// recognises these file systems by their device number, so another mount point makes no
+// If an order names several file systems, they are frozen one after the other, the most recently
+// mounted one first. If one cannot be frozen, none stays frozen. A file system cannot be
+// unmounted while a guard keeps it frozen. The guard refuses to freeze a file system that the
+// operating system needs, or that the program responsible for the thaw needs ([ErrProtected]).
+// It recognises these file systems by their device number, so another mount point makes no
 // difference.
 //
 // [FreezeFS], [ThawFS] and [QueryFS] are for freezes that outlive the requester. The kernel
-// does not report which file systems are frozen. So QueryFS reads the journals of the guards,
-// and tries a remount that changes no options: the kernel refuses it if the file system is
-// frozen. On file systems where such a remount has side effects, QueryFS does not try it.
+// does not report which file systems are frozen. So QueryFS reads the journals of the guards
+// (see below), and tries a remount that changes no options: the kernel refuses it if the file
+// system is frozen. On file systems where such a remount has side effects, QueryFS does not try
+// it.
 //
 // A file system freeze that has begun cannot be cancelled. A deadline or a thaw takes effect
 // only after all writes are on the disk. Do not kill a guard while it thaws a btrfs: the file
@@ -56,8 +57,9 @@
 // of the order. It thaws when the requester calls [Guard.Thaw], at the deadline, and when the
 // requester has ended, which closes its socket. A requester that is stopped, or hangs, leaves
 // its socket open. For this case an order can have a Lease: the guard then also thaws when the
-// requester has not called [Guard.Renew] for that long. A detached freeze outlives the
-// requester, up to its deadline; [List] finds it, and [Adopt] connects to it.
+// requester has not called [Guard.Renew] for that long. If the order sets Detach, the freeze is
+// detached: it outlives the requester, up to its deadline. Other programs find a freeze with
+// [List], and connect to its guard with [Adopt].
 //
 // A guard lists what it freezes in a journal, a write-ahead log in a directory on tmpfs. If the
 // guard is killed, the requester thaws everything in the journal. If both are killed, the next
@@ -75,13 +77,16 @@
 //
 // # Invariants
 //
-// The thaw sends SIGCONT to exactly the processes that the freeze stopped. The guard first
-// opens a pidfd for a process, then reads the process's start time, and sends signals only
-// through that pidfd. So it never signals a reused pid. Recovery does the same. The guard opens
-// a directory on each file system before the freeze, keeps it open, and uses it for the thaw.
-// Recovery opens such a directory anew, and thaws only if the file system's device number, type
-// and source are those in the journal. Each step is in the journal before it is taken. After an
-// error nothing is frozen, unless the error is [ErrNotThawed].
+// The thaw sends SIGCONT to exactly the processes that the freeze stopped. The guard first opens
+// a pidfd for a process, then reads the process's start time, and sends signals only through
+// that pidfd. So it never signals a reused pid. [Recover] does the same.
+//
+// The guard opens the mount point of each file system before the freeze, keeps it open, and uses
+// it for the thaw. Recover has to open a mount point again. It thaws only if the device number,
+// type and source of the file system match the journal.
+//
+// The guard writes each step to the journal before it takes the step. After an error nothing is
+// frozen, unless the error is [ErrNotThawed].
 //
 // No two guards freeze the same target: the second one is refused with [ErrHeld], or with
 // [ErrAlreadyFrozen] for a file system.
@@ -93,11 +98,12 @@
 // and freezes it again within that second, the guard does not notice, and later thaws it.
 //
 // Pids are those of our pid namespace, and /proc must show the same namespace. Guards in other
-// pid namespaces, such as containers, may use the same journal directory. The locks on their
-// journals show that they are alive. For file systems and cgroups, the guard's namespace does
-// not matter: a second freeze is refused, and a program in any namespace can thaw and recover
-// them. But only programs in the guard's own namespace recognise and continue the processes
-// that it has stopped. When a pid namespace ends, its guards end too. Then an [Executor] that
-// watches the directory thaws what they had frozen. Without an executor, the next program that
-// starts a guard with the same journal directory does it.
+// pid namespaces, such as containers, may use the same journal directory. Each guard keeps a
+// file lock on its journal, so every namespace can see whether the guard is alive. For file
+// systems and cgroups, the guard's namespace does not matter: a second freeze is refused, and a
+// program in any namespace can thaw and recover them. But only programs in the guard's own
+// namespace recognise and continue the processes that it has stopped. When a pid namespace ends,
+// its guards end too. Then an [Executor] that watches the directory thaws what they had frozen.
+// Without an executor, the next program that starts a guard with the same journal directory does
+// it.
 package freezer

@@ -39,8 +39,8 @@ func outputReaders() (pids []int, err error) {
 		case st.Mode&unix.S_IFMT == unix.S_IFIFO:
 			ends[name] = true
 		case st.Mode&unix.S_IFMT == unix.S_IFSOCK:
-			// If the kernel does not say which socket is at the other end, the processes that
-			// read there cannot be found, and may be frozen.
+			// If socketPeer fails, we cannot find the readers of this socket, so they may get
+			// frozen.
 			if peer, err := socketPeer(uint32(st.Ino)); err == nil {
 				ends[fmt.Sprintf("socket:[%d]", peer)] = true
 			}
@@ -109,7 +109,7 @@ func socketPeer(inode uint32) (uint32, error) {
 }
 
 // readsAny reports whether a process has any of the given pipes and sockets open for reading.
-// The parameter ends has their names as /proc/PID/fd shows them (proc_pid_fd(5)).
+// The keys of ends are their names as /proc/PID/fd shows them (proc_pid_fd(5)).
 func readsAny(pid int32, ends map[string]bool) bool {
 	dir := "/proc/" + strconv.Itoa(int(pid))
 	names, err := os.ReadDir(dir + "/fd")

@@ -36,10 +36,10 @@ var ErrOff = errors.New("not allowed on this host")
 
 // ExecutorConfig says what an [Executor] may do, and how.
 type ExecutorConfig struct {
-	// Procs allows orders that stop processes, and FS those that freeze file systems.
+	// Procs allows orders that stop processes. FS allows orders that freeze file systems.
 	Procs, FS bool
 	// HooksDir is the directory of the programs that are run before a freeze and after the
-	// thaw: see [Executor]. "" runs none.
+	// thaw: see [Executor]. If it is empty, no hooks are run.
 	HooksDir string
 	// HookTimeout is how long one hook may take. If it is too short, a hook cannot finish its
 	// work, and the freeze fails. If it is too long, one hook that hangs delays the other hosts
@@ -67,7 +67,8 @@ const DefaultHookTimeout = 30 * time.Second
 // on this host. Each order has its own guard, and three steps: prepare, freeze and thaw. An
 // Executor watches all guards of the host, including those that other programs have started.
 // If a guard is killed, the Executor thaws at once what that guard had frozen. Without an
-// Executor, only the guard's requester would notice, and the requester may have ended.
+// Executor, only the guard's requester would notice the kill, and the requester of a detached
+// freeze may have ended already.
 //
 // When an order is prepared, the executables in the hooks directory are run with the argument
 // "freeze", sorted by name. When everything is thawed, they are run with the argument "thaw",
@@ -76,9 +77,10 @@ const DefaultHookTimeout = 30 * time.Second
 // takes too long, nothing is frozen. All hooks that were started, including the failed one, are
 // then run with "thaw".
 //
-// This process may be killed, or the Executor closed, before everything is thawed. Then the
-// next Executor waits for the thaw, and runs the hooks with "thaw". If a hook of the old
-// Executor is still running, the new one first kills that hook and its process group.
+// Suppose that this process is killed, or the Executor is closed, before everything is thawed.
+// Then the next Executor that uses the same directory for journals waits for the thaw, and runs
+// the hooks with "thaw". If a hook of the old Executor is still running, the new one first kills
+// that hook and its process group.
 type Executor struct {
 	config ExecutorConfig
 	hooks  *hooks // nil for none
@@ -157,11 +159,12 @@ func (x *Executor) Detached() ([]State, error) {
 }
 
 // Close thaws everything that this executor has frozen, and waits for the thaw and for the
-// hooks. It leaves detached freezes to their guards. It waits a few seconds for a guard that
-// cannot thaw, for example because of a slow disk. It waits for each hook up to the hook
-// timeout. After these limits the error is [ErrNotThawed], and says what may still be frozen.
-// The guards of those orders thaw as soon as they can. If a guard was killed, the next call of
-// [Start] or [Recover] on this host thaws in its place.
+// hooks. It leaves detached freezes to their guards.
+//
+// Close waits a few seconds for a guard that is slow to thaw, for example because of a slow
+// disk, and up to HookTimeout for each hook. If that is not enough, it returns [ErrNotThawed]
+// with a text that says what may still be frozen. The remaining guards thaw as soon as they can.
+// If a guard was killed, the next call of [Start] or [Recover] on this host thaws in its place.
 func (x *Executor) Close() error {
 	x.mu.Lock()
 	x.close(errExecutorClosed)
@@ -215,8 +218,8 @@ func returnsWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// warn logs the warnings of a guard. It logs each text only once for all orders, because the
-// cause is the host, not the order.
+// warn logs the warnings of a guard. It logs each text only once, because a warning is about the
+// host and would repeat with every order.
 func (x *Executor) warn(order uint64, warnings []string) {
 	for _, w := range warnings {
 		x.mu.Lock()
@@ -233,10 +236,11 @@ var errExecutorClosed = errors.New("the executor is shutting down")
 
 // Prepare makes an order ready to freeze. When it returns, a guard has opened all targets, the
 // hooks have run, and all checks that are possible before the freeze have passed. Nothing is
-// frozen before [Prepared.Freeze]. A caller that does not call Freeze must call
-// [Prepared.Thaw]. timeout counts from Freeze. Less than 0 means no deadline, and 0 means
-// DefaultTimeout. lease is how long the freeze lasts without a [Prepared.Renew]; 0 means no
-// limit.
+// frozen before [Prepared.Freeze]. A caller that does not call Freeze must call [Prepared.Thaw].
+//
+// order is the order's number, for logs and hooks. timeout counts from the call of Freeze; 0
+// means DefaultTimeout, and less than 0 means no deadline. lease is how long the freeze lasts
+// without a [Prepared.Renew]; 0 means no limit.
 func (x *Executor) Prepare(ctx context.Context, order uint64, action string, spec []byte, timeout, lease time.Duration) (*Prepared, error) {
 	o, err := x.parseOrder(action, spec)
 	if err != nil {

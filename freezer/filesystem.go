@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The errors of file systems, as in freezefs(2) of Tru64 UNIX. Without root, the error is
+// Errors for file systems, modelled on freezefs(2) of Tru64 UNIX. Callers other than root get
 // ErrPermission.
 var (
 	// ErrNotSupported is returned when a file system cannot be frozen.
@@ -144,9 +144,10 @@ func ThawFS(ctx context.Context, mount string) error {
 	defer f.close()
 	hadGuard, err := f.endGuards(ctx)
 	if err != nil || hadGuard {
-		// The guard has sent FITHAW, so do not send a second one. A device-mapper snapshot
-		// may have frozen the file system too, and its freeze shares a counter with FIFREEZE
-		// (fs_bdev_freeze in fs/super.c). A second FITHAW could end the snapshot's freeze.
+		// If there was a guard, FITHAW has been sent already, so do not send a second one. A
+		// device-mapper snapshot may have frozen the file system too, and its freeze shares a
+		// counter with FIFREEZE (fs_bdev_freeze in fs/super.c). A second FITHAW could end the
+		// snapshot's freeze.
 		return err
 	}
 	if err := f.ioctl(fithaw); !errors.Is(err, unix.EINVAL) {
@@ -170,9 +171,9 @@ func openAsRoot(mount string) (*fileSystem, error) {
 	return openFS(mounts, mount)
 }
 
-// endGuards ends all guards that have frozen the file system f. If a guard was killed,
-// endGuards thaws in its place. found is false if there was no guard, or if each guard has
-// ended by itself meanwhile.
+// endGuards ends all guards that have frozen the file system f. If a guard was killed, endGuards
+// thaws from its journal. found is false if there was no guard, or if each guard ended by itself
+// before endGuards reached it.
 func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 	for until := time.Now().Add(guardPatience); ; time.Sleep(retryPause) {
 		ours, err := journalsOf(Dir(), f)
@@ -196,7 +197,8 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 		case err != nil:
 			return true, err
 		}
-		// If the guard was killed, the journals say whether something is still frozen.
+		// Ignore the error if the guard has ended or was killed meanwhile. The next iteration
+		// reads the journals again, and finds what is still frozen.
 		if err := g.thawAdopted(ctx); err != nil && !guardHasEnded(err) && !errors.Is(err, ErrGuardLost) {
 			return true, err
 		}
@@ -204,9 +206,9 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 	}
 }
 
-// thawAdopted ends the freeze of an adopted guard. It also succeeds if the freeze ends first:
-// by another request, at its deadline, or because its guard was killed and everything was thawed
-// in its place.
+// thawAdopted ends the freeze of an adopted guard. It also succeeds if something else has ended
+// the freeze first: another program's request, the deadline, or the recovery after the guard was
+// killed.
 func (g *Guard) thawAdopted(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, g.Close)
 	// Call g.thaw, not g.Thaw. If the guard has just ended and closed the connection, Thaw
@@ -320,8 +322,8 @@ func (f *fileSystem) query(dir string) (FSState, error) {
 		return s, fmt.Errorf("%s: %w", OneLine(f.path), err)
 	case !frozen:
 		s.Frozen = false
-		// If the guard still has its journal, another program has thawed the file system, so
-		// By stays set.
+		// If a living guard still lists the file system in its journal, another program has
+		// thawed it, and By stays set.
 		if ours, err = journalsOf(dir, f); err != nil || s.Lost || len(ours) == 0 {
 			s.By, s.Lost = nil, false
 		}
@@ -348,8 +350,8 @@ func (f *fileSystem) checkNotFrozen(dir string) (FSState, error) {
 }
 
 // guardIsFreezing reports whether a guard may still be in the middle of freezing. A guard
-// refuses to tell its state until everything is frozen. So any error counts as yes, unless it
-// shows that the freeze has ended.
+// answers Guard.State with an error until everything is frozen. So the result is true after any
+// error, except one that shows that the freeze has ended.
 func guardIsFreezing(dir, id string) bool {
 	g, err := Adopt(dir, id)
 	if err == nil {

@@ -34,14 +34,14 @@ var (
 	ErrGuardLost = errors.New("the guard was killed")
 	// ErrDeadline is returned when the guard has thawed because the deadline had passed.
 	ErrDeadline = errors.New("thawed because the timeout has passed")
-	// ErrLease is returned when the guard has thawed because it has not heard from the
-	// requester for as long as the order's Lease.
+	// ErrLease is returned when the guard has thawed because the order's Lease has passed
+	// without a message from the requester.
 	ErrLease = errors.New("thawed because the requester has sent no renewal")
 	// ErrThawed is returned when the freeze has already ended, and no other error gives the
 	// reason.
 	ErrThawed = errors.New("already thawed")
-	// ErrBroken is returned when everything is thawed, but another program had thawed a part
-	// earlier. So not everything was frozen during the whole time.
+	// ErrBroken is returned when another program has thawed some of the targets during the
+	// freeze. The guard has thawed the rest.
 	ErrBroken = errors.New("thawed too early by another program")
 	// ErrNotThawed is returned when something may still be frozen. If the thaw has failed, the
 	// journal stays, and the next call of [Start] or [Recover] tries again.
@@ -96,8 +96,8 @@ const (
 type Order struct {
 	// Targets are frozen from first to last, and thawed in reverse. There are two exceptions.
 	// All process targets (the machine, trees, sessions, single processes) are frozen together,
-	// at the position of the first of them. File systems are always frozen last, the youngest
-	// mount first.
+	// at the position of the first of them. File systems are always frozen last, the most
+	// recently mounted one first.
 	Targets []Target `json:"targets"`
 	// Except lists processes that must not be stopped, besides those that a guard never stops.
 	Except []int `json:"except,omitempty"`
@@ -113,8 +113,8 @@ type Order struct {
 	Detach bool `json:"detach,omitempty"`
 	// Lease is how long the guard waits for a message from the requester. After that it thaws,
 	// because the requester may hang or be stopped. The time is measured on CLOCK_BOOTTIME,
-	// from the order and again from each [Guard.Renew]. 0 means that the requester need not
-	// send messages, as long as it exists.
+	// from the order and again from each [Guard.Renew]. 0 means no lease: the requester need not
+	// send messages.
 	Lease time.Duration `json:"lease,omitempty"`
 	// Patience is how long a process may stay in uninterruptible sleep after SIGSTOP before it
 	// counts as unstoppable. For processes in other states, the time limit is the field Within.
@@ -173,7 +173,7 @@ const (
 type Target struct {
 	Kind Kind   `json:"kind"`
 	PIDs []int  `json:"pids,omitempty"` // exactly one for a tree or a session
-	Path string `json:"path,omitempty"` // of a cgroup or file system
+	Path string `json:"path,omitempty"` // the cgroup's directory, or the file system's mount point
 }
 
 // Machine is every user process that /proc shows.
@@ -302,8 +302,9 @@ func (r *Report) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// PartialText is part of the texts of [Report.StillRunning] and [Prepared.Freeze] if some
-// processes did not stop. Callers that have only the text recognise a partial freeze by it.
+// PartialText occurs in the results of [Report.StillRunning] and [Prepared.Freeze] if some
+// processes did not stop. A caller without the Report can search for it to detect a partial
+// freeze.
 const PartialText = " that did not stop"
 
 // StillRunning counts and names the processes that a partial freeze did not stop, and says

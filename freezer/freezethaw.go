@@ -54,10 +54,10 @@ func FreezeThaw(ctx context.Context, o Order, f func() error) (err error) {
 		}
 	}()
 	defer func() {
-		signal.Stop(signals) // no signal is on its way to the channel after this
+		signal.Stop(signals) // after Stop returns, the channel receives no more signals
 		close(over)
 		<-watched
-		if caught == nil { // the goroutine may have ended while a signal was waiting
+		if caught == nil { // the goroutine may have chosen <-over although a signal was in the channel
 			select {
 			case s := <-signals:
 				caught = &Interrupt{s}

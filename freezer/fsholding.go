@@ -25,9 +25,9 @@ const (
 // fileSystem is a file system, represented by one of its mounts.
 type fileSystem struct {
 	*mount
-	path           string      // as the order names it
+	path           string      // the mount point, as the order names it
 	mountOrder     int         // index of its first mount in the list of mounts: larger means younger
-	fd             int         // of the mount point; while it is open, the file system cannot be unmounted
+	fd             int         // the open mount point; it keeps the file system from being unmounted
 	frozen         atomic.Bool // we have frozen it, and have to thaw it
 	thawedByOthers atomic.Bool // another program has thawed it
 	fdMu           sync.Mutex  // held by probeIfOpen and finish, so that finish cannot close fd during that probe
@@ -151,9 +151,9 @@ func (h *fsHolding) open(at *host) error {
 			h.systems = append(h.systems, f)
 		}
 	}
-	// Freeze the youngest mount first. A file system may be in an image file on another file
-	// system, and its freeze writes to that image. So the inner file system, which was
-	// mounted later, must be frozen before the outer one.
+	// Freeze the most recent mount first. Suppose that file system B is in an image file on file
+	// system A. Freezing B writes to the image, and would block if A were already frozen. So B,
+	// which was mounted later, must be frozen before A.
 	slices.SortStableFunc(h.systems, func(a, b *fileSystem) int { return cmp.Compare(b.mountOrder, a.mountOrder) })
 	return nil
 }
@@ -227,13 +227,13 @@ func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Re
 	return nil
 }
 
-// thaw does not take fdMu. The goroutine of await may hold it during a probe, and the kernel may
-// block that probe until the thaw.
+// thaw must not take fdMu, or it could deadlock: await holds fdMu during a probe, and the kernel
+// may block that probe until the thaw.
 //
 // A guard must not be killed while it thaws a btrfs. At the thaw, btrfs reads its super block
-// again, and a pending SIGKILL makes that fail. btrfs takes this for damage: the file system is
-// thawed, but read-only until it is mounted again. Nothing in this package kills a guard during
-// a thaw.
+// again, and a pending SIGKILL makes that fail. btrfs treats the failure as corruption: the file
+// system is thawed, but read-only until it is mounted again. Nothing in this package kills a
+// guard during a thaw.
 func (h *fsHolding) thaw() error {
 	h.thawing.Store(true)
 	var failed error
@@ -274,8 +274,8 @@ func (f *fileSystem) frozenByKernel() bool {
 const probePause = time.Second
 
 // await polls, since the kernel does not report a thaw. If another program has thawed a file
-// system, await marks the file system so that fsHolding.thaw skips it. Otherwise our thaw could
-// end a later freeze by another program.
+// system, await clears its field frozen, so that fsHolding.thaw skips it. A third program may
+// have frozen it again by then, and our FITHAW would end that freeze.
 func (h *fsHolding) await() string {
 	var known []*fileSystem
 	for _, f := range h.systems {

@@ -46,9 +46,9 @@ func undoFS(e *entry) (bool, error) {
 	return thawUnmounted(e)
 }
 
-// thawUnmounted thaws a file system that is not mounted in our mount namespace. After the
-// death of a guard, its file systems can be unmounted, and they stay frozen. thawUnmounted
-// mounts the file system for a moment, without a mount point (fsmount(2)).
+// thawUnmounted thaws a file system that is not mounted in our mount namespace. Once a guard is
+// dead, its file systems can be unmounted, but that does not thaw them. thawUnmounted mounts the
+// file system for a moment, without a mount point (fsmount(2)).
 func thawUnmounted(e *entry) (bool, error) {
 	fstype, source, _ := strings.Cut(e.source, " ")
 	used, err := deviceInUse(source, e.inode)
@@ -83,7 +83,7 @@ func thawUnmounted(e *entry) (bool, error) {
 func deviceInUse(source string, dev uint64) (bool, error) {
 	var st unix.Stat_t
 	err := unix.Stat(source, &st)
-	onDevice := unix.Major(dev) != 0 // a btrfs has major number 0, not its device's number
+	onDevice := unix.Major(dev) != 0 // false for btrfs, whose dev is anonymous (major 0) and names no block device
 	switch {
 	case err == nil && st.Mode&unix.S_IFMT != unix.S_IFBLK:
 		return false, errors.New("this path is not a block device")

@@ -18,7 +18,7 @@ import (
 // guard is the state of a guard process, which freezes and thaws for a requester. [Guard] is the
 // requester's end of the connection.
 type guard struct {
-	dir           string // of the journals
+	dir           string // the directory for journals
 	requester     *packets
 	requesterGone bool              // the requester has ended or closed the connection
 	peer          process           // the process of the requester
@@ -281,9 +281,10 @@ func (g *guard) handle(e *event) (over bool, why error) {
 
 // freeze opens everything, and then freezes it.
 func (g *guard) freeze(ctx context.Context, since time.Time, until time.Duration) error {
-	// Only one guard may freeze at a time. Otherwise a guard could find processes stopped that
-	// were not in any journal when it read the journals. It would then accept them as stopped
-	// by an unrelated program, although the other guard continues them at its thaw.
+	// Only one guard may freeze at a time. Suppose that guard A reads the journals, and guard B
+	// then stops process P. A finds P stopped, but in none of the journals that it has read. So
+	// A assumes that an unrelated program has stopped P, and succeeds. Later B thaws, and P runs
+	// during A's freeze.
 	unlock, err := lockDir(ctx, g.dir)
 	if err != nil {
 		return err
@@ -307,8 +308,8 @@ func (g *guard) freeze(ctx context.Context, since time.Time, until time.Duration
 	return nil
 }
 
-// open opens all targets of the order. If an earlier call has already opened them, open opens
-// them again, because another guard may have frozen some of them since.
+// open opens all targets of the order. Each call opens and checks them anew, because another
+// guard may have frozen some of them since the call in prepare.
 func (g *guard) open() (*host, error) {
 	others, err := liveRecords(g.dir)
 	if err != nil {
@@ -332,7 +333,8 @@ func (g *guard) open() (*host, error) {
 	return h, nil
 }
 
-// startJournal starts the journal. Other guards recognise us by it, and do not freeze us.
+// startJournal starts the journal. The journal also tells other guards not to freeze this
+// process.
 func (g *guard) startJournal() error {
 	if g.journal != nil {
 		return nil
@@ -379,7 +381,7 @@ func (g *guard) end(op string, why error) int {
 		if broken := finishAll(g.holdings); why == nil {
 			why = broken
 		}
-	case why == nil || why == ErrThawed: // a plain ErrThawed gives no reason
+	case why == nil || why == ErrThawed: // an unwrapped ErrThawed names no reason worth adding
 		why = fmt.Errorf("%w: %w", ErrNotThawed, failed)
 	default:
 		why = fmt.Errorf("%w: %w; the reason for the thaw was: %w", ErrNotThawed, failed, why)
@@ -397,8 +399,8 @@ func (g *guard) end(op string, why error) int {
 }
 
 // overdue reports whether the deadline has passed, or the requester has been silent for longer
-// than its lease. If neither is true, the deadline was extended or the lease was renewed after
-// the timer was set. overdue then sets the timer again.
+// than its lease. It is called when the timer fires. If neither has happened, the deadline or
+// the lease was extended after the timer was set, and overdue sets the timer again.
 func (g *guard) overdue() (over bool, why error) {
 	now := boottime()
 	switch {

@@ -46,18 +46,19 @@ type holding interface {
 	// such as those that prevent an unmount. If another program had thawed a part before our
 	// thaw, finish returns a description of that part. Otherwise it returns "".
 	finish() string
-	// release closes what open has opened. The guard calls it only on holdings that it replaces
-	// (see guard.open). The others are closed by the end of the process.
+	// release closes what open has opened. The guard calls it only when guard.open replaces the
+	// holdings with new ones. The descriptors of the final holdings are closed when the process
+	// exits.
 	release()
 }
 
 // host is the input of holding.open and holding.prepare: the order, and the other guards of this
 // host.
 type host struct {
-	dir       string // of the journals
+	dir       string // the directory for journals
 	order     *Order
-	requester int              // its pid
-	others    []record         // the journals of living guards; ours too, if an earlier open has started it
+	requester int              // the requester's pid
+	others    []record         // the journals of all living guards; includes ours from the second open on
 	named     map[int32]uint64 // start times of the processes that the order names, by pid; nil before the first open
 }
 

@@ -139,22 +139,22 @@ func checkTrusted(path string) error {
 	return nil
 }
 
-// hookRun has the hooks that were run with "freeze" for one order. They must be run again with
-// "thaw" after the thaw. A file beside the journals lists them, so that another process can do
-// this if this process is killed.
+// hookRun tracks the hooks that were run with "freeze" for one order. They must be run again
+// with "thaw" after the thaw. A file beside the journals lists them, so that another process can
+// do this if this process is killed.
 type hookRun struct {
 	hooks *hooks
-	file  *os.File // we hold its lock
+	file  *os.File // the file that lists the hooks; we hold its lock
 	path  string
 	rec   hookRecord
 	begun []string // the paths of the hooks that have begun
 	group int      // the process group of the hook that runs now; 0 for none
-	size  int64    // of the readable part of the file, in bytes
+	size  int64    // the length of the file's complete lines, in bytes; set by readHookRun
 }
 
-// hookRecord is the first line of the file. Each later line is the quoted path of a hook that
-// is about to begin, or the word "group" followed by the process group of the running hook. The
-// process group is 0 after that hook has ended.
+// hookRecord is the first line of the file. For each hook, three kinds of lines follow: its
+// quoted path before it begins, "group PGID" with its process group once it runs, and "group 0"
+// when it has ended.
 type hookRecord struct {
 	Boot    string   `json:"boot"`
 	Freeze  string   `json:"freeze"` // the ID of the freeze, which is also the name of its journal
@@ -269,7 +269,7 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 }
 
 // mark returns an environment variable that is unique to this run. The hooks get it, and their
-// descendants inherit it. The method members recognises these processes by it.
+// descendants inherit it. hookRun.members uses the variable to recognise these processes.
 func (r *hookRun) mark() string { return "LOCKERD_HOOK_RUN=" + filepath.Base(r.path) }
 
 // noteGroup records the process group of the running hook, or 0 after its end. If the write
@@ -320,8 +320,8 @@ func (r *hookRun) members() (pids []int, err error) {
 
 // recover finds the hooks that killed or closed executors had run with "freeze". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
-// thaw anything itself: the guards do that. The parameter closing is a context that
-// Executor.Close cancels. recover then stops waiting for the guards.
+// thaw anything itself: the guards do that. recover stops waiting for the guards when
+// Executor.Close cancels the context closing.
 func (h *hooks) recover(closing context.Context) {
 	for !h.recoverThawed() {
 		select {
@@ -332,8 +332,8 @@ func (h *hooks) recover(closing context.Context) {
 	}
 }
 
-// recoverThawed does the work of recover for the freezes that are thawed. The result is false
-// if a freeze of an ended executor is not thawed yet, if the directory cannot be read, or if this
+// recoverThawed does the work of recover for the freezes that are thawed. It returns false if
+// recover has to try again: some freeze is not thawed yet, the directory cannot be read, or this
 // process has no free descriptor.
 func (h *hooks) recoverThawed() (all bool) {
 	paths, err := listFiles(h.journalDir, hooksSuffix)
@@ -364,7 +364,7 @@ func (h *hooks) recoverThawed() (all bool) {
 			h.log("cannot run the thaw hooks of a killed executor", "file", path, "error", err)
 			r.begun, r.group = nil, 0
 		}
-		_ = f.Truncate(r.size)
+		_ = f.Truncate(r.size) // drop an incomplete last line, because r.thaw appends more lines
 		_, _ = f.Seek(r.size, io.SeekStart)
 		r.killRunningHook()
 		h.pending.Add(int32(len(r.begun)))

@@ -41,9 +41,9 @@ type journal struct {
 	rec  record
 }
 
-// record has the contents of a journal: the first line in the exported fields, and the other
-// lines in the field entries. Lines that begin with "since" or "until" are not in entries:
-// their times replace Since and Until.
+// record is a parsed journal. The exported fields come from the first line, and entries from the
+// other lines. The exceptions are "since" and "until" lines, which overwrite Since and Until
+// instead.
 type record struct {
 	Version   int           `json:"version"`
 	ID        string        `json:"id"`
@@ -87,7 +87,7 @@ type entry struct {
 	kind  string
 	pid   int32
 	start uint64
-	inode uint64 // of a cgroup; for a file system, its device number
+	inode uint64 // a cgroup's inode number, or a file system's device number
 	path  string
 	nanos int64 // the time, for entrySince and entryUntil
 
@@ -196,8 +196,7 @@ func marshalRecord(r *record) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// heldError returns the error with which a second guard refuses a target. r is the record of
-// the guard that has already frozen that target.
+// heldError returns the ErrHeld for a target that the guard of r has already frozen.
 func (r *record) heldError() error {
 	text := "without a deadline"
 	if r.Until > 0 {
@@ -378,9 +377,10 @@ func journals(dir string) (found []record, err error) {
 	return found, err
 }
 
-// lockIfOrphaned tries to lock a journal, and reports whether f now has the lock. If it has,
-// the guard of the journal has ended. If not, the guard may be alive, or another process may
-// be reading or recovering the journal. It works in the same way for the file of a hookRun.
+// lockIfOrphaned tries to lock a journal, and reports whether it has succeeded. Success means
+// that the guard of the journal has ended. After a failure, the guard may be alive, or another
+// process may be reading or recovering the journal. It works in the same way for the file of a
+// hookRun.
 func lockIfOrphaned(f *os.File) bool {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 }

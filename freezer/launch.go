@@ -39,8 +39,9 @@ func AtGuard() {
 func guardArgument() string { return guardName + strings.Repeat(" ", titleRoom-len(guardName)) }
 
 // startGuard starts this program as a guard, and returns our end of the guard's socket. It uses
-// a double fork: a short-lived launcher starts the guard in a new session, and exits. So a
-// program that kills or stops all our descendants misses the guard, unless we are a subreaper.
+// a double fork: a short-lived launcher starts the guard in a new session, and exits. The guard
+// is then no longer our descendant, unless we are a subreaper. So it is safe from a program that
+// kills or stops our process tree.
 func startGuard(dir string) (*packets, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

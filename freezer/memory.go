@@ -39,8 +39,8 @@ func protectGuard() (warnings []string, err error) {
 		return nil, err
 	}
 	// A guard allocates little, so it needs no regular garbage collection, whose pauses could
-	// delay a thaw. With the memory limit, Go still collects garbage in a guard that lives
-	// long and answers many requests.
+	// delay a thaw. A guard that lives long and answers many requests still collects garbage
+	// when it nears maxMemory.
 	debug.SetMemoryLimit(maxMemory)
 	debug.SetGCPercent(-1)
 	return warnings, nil

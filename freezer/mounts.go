@@ -23,10 +23,10 @@ type mount struct {
 	dev           uint64
 	root, point   string // root is the directory in the file system that is mounted at point
 	fstype        string
-	source, super string // super has the super block's options, separated by commas
+	source, super string // super lists the super block's options, separated by commas
 }
 
-// maxMounts limits the text of a mountinfo, in bytes. It is enough for a hundred thousand
+// maxMounts limits the size of a mountinfo file, in bytes. It is enough for a hundred thousand
 // mounts.
 const maxMounts = 32 << 20
 
@@ -107,8 +107,7 @@ func (m *mount) hasOption(name string) bool {
 func (m *mount) describe() string { return m.fstype + " " + m.source }
 
 // findMount returns the mount of an open file, and whether the file is the root of that mount
-// (statx(2)). position is the number of mounts that are older than the first mount of this file
-// system.
+// (statx(2)). position is the index in mounts of the oldest mount of the same file system.
 func findMount(mounts []mount, fd int) (m *mount, position int, root bool, err error) {
 	var st unix.Statx_t
 	if err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_MNT_ID, &st); err != nil {
@@ -129,7 +128,8 @@ func findMount(mounts []mount, fd int) (m *mount, position int, root bool, err e
 // never be frozen, with colons between them.
 const protectVariable = "FREEZER_PROTECT"
 
-// wrongSeparator matches a list of paths that has another separator than the colon.
+// wrongSeparator matches a list of paths that is separated by commas, semicolons or blanks
+// instead of colons.
 var wrongSeparator = regexp.MustCompile(`[,;\s](/|$)`)
 
 // alwaysProtected lists the directories that the system and the guard need.
@@ -139,9 +139,9 @@ var alwaysProtected = []string{"/", "/usr", "/var", "/run", "/tmp"}
 // follows.
 const protectDepth = 8
 
-// protected returns the device numbers of the file systems that must not be frozen. The value
-// is the reason: a directory or a file that must stay writable. Because it uses device numbers,
-// a bind mount cannot bypass the protection.
+// protected returns the file systems that must not be frozen. The keys are device numbers, so
+// that a bind mount cannot bypass the protection. Each value is the reason: a directory or a
+// file that must stay writable. more lists further paths to protect.
 func protected(mounts []mount, more []string) (map[uint64]string, error) {
 	named := filepath.SplitList(os.Getenv(protectVariable))
 	for _, dir := range named {
@@ -226,9 +226,10 @@ func protectMount(set map[uint64]string, mounts []mount, m *mount, fd int, why s
 // lower file systems, and reading still works while they are frozen.
 //
 // The option upperdir has the path of the upper directory. That path may be useless here: it may
-// belong to another mount namespace, or be relative to an unknown directory. But for an overlay,
-// statfs(2) reports the size of the upper file system. So if the path does not lead to a file
-// system of that size, protectUpper adds every file system of that size.
+// belong to another mount namespace, or be relative to an unknown directory. protectUpper
+// therefore checks the path by size: statfs(2) on an overlay reports the size of its upper file
+// system. If the path does not lead to a file system of that size, protectUpper adds every file
+// system of that size.
 func protectUpper(set map[uint64]string, mounts []mount, m *mount, fd int, why string, depth int) error {
 	upper := ""
 	for o := range strings.SplitSeq(m.super, ",") {

@@ -100,8 +100,8 @@ func isGuard(s *procfs.Stat) bool {
 	return err == nil && bytes.Contains(text, []byte("\nUid:\t0\t"))
 }
 
-// guardsWithJournals lists the guards that have a journal in any directory. It sees our pid
-// namespace and the namespaces below it.
+// guardsWithJournals lists the guards that have a journal, no matter in which directory. It
+// finds those in our pid namespace and in the namespaces below it.
 func guardsWithJournals() (all []process) {
 	for _, l := range exclusiveFlocks() {
 		if s, err := procfs.Read(int(l.pid)); err == nil && isGuard(&s) {

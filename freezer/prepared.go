@@ -12,7 +12,7 @@ import (
 const (
 	CauseAsked    = "asked"    // by Thaw, or by Close of the Executor
 	CauseDeadline = "deadline" // the timeout has passed
-	CauseQuorum   = "quorum"   // the lease has run out; a node renews it only while it hears from a leader
+	CauseQuorum   = "quorum"   // the lease has run out; lockerd renews it only while a Raft leader answers
 	CauseGuard    = "guard"    // the guard was killed, or received SIGTERM
 	CauseLocal    = "local"    // another program on this host, such as thawfs, has thawed all or a part
 	CauseFailed   = "failed"   // Freeze has failed, or the guard could not thaw
@@ -54,8 +54,8 @@ func (p *Prepared) Renew() { p.guard.Renew() }
 
 // Thaw thaws, and waits for it. An error means that something may still be frozen: the guard
 // could not thaw it ([ErrNotThawed]), or the guard was killed and recovery has failed so far
-// ([ErrGuardLost]). The Executor keeps trying to thaw until Done is closed. From then on, the
-// only possible error is ErrNotThawed. Once everything is thawed, Thaw returns nil, even if the
+// ([ErrGuardLost]). The Executor keeps trying to thaw until Done is closed. Once Done is closed,
+// Thaw can fail only with ErrNotThawed. Once everything is thawed, Thaw returns nil, even if the
 // guard was killed.
 func (p *Prepared) Thaw() error { return p.thaw(thawPatience) }
 

@@ -21,9 +21,9 @@ const (
 // halted reports whether the thread is stopped by a signal or a tracer, or has ended.
 func halted(s *procfs.Stat) bool { return bytes.IndexByte([]byte("TtZXx"), s.State) >= 0 }
 
-// allHalted reports whether all threads of a process have stopped. The first thread may stop,
-// or end, before others. The returned state is that of a thread that still runs, if there is
-// one. A thread that ends meanwhile may be left out.
+// allHalted reports whether all threads of a process have stopped. s alone cannot show this,
+// because the main thread may stop or end before the others. The returned state is that of a
+// thread that still runs, if there is one. A thread that ends meanwhile may be left out.
 func allHalted(s *procfs.Stat) (bool, byte) {
 	if !halted(s) || s.Threads <= 1 {
 		return halted(s), s.State
@@ -48,9 +48,9 @@ func (p process) alive() bool {
 	return err == nil && !s.Ended() && s.Start == p.start
 }
 
-// open returns a pidfd of the process. It is opened before the start time is read, so that it
-// never belongs to a process that has reused the pid. If the process no longer exists, the
-// error is ESRCH or ENOENT: see vanished.
+// open returns a pidfd of the process. It opens the pidfd first and checks the start time
+// afterwards, so the pidfd never refers to a process that has reused the pid. If the process no
+// longer exists, the error is ESRCH or ENOENT: see vanished.
 func (p process) open(flags int) (pidfd int, err error) {
 	pidfd, err = unix.PidfdOpen(int(p.pid), flags)
 	if err == unix.EINVAL { // the pid was reused as a thread id

@@ -17,11 +17,11 @@ import (
 // help of the journal.
 type Recovered struct {
 	ID        string    `json:"id"`
-	Guard     int       `json:"guard"`          // its pid
+	Guard     int       `json:"guard"`          // the guard's pid
 	Since     time.Time `json:"since,omitzero"` // zero if the freeze had not begun
-	Processes int       `json:"processes"`      // counts those that were still alive
+	Processes int       `json:"processes"`      // how many processes were still alive, and were continued
 	Cgroups   int       `json:"cgroups"`
-	// FileSystems counts those that were still frozen.
+	// FileSystems counts the file systems that were still frozen.
 	FileSystems int `json:"filesystems,omitempty"`
 }
 
@@ -97,8 +97,9 @@ func recoverOne(path string) (*Recovered, error) {
 			return nil, nil
 		}
 		if time.Now().After(until) {
-			// A guard in another pid namespace may be of an older version, without the lock
-			// that hasLiveGuard checks. Such a guard may be alive, so leave its journal alone.
+			// Older versions of the guard do not take the lock that hasLiveGuard checks. If such
+			// a guard is in another pid namespace, we cannot check its pid either. It may be
+			// alive, so leave its journal alone.
 			if rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal)); err == nil && rec.foreign() {
 				return nil, nil
 			}
@@ -137,10 +138,10 @@ func recoverOne(path string) (*Recovered, error) {
 	return r, errors.Join(err, os.Remove(path))
 }
 
-// hasLiveGuard reports whether the guard of a journal is alive. The flock(2) lock does not tell,
-// because readers and recovering processes take it too. So a guard also takes an open file
-// description lock (fcntl_locking(2)), which no other process takes. That lock is visible from
-// every pid namespace.
+// hasLiveGuard reports whether the guard of a journal is alive. The journal's flock(2) lock is
+// no proof of that, because readers and recovering processes take it too. So a guard also takes
+// an open file description lock (fcntl_locking(2)), which no other process takes. That lock is
+// visible from every pid namespace.
 func hasLiveGuard(f *os.File) bool {
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
 	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type != unix.F_UNLCK {

@@ -21,8 +21,8 @@ type Guard struct {
 	dir         string
 	sock        *packets
 	pidfdMu     sync.Mutex  // protects pidfd
-	pidfd       int         // of the guard; -1 if the pidfd is closed, or if the guard has no pid in our namespace
-	id          string      // of the freeze; set by Adopt or Prepare, else empty
+	pidfd       int         // the guard's pidfd; -1 once closed, or if the guard has no pid in our namespace
+	id          string      // the ID of the freeze; empty unless Adopt or Prepare has set it
 	staysFrozen atomic.Bool // the freeze continues when we close the socket
 	closed      atomic.Bool
 	asking      sync.Mutex // held by ask, so that only one request is in flight
@@ -34,7 +34,8 @@ type Guard struct {
 // newGuard takes over a connection to a guard. id is the ID of the freeze, or "" if Prepare will
 // set it.
 func newGuard(dir, id string, sock *packets, pidfd int) *Guard {
-	// The channel has room for a few answers that no caller waits for any more.
+	// answers is buffered, because an answer may arrive before ask waits for it, or after ask
+	// has given up.
 	g := &Guard{dir: dir, id: id, sock: sock, pidfd: pidfd, answers: make(chan message, 4), done: make(chan struct{})}
 	go g.listen()
 	return g
@@ -80,8 +81,8 @@ func (g *Guard) awaitEnd(patience time.Duration) error {
 // Start starts a guard. dir is the directory for its journal, which must be in memory (tmpfs);
 // "" means [Dir]. Start freezes nothing. Before it starts the guard, it thaws what killed
 // guards have left frozen: see [Recover]. The guard freezes once, and ends after the thaw. It
-// also thaws and ends when the requester ends or calls [Guard.Close], unless it holds a
-// detached freeze.
+// also thaws and ends when the requester ends or calls [Guard.Close], unless the freeze is
+// detached.
 func Start(ctx context.Context, dir string) (*Guard, error) {
 	if os.Geteuid() != 0 {
 		return nil, ErrPermission
@@ -172,10 +173,10 @@ func connect(path string) (*packets, error) {
 }
 
 // List returns the freezes of all living guards whose journals are in a directory; "" means
-// [Dir]. Report.Processes counts the processes that are stopped now. Report.Running counts
-// those that run although they were told to stop: they did not stop in a partial freeze, or
-// another program has continued them. For a guard in another pid namespace, Report.Processes
-// counts all processes that were told to stop.
+// [Dir]. Report.Processes counts the processes that are stopped now. Report.Running counts the
+// processes that got SIGSTOP but run: they did not stop in a partial freeze, or another program
+// has continued them. For a guard in another pid namespace, Report.Processes counts all
+// processes that got SIGSTOP.
 func List(dir string) ([]State, error) {
 	if dir == "" {
 		dir = Dir()
@@ -200,8 +201,8 @@ func List(dir string) ([]State, error) {
 }
 
 // count sets report.Processes and report.Running from the current states of a journal's
-// processes. The journal itself says only which ones got SIGSTOP. Pids of another pid namespace
-// cannot be checked, so for those count leaves the report unchanged.
+// processes. The journal itself says only which ones got SIGSTOP. If the pids belong to another
+// pid namespace, they cannot be checked, and the report stays unchanged.
 func (r *record) count(report *Report) error {
 	if r.foreign() {
 		return nil
@@ -412,8 +413,8 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 		return *m.Report, nil
 	}
 	if o.Detach && !g.staysFrozen.Load() {
-		// The guard may have frozen just before the context ended. Without this message, it
-		// would then keep the detached freeze after Close.
+		// Suppose that the guard completed the freeze just as ctx ended. A detached freeze
+		// survives Close, although we return an error. So ask for the thaw explicitly.
 		_ = g.sock.trySend(message{Op: opThaw})
 	}
 	g.Close()
@@ -439,7 +440,7 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 // Thaw ends the freeze and waits until everything is thawed. The error is nil if this call has
 // thawed everything, and [ErrBroken] if another program had thawed a part before. If the guard
 // does not report the thaw within two minutes, the error is [ErrNotThawed]. Possible causes
-// are a slow disk, or a debugger that holds the guard.
+// are a slow disk, or a debugger that has stopped the guard.
 //
 // The error is also ErrNotThawed if the request cannot reach the guard of a detached or adopted
 // freeze, for example after Close.
@@ -469,8 +470,9 @@ func (g *Guard) Extend(timeout time.Duration) (State, error) {
 }
 
 // Renew restarts the Lease of an order: it tells the guard that the requester still works. It
-// does not wait. If the socket's buffer is full, the guard has earlier renewals to read, so
-// this one is dropped. To learn whether the guard has ended, use Done.
+// does not wait. If the socket's buffer is full, Renew drops the message. That is harmless,
+// because earlier renewals still wait in the buffer. To learn whether the guard has ended, use
+// Done.
 func (g *Guard) Renew() { _ = g.sock.trySend(message{Op: opRenew}) }
 
 // State asks the guard what it has frozen, and until when.

@@ -22,9 +22,9 @@ type scope struct {
 	excluded map[int32]uint64 // processes that must not be stopped: pid to start time
 }
 
-// newScope reads the targets that are processes. The parameter requester is the pid of the
-// process that ordered the freeze or the survey. The parameter guards lists the other guards,
-// which must not be stopped because they have to thaw.
+// newScope returns the scope of an order's process targets; it ignores cgroups and file systems.
+// The parameter requester is the pid of the process that ordered the freeze or the survey. The
+// parameter guards lists the other guards, which must not be stopped because they have to thaw.
 func newScope(o *Order, requester int, guards []process) (*scope, error) {
 	if err := checkProc(); err != nil {
 		return nil, err
@@ -155,8 +155,8 @@ func (s *scope) readProcess(pid int32) (e tableEntry, skip bool, err error) {
 }
 
 // markTarget marks the processes in a table that belong to the target. The table leaves out
-// the processes that we have already stopped. The parameter held maps their pids to their
-// parents' pids, so that their descendants are still found.
+// the processes that we have already stopped. The parameter held maps the pid of each such
+// process to its parent's pid, so that their descendants are still found.
 func (s *scope) markTarget(table []tableEntry, held map[int32]int32) []bool {
 	marks := make([]bool, len(table))
 	tree := s.treeMembers(table, held)
@@ -202,8 +202,8 @@ func (s *scope) excludes(p *procfs.Stat) bool {
 	return p.Flags&kernelThread != 0 || p.PID == 1 || ok && start == p.Start || isGuard(p)
 }
 
-// pinned has two descriptors for one process: one to signal it, one to read its stat. They
-// stay with that process, even if its pid is reused.
+// pinned is a pair of descriptors for one process: one to signal it, one to read /proc/PID/stat.
+// They keep referring to that process, even if its pid is reused.
 type pinned struct{ pidfd, stat int }
 
 var unpinned = pinned{-1, -1}

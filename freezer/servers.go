@@ -15,9 +15,9 @@ import (
 // serverName is the process name of lockerd, whether server or agent (proc_pid_comm(5)).
 const serverName = "lockerd"
 
-// protectServers adds to set the file systems that a lockerd of this host writes to: see
-// protected. It looks at the open files of each running lockerd, so it need not know where their
-// data directories are.
+// protectServers adds to set the file systems that a lockerd of this host writes to. It looks
+// at the open files of each running lockerd, so it need not know where their data directories
+// are. set is the map that the function protected returns.
 func protectServers(set map[uint64]string, mounts []mount) error {
 	pids, err := allProcesses()
 	if err != nil {

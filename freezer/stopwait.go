@@ -53,8 +53,9 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 	}
 }
 
-// sampleStopped checks a sample of 16 members, and reports whether all of these have stopped. A
-// list shorter than parallelFrom is cheap to check in full, so for it the result is always true.
+// sampleStopped checks a sample of 16 members, and reports whether all of these have stopped. If
+// there are fewer than parallelFrom members, it returns true without a check: the caller can
+// cheaply check them all.
 func sampleStopped(waiting []*member) bool {
 	if len(waiting) < parallelFrom {
 		return true

@@ -21,8 +21,8 @@ import (
 // process gets SIGSTOP only after its parent has stopped, and is continued before its parent.
 // SIGCONT takes effect before kill(2) returns, so the thaw need not wait for the processes.
 //
-// Invariant: batches has all processes that were ever signalled, and the journal lists them
-// all.
+// The processes that it signals are its members. Invariant: batches and the journal both list
+// every process that was ever signalled.
 type processHolding struct {
 	*scope
 	order  *Order
@@ -41,8 +41,8 @@ type processHolding struct {
 	report          *Report
 
 	frozen        bool  // everything has stopped, and the thaw has not begun
-	continued     int   // members that other programs had continued before the thaw
-	lastContinued int32 // one of them
+	continued     int   // how many members other programs had continued before the thaw
+	lastContinued int32 // the pid of one of them, for the error message
 }
 
 // member is a process that was signalled, or is about to be.
@@ -84,15 +84,15 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 	return w.checkOtherGuards()
 }
 
-// stopAll stops all processes of the scope. It makes passes over the process table, and succeeds
-// only if the last pass meets two conditions. The pass has found no running process, and all
-// processes found earlier have stayed stopped during the pass.
+// stopAll stops all processes of the scope. It repeats passes over the process table until a
+// pass finds no running process, and all members have stayed stopped during that pass.
 //
-// A process may fork and end during a pass. But pids grow, and the table is read in ascending
-// order, so the pass normally still comes to the child. It can miss the child only in two
-// cases: the parent ended after its pid was listed and before its state was read, or pids have
-// wrapped around. In both cases stopAll makes another pass. It does so only for targets that
-// include orphans (see keepsOrphans): an orphan normally leaves a tree, but not a session.
+// Suppose that a process forks and then exits during a pass. The child has a higher pid, and the
+// pass reads /proc in ascending order, so it normally still reaches the child. It can miss the
+// child only if the parent exits between the listing of its pid and the reading of its state, or
+// if pids wrap around. In both cases stopAll makes another pass, provided that the orphaned
+// child is still part of the target (see keepsOrphans). An orphan stays in its session, but
+// normally leaves a tree.
 func (w *processHolding) stopAll(ctx context.Context) error {
 	w.until = time.Now().Add(w.order.within())
 	w.alive = map[int32]*member{}
@@ -135,8 +135,8 @@ func (w *processHolding) stopAll(ctx context.Context) error {
 	}
 }
 
-// stopAgain stops members that other programs have continued. If late is true, the time for the
-// freeze is over, and stopAgain only reports them as unstoppable.
+// stopAgain stops members that other programs have continued. If late is true, Order.Within has
+// passed, and stopAgain only reports them as unstoppable.
 func (w *processHolding) stopAgain(ctx context.Context, running []*member, late bool) error {
 	if !late {
 		return w.stop(ctx, running)
@@ -221,8 +221,8 @@ func (w *processHolding) pass() (fresh []*member, complete bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	// The pass has skipped the pids of members. If a member has ended, a new process may have
-	// its pid, and the pass has skipped that process too.
+	// The pass skips the pids of members. Suppose that a member was killed, and a new process
+	// has reused its pid. Then the pass has skipped the new process too, and is incomplete.
 	dead, wrapped := w.dropKilled(), w.keepsOrphans() && after < before
 	fresh, complete, err = w.selectNew(table)
 	switch {
@@ -357,7 +357,7 @@ func generations(fresh []*member) (levels [][]*member) {
 	}
 	depths := make(map[int32]int, len(fresh))
 	for _, m := range fresh {
-		var line []*member // m and its ancestors, as long as their depth is unknown
+		var line []*member // m and those of its ancestors whose depth is not known yet
 		depth := -1
 		for at := m; at != nil; at = byPID[at.parent] {
 			if d, ok := depths[at.pid]; ok {
@@ -565,7 +565,7 @@ func (w *processHolding) release() {
 	}
 }
 
-// parallelFrom is the smallest number of system calls that is worth using several threads.
+// parallelFrom is the number of system calls from which it pays to use several threads.
 const parallelFrom = 64
 
 // workerCount returns how many goroutines inParallel uses for n calls.

@@ -23,7 +23,7 @@ type watch struct {
 	mu      sync.Mutex
 	guards  map[string]*os.File // pidfds of the guards, by the ID of the freeze
 	unseen  bool                // there are guards in pid namespaces that we cannot see
-	again   chan struct{}       // wakes retry if something could not be thawed
+	again   chan struct{}       // makes the goroutine of watch.retry try again after a failed thaw
 	closing context.Context
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
@@ -51,8 +51,9 @@ func newWatch(dir string, log func(string, ...any)) (*watch, error) {
 	return w, nil
 }
 
-// wake continues guards whose deadline has passed, in case a signal has stopped them. If there
-// are guards that we cannot see, it also looks for killed ones every second.
+// wake continues guards whose deadline has passed, in case a signal has stopped them. If some
+// guards are in pid namespaces that we cannot see, wake also checks every second whether one of
+// them was killed.
 func (w *watch) wake() {
 	tick := time.NewTicker(watchPause)
 	defer tick.Stop()

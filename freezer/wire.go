@@ -61,16 +61,17 @@ const (
 	maxMessage = 3 * maxOrder
 )
 
-// State describes the freeze of a guard.
+// State describes the freeze of a guard. A freeze becomes overdue if its guard is stopped, or
+// waits for a disk.
 type State struct {
 	ID        string        `json:"id"`
-	Guard     int           `json:"guard"`     // its pid
-	Requester int           `json:"requester"` // its pid; the process may have ended
+	Guard     int           `json:"guard"`     // the guard's pid
+	Requester int           `json:"requester"` // the requester's pid; the process may have ended
 	Detached  bool          `json:"detached"`  // the freeze goes on without its requester
 	Targets   []Target      `json:"targets"`
 	Since     time.Time     `json:"since"`
-	Left      time.Duration `json:"left"`              // until the deadline; less than 0 without one
-	Overdue   time.Duration `json:"overdue,omitempty"` // past the deadline: the guard is stopped, or waits for a disk
+	Left      time.Duration `json:"left"`              // time until the deadline; negative if there is none
+	Overdue   time.Duration `json:"overdue,omitempty"` // time past the deadline, if the thaw is late
 	Lease     time.Duration `json:"lease,omitempty"`   // as in the [Order]
 	Report    Report        `json:"report"`
 }
@@ -136,7 +137,7 @@ func (e *kindError) Unwrap() error { return e.kind }
 // read from one.
 type packets struct {
 	file *os.File
-	buf  []byte // of the reader
+	buf  []byte // the buffer of receive
 }
 
 // newPackets takes over a socket.
@@ -216,8 +217,9 @@ func (p *packets) receive() (m message, fd int, err error) {
 			switch {
 			case err == unix.EINTR:
 			case err == unix.ECONNRESET && !reset:
-				// The other end was closed before it had read all of our messages. The kernel
-				// reports this once, before it delivers the last messages of the other end.
+				// The peer has closed its socket without reading all of our messages. The kernel
+				// reports this once, ahead of any messages that the peer had sent. So read again
+				// to get those.
 				reset = true
 			default:
 				return err != unix.EAGAIN

@@ -43,9 +43,9 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 			continue
 		case v == Unknown:
 			// No answer. Either the server is unreachable, or it has made no subscription and
-			// stays silent because the process is alive (the question has IfDead). The next
-			// question uses a new socket, which gets a new route. Closing the old socket loses
-			// its subscription, if it had one.
+			// stays silent because the process is alive (the question has IfDead). Send the next
+			// question from a new socket, for which the kernel looks up the route again. A
+			// subscription of the old socket, if any, is lost.
 			w.close()
 			try++
 		}
@@ -61,11 +61,11 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 type remoteWatch struct {
 	host  string
 	pid   int32
-	birth []byte   // identifies the process (see birth.go); from the last answer that had a birth
+	birth []byte   // the last birth that the server has sent; it identifies the process (see birth.go)
 	conn  net.Conn // nil at first, and after a question without an answer
 }
 
-// ask sends one question, and reads answers until the time until. It returns earlier if the
+// ask sends one question, and reads answers up to the deadline until. It returns earlier if the
 // process is dead, or if a death notice has come. The verdict is [Alive] only if the server has
 // promised to send a notice. If again is true, the notice has come, and the caller must repeat
 // the question at once.
@@ -88,10 +88,12 @@ func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	if _, err := conn.Write(appendQuestion(nil, w.pid, w.host, IfDead|wantNotice, w.birth)); err != nil {
 		return Unknown, false
 	}
-	// A server that will send a notice puts the process's birth into its answer. If the process
-	// ends at this moment, the notice (verdict Unknown) may arrive before that answer. A notice
-	// counts only together with an answer that has a birth. Very old servers may answer every
-	// question with UNKN, which looks like a notice, and we would ask them in a tight loop.
+	// A server that will send a notice puts the process's birth into its answer. The notice
+	// itself is an UNKN datagram. If the process ends right after the question, the notice may
+	// overtake the answer, so we accept the two in either sequence.
+	//
+	// But UNKN alone does not count as a notice. A very old server may answer every question
+	// with UNKN, and we would then ask it in a tight loop.
 	noticed := false
 	var buf [maxDatagram]byte
 	for {

@@ -17,8 +17,8 @@ import (
 //	1195000.9f3c21aa
 //
 // The client sends the birth back unchanged. A server compares the start times only if the hash
-// in the birth equals the server's own hash. The reason is that the same process has another
-// start time in another time namespace (time_namespaces(7)).
+// in the birth equals the server's own hash, because the same process shows a different start
+// time in each time namespace (time_namespaces(7)).
 
 // maxBirth is the length of the longest birth, in bytes.
 const maxBirth = 20 + 1 + 8

@@ -40,7 +40,7 @@ type Client struct {
 	known map[string]lookup
 }
 
-// lookup has the addresses found for a host name, and the time until which they may be used.
+// lookup is a cache entry: the addresses of a host name, and when they expire.
 type lookup struct {
 	addrs []netip.AddrPort
 	until time.Time

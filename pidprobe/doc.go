@@ -28,17 +28,17 @@
 //
 // # Death notices from another host
 //
-// [Client.AwaitDeath] asks once a second. The question also asks for a notice of the death, by
-// a flag bit that IPC::Locker's servers ignore. If a [Server] accepts this subscription, it
-// watches the process with a [Watcher], and adds the process's birth to the answer. The birth is
-// a text that distinguishes the process from others with the same pid. An answer without a birth
-// means that no notice will come.
+// [Client.AwaitDeath] asks once a second. Each question also subscribes to a notice of the
+// death, with a flag bit that IPC::Locker's servers ignore. If a [Server] accepts the
+// subscription, it watches the process with a [Watcher], and adds the process's birth to the
+// answer. The birth is a text that distinguishes the process from others with the same pid. An
+// answer without a birth means that no notice will come.
 //
-// When the process ends, the server sends the client one datagram, the notice. It only means
-// "ask again", so a forged one does no harm. The client repeats the question, with the birth,
-// and believes only the answer to it. If a new process has reused the pid, its birth differs, so
-// the server still reports the death. The comparison needs no state on the server: it also
-// works after a restart, or after the subscription has expired.
+// When the process ends, the server sends the client one datagram, the notice. The notice only
+// means "ask again", so a forged one does no harm. The client repeats the question, with the
+// birth, and believes only the answer to it. If a new process has reused the pid, its birth
+// differs, so the server still reports the death. The comparison needs no state on the server:
+// it also works after a restart, or after the subscription has expired.
 //
 // Each question renews the subscription. The server drops a subscription that is not renewed
 // for five seconds. The client keeps asking once a second, so the loss of one datagram does

@@ -13,11 +13,11 @@ const (
 )
 
 // limiter limits the questions per second, in total and from each source address. It uses token
-// buckets. A full bucket has the tokens for a tenth of a second, and at least 64.
+// buckets. A bucket's capacity is a tenth of its rate per second, but at least 64 tokens.
 //
 // The limiter remembers a fixed number of sources. The hash of an address selects a set of
-// limitWays slots. A new source takes the slot in that set that has been unused longest. If the
-// replaced source asks again, it starts with a full bucket. (Source addresses can be forged, so
+// limitWays slots. A new source evicts the least recently used source of that set. If the
+// evicted source asks again, it starts with a full bucket. (Source addresses can be forged, so
 // only the total limit is reliable.)
 type limiter struct {
 	rate, sourceRate float64 // questions per second; 0 or less means no limit

@@ -54,7 +54,7 @@ func Locate(p Process, namespace string) (Process, error) {
 		if st, ok := readStat(pid); ok {
 			found.Start = st.start
 		}
-		// If /proc did not tell the start time, the process may still be the right one.
+		// The pid counts as reused only if both start times are known.
 		reused := p.Start != 0 && found.Start != 0 && found.Start != p.Start
 		switch {
 		case statErr == nil && reused && inOurTimeNamespace(name):

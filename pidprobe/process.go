@@ -108,7 +108,8 @@ func (p Process) ofAnotherBoot() bool {
 	return p.Boot != "" && bootID() != "" && p.Boot != bootID()
 }
 
-// stat has the fields of /proc/PID/stat that are used here.
+// stat is the part of a process's state that this package uses. On Linux it comes from
+// /proc/PID/stat.
 type stat struct {
 	start   uint64
 	dead    bool

@@ -73,6 +73,6 @@ func readStat(pid int32) (stat, bool) {
 var bootID = sync.OnceValue(bsdproc.Boot)
 
 // Here returns a name for the scope in which our pids are valid: the boot id, or "" if it is
-// not known. A node on another machine has another name, so it knows that it cannot watch our
-// processes.
+// not known. Here returns a different name on every machine. So a node can compare names to find
+// out whether it can watch our processes.
 func Here() string { return bootID() }

@@ -52,8 +52,9 @@ func checkWithoutPidfd(p Process) Verdict {
 }
 
 // replaced reports whether another process certainly has p's pid now. It returns false if p.Start
-// is not known, or /proc/PID/stat is unreadable. Open the pidfd first, and call replaced second.
-// If the start time then still matches, the pidfd cannot belong to a later process.
+// is not known, or /proc/PID/stat is unreadable. A caller that needs a pidfd for p must open it
+// before it calls replaced. If the start time then still matches, the pidfd cannot refer to a
+// process that has reused the pid.
 func (p Process) replaced() bool {
 	if p.Start == 0 {
 		return false

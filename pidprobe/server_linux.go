@@ -60,7 +60,7 @@ type Stats struct {
 	Asked    uint64 // all datagrams received
 	Answered uint64 // answers sent
 	Refused  uint64 // datagrams that are not valid questions
-	Limited  uint64 // questions without an answer, because they were over a limit of ServerConfig
+	Limited  uint64 // questions dropped because of ServerConfig.Rate or SourceRate
 	Pushed   uint64 // death notices sent
 }
 

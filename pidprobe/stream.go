@@ -35,7 +35,7 @@ type Answer struct {
 type Stream struct {
 	c       *Client
 	conn    *net.UDPConn
-	addrs   map[string]netip.AddrPort // looked up once
+	addrs   map[string]netip.AddrPort // by host name; each host is resolved only once
 	pending map[pendingKey]int        // how many copies of each question are unanswered
 	waiting int                       // the sum of the counts in pending
 	local   []Answer                  // answers about this host that Receive has not returned yet
@@ -63,8 +63,9 @@ func (c *Client) Stream() (*Stream, error) {
 	}, nil
 }
 
-// Request sends a question. want selects the verdicts to be answered, but old servers ignore it.
-// An error is [ErrPID], [ErrNoHost], [ErrPending], the context's or one of the network.
+// Request sends a question. The server answers only if its verdict is one of those in want; old
+// servers always answer. An error is [ErrPID], [ErrNoHost], [ErrPending], the context's or one
+// of the network.
 func (s *Stream) Request(ctx context.Context, host string, pid int32, want Flags) error {
 	if pid < 1 {
 		return ErrPID
@@ -117,7 +118,7 @@ func (s *Stream) Receive(ctx context.Context) (Answer, error) {
 	})
 	defer func() {
 		if !stop() {
-			<-interrupted // or the AfterFunc could set its deadline during the next Receive
+			<-interrupted // wait for the AfterFunc, so that its deadline cannot hit the next Receive
 		}
 	}()
 	for {

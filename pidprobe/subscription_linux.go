@@ -26,8 +26,8 @@ const (
 	subscribeRate = 5000
 )
 
-// subscriptions are the requests of clients for a notice when a process ends. The goroutine and
-// the descriptors that they need are created at the first subscription.
+// subscriptions tracks which clients want a notice when a process ends. Its Watcher, which needs
+// a goroutine and descriptors, is started only at the first subscription.
 //
 // Invariants: a subscription is counted in all three maps or in none. The watcher watches
 // exactly the keys of byProcess, which all have a start time. A subscription ends when its

@@ -28,8 +28,8 @@ type Watcher struct {
 	dead func(Process)
 	warn func(error)
 
-	// set is the epoll set. Go's runtime poller waits for it, so no thread blocks. To wake the
-	// method loop without an event, wake sets a read deadline on it.
+	// set is the epoll set. Go's runtime poller waits for it, so no thread blocks. Watcher.wake
+	// sets a read deadline on it to make Watcher.loop run without an event.
 	set   *os.File
 	setFD int
 	done  chan struct{} // closed when the loop has ended
@@ -50,7 +50,7 @@ type Watcher struct {
 // watch is a watched process.
 type watch struct {
 	process    Process // as the caller gave it to Watch
-	identified Process // the same; if Watch got no pidfd, it has filled in a missing start time
+	identified Process // a copy of process; if there was no pidfd, Watch has filled in a missing Start
 	fd         int32   // the pidfd, or -1
 	seq        int32   // distinguishes epoll events of this watch from those of an earlier one with the same fd
 }
@@ -133,8 +133,8 @@ func (w *Watcher) Watch(p Process) error {
 	return nil
 }
 
-// Identify calls the function [Identify]. With this method and Locate, a caller can put all its
-// access to processes behind one interface.
+// Identify calls the function [Identify]. Identify and Locate are also methods, so that a caller
+// can use a Watcher through one interface for all access to processes.
 func (w *Watcher) Identify(p Process) (Process, error) { return Identify(p) }
 
 // Locate calls the function [Locate].
@@ -202,9 +202,9 @@ func (w *Watcher) open(e *watch) error {
 	return nil
 }
 
-// drop forgets a watch. The descriptor is removed from the epoll set before it is closed.
-// Otherwise a child between fork and exec could have a copy of the descriptor, and this copy
-// would keep the pidfd in the set.
+// drop forgets a watch. It removes the pidfd from the epoll set explicitly, because closing it
+// may not be enough: a child between fork and exec has a copy of the descriptor, which would
+// keep the pidfd in the set.
 func (w *Watcher) drop(e *watch) {
 	delete(w.watches, e.process)
 	delete(w.polled, e)

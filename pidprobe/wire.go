@@ -40,9 +40,9 @@ const (
 
 	AllAnswers = IfAlive | IfDead | IfUnknown
 
-	// wantNotice asks for a notice when the process ends. If the server will send one, its
-	// answer has the birth of the process. A client must set another flag too. Otherwise a server
-	// that does not know wantNotice would send no answer at all.
+	// wantNotice asks for a notice when the process ends. A server that will send the notice
+	// includes the process's birth in its answer. A client must set another flag too. Otherwise
+	// a server that does not know wantNotice would send no answer at all.
 	wantNotice Flags = 8
 )
 

@@ -149,7 +149,7 @@ func parse(args []string) (*options, error) {
 	return o, o.order.Validate()
 }
 
-// dataDir returns the data directory of lockerd. It reads the variable as lockerd does.
+// dataDir returns the data directory of lockerd. It interprets LOCKERD_DATA_DIR as lockerd does.
 func dataDir() string {
 	dir := strings.TrimSpace(getopt.Unquote(os.Getenv("LOCKERD_DATA_DIR")))
 	if rest, ok := strings.CutPrefix(dir, "~/"); ok && os.Getenv("HOME") != "" {

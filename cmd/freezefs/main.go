@@ -55,8 +55,8 @@ func run(args []string) int {
 	return freeze(ctx, o)
 }
 
-// outputPatience is how long freezefs waits, after a signal, for its output to be written. A
-// write that does not block takes less.
+// outputPatience is how long freezefs waits, after a signal, for its output to be written. That
+// is enough unless the write blocks.
 const outputPatience = 100 * time.Millisecond
 
 // freeze starts a guard process, which freezes and thaws. A signal undoes the freeze if it
@@ -128,8 +128,9 @@ func wait(ctx context.Context, guard *freezer.Guard) int {
 	case <-ctx.Done():
 		err = guard.Thaw()
 	}
-	// After a thaw by thawfs, the error is ErrThawed itself. A wrapped ErrThawed means that
-	// the freeze ended too early.
+	// Compare with ==, not errors.Is. After a thaw by thawfs, the error is ErrThawed itself. A
+	// wrapped ErrThawed means that the freeze ended too early, for example because the guard got
+	// SIGTERM.
 	if err == nil || err == freezer.ErrThawed || errors.Is(err, freezer.ErrDeadline) {
 		return 0
 	}
@@ -156,8 +157,8 @@ func outputFiles() (paths []string) {
 	return paths
 }
 
-// printFrozen prints what is frozen. If no process can read the output any more, it returns an
-// error: SIGPIPE does not end the program.
+// printFrozen prints what is frozen. It catches SIGPIPE, so that a broken pipe causes an error
+// instead of killing freezefs.
 func printFrozen(o *options, r *freezer.Report, s *freezer.State) error {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	for _, w := range r.Warnings {

@@ -56,9 +56,9 @@ func freeze(o *options) int {
 	signal.Notify(pipe, syscall.SIGPIPE)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// Start the guard before job.Prepare, which makes this process a subreaper. The guard starts
-	// as an orphan, so afterwards it would become our child. Package job would then treat the
-	// guard as a process of the command.
+	// Start the guard before job.Prepare, which makes this process a subreaper. A guard is
+	// orphaned as it starts, and a subreaper adopts its orphaned descendants. Package job would
+	// then mistake the guard for a process of the command.
 	guard, err := freezer.Start(ctx, "")
 	if err != nil {
 		return complain(err)

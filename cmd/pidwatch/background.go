@@ -39,8 +39,8 @@ const (
 )
 
 // startWatch starts the background process that watches, and returns when that process is
-// ready. The parameter started is one end of a pipe. The watch begins when the other end
-// closes. The error may be [pidprobe.ErrNoHost].
+// ready. started is the read end of a pipe. The process begins to watch when the write end is
+// closed. The error may be [pidprobe.ErrNoHost].
 func startWatch(t task, started *os.File) error {
 	text, err := json.Marshal(t)
 	if err != nil {

@@ -28,10 +28,10 @@ const (
 
 // task is what the process in the background does.
 type task struct {
-	Host  string // of the watched process
+	Host  string // the host of the watched process
 	PID   int32
 	Port  uint16
-	Names []string // of this host
+	Names []string // further names of this host: see pidprobe.Client
 
 	Foreground int32 // pid of the process to end
 	Whole      bool  // end its descendants too
@@ -121,7 +121,8 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 		argv := []string{t.Killer, "-" + t.SignalName, strconv.Itoa(int(fg.PID))}
 		log.Printf("executing %s", strings.Join(argv, " "))
 		// runStage ignores these signals, and the killer would inherit that. signal.Reset does
-		// not undo signal.Ignore. So catch them: exec gives a caught signal its default action.
+		// not undo signal.Ignore. So catch the signals instead: exec resets a caught signal to
+		// its default action.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 		err := syscall.Exec(t.Killer, argv, os.Environ())
 		log.Printf("cannot execute %s: %v; sending the signal without it", t.Killer, err)
@@ -147,9 +148,9 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 	}
 }
 
-// endAll signals all processes of a command, once a second. After fg has ended, endAll sends
-// the signal only roundsAfterEnd more times, because some processes ignore the signal, for
-// example under nohup.
+// endAll signals all processes of a command, once a second. Some processes ignore the signal,
+// for example under nohup, and would keep this loop running for ever. So after fg has ended,
+// endAll sends the signal only roundsAfterEnd more times.
 func (t *task) endAll(fg pidprobe.Process, all *job.Foreign, log *log.Logger) int {
 	for rounds := 0; rounds < roundsAfterEnd; time.Sleep(signalInterval) {
 		n := all.Signal(t.Signal)

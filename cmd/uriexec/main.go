@@ -135,7 +135,8 @@ func lookup(name string) (string, error) {
 	return path, err
 }
 
-// reason returns the innermost error, without the text that our message already has.
+// reason returns the innermost error. The outer errors only repeat the path, which our message
+// already contains.
 func reason(err error) error {
 	for e := err; e != nil; e = errors.Unwrap(e) {
 		err = e
