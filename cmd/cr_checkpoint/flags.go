@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -87,7 +88,10 @@ type options struct {
 	quiet, verbose bool
 	self, exit     bool
 	help, version  bool
-	refused        error // error for an option that only BLCR supports
+
+	// For each of the groups --save-*, --ptraced-* and --ptracer-*: the error if the last option of
+	// the group is one that only BLCR supports, and nil otherwise.
+	saveErr, ptracedErr, ptracerErr error
 }
 
 // numbered is the value that --backup gets if it has no NAME. The old file then becomes
@@ -153,19 +157,19 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.order.Compress, "zstd", false, "compress the file")
 	fs.BoolVar(&o.order.Incremental, "incremental", false, "save only the memory that has changed since the last checkpoint (not implemented)")
 
-	no := func(what string) func() {
-		return func() { o.refused = usageError("%s", what) }
+	refuse := func(groupErr *error, why string) func() {
+		return func() { *groupErr = usageError("%s", why) }
 	}
-	act.Alone("save-none", "", "save files by their names (default)", func() {})
+	act.Alone("save-none", "", "save files by their names (default)", func() { o.saveErr = nil })
 	for _, part := range []string{"exe", "private", "shared", "all"} {
-		act.Alone("save-"+part, "", "refused: files are not saved", no("--save-"+part+" is not possible: CRIU saves the names of files, not their contents"))
+		act.Alone("save-"+part, "", "refused: files are not saved", refuse(&o.saveErr, "--save-"+part+" is not possible: CRIU saves the names of files, not their contents"))
 	}
-	act.Alone("ptraced-error", "", "fail if a process is traced (default)", func() {})
+	act.Alone("ptraced-error", "", "fail if a process is traced (default)", func() { o.ptracedErr = nil })
 	for _, name := range []string{"ptraced-allow", "ptraced-skip"} {
-		act.Alone(name, "", "refused", no("--"+name+" is not possible: a process can have only one tracer, and CRIU must be that tracer"))
+		act.Alone(name, "", "refused", refuse(&o.ptracedErr, "--"+name+" is not possible: a process can have only one tracer, and CRIU must be that tracer"))
 	}
-	act.Alone("ptracer-error", "", "fail if a process traces another (default)", func() {})
-	act.Alone("ptracer-skip", "", "refused", no("--ptracer-skip is not possible: CRIU cannot leave out single processes"))
+	act.Alone("ptracer-error", "", "fail if a process traces another (default)", func() { o.ptracerErr = nil })
+	act.Alone("ptracer-skip", "", "refused", refuse(&o.ptracerErr, "--ptracer-skip is not possible: CRIU cannot leave out single processes"))
 
 	kmsg := func(v int) func() { return func() { o.kmsg = v } }
 	act.Alone("kmsg-none", "", "print no messages of CRIU, which replaces BLCR's kernel module (default)", kmsg(kmsgNone))
@@ -195,6 +199,7 @@ func parse(args []string) (*options, error) {
 		return o, usageError("%s; see --help", err)
 	}
 	words := fs.Args()
+	refused := cmp.Or(o.saveErr, o.ptracedErr, o.ptracerErr)
 	switch {
 	case o.help || o.version:
 		return o, nil
@@ -202,8 +207,8 @@ func parse(args []string) (*options, error) {
 		return o, o.parseSelf(fs)
 	case o.exit:
 		return o, usageError("--exit needs --self; without it, use --kill")
-	case o.refused != nil:
-		return o, o.refused
+	case refused != nil:
+		return o, refused
 	case fs.Changed("dir"):
 		return o, usageError("--dir is not implemented: a checkpoint is one file")
 	case o.file != "" && o.fd >= 0:
