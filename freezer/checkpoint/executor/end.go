@@ -203,8 +203,8 @@ func jobState(pid int, start uint64) (exists, running bool) {
 		all = append(all, below...)
 	}
 	for i, p := range all {
-		switch stateOf(p) {
-		case 0, 'Z', 'X':
+		switch liveStateOf(p) {
+		case 0:
 			return i > 0, false
 		case 'T', 't':
 			return true, false

@@ -24,9 +24,10 @@ func runLeaderless() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
 }
 
-// TestProcessLivesWithoutItsFirstThread kills a process that runs on although its first thread
-// has ended. It looks like a zombie, because /proc/PID/stat has the state of the first thread.
-func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
+// startLeaderless starts a process in a new session, and returns its pid once its first thread has
+// ended. The process looks like a zombie, because /proc/PID/stat shows the first thread's state.
+func startLeaderless(t *testing.T) int {
+	t.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), leaderlessVariable+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -36,9 +37,34 @@ func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
-	session := cmd.Process.Pid
-	await(t, "the end of the first thread", func() bool { return stateOf(session) == 'Z' })
+	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+	await(t, "the end of the first thread", func() bool { return stateOf(cmd.Process.Pid) == 'Z' })
+	return cmd.Process.Pid
+}
+
+// A restarted job may end its first thread (pthread_exit(3)) before the next executor starts.
+func TestRecoverReportsAJobWithoutItsFirstThread(t *testing.T) {
+	pid := startLeaderless(t)
+	locks := &fakeLocks{runs: make(chan uint64, 1), holds: []Hold{
+		{Fence: 7, Locks: []string{lockName}, PID: pid, Here: true, Resumed: true},
+	}}
+	x := New("", nil)
+	defer x.Close()
+	x.Recover(t.Context(), locks)
+	if len(locks.runs) != 1 {
+		t.Fatal("Recover did not report that the job runs")
+	}
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the job to count as stopped", func() bool {
+		exists, running := jobState(pid, 0)
+		return exists && !running
+	})
+}
+
+func TestProcessLivesWithoutItsFirstThread(t *testing.T) {
+	session := startLeaderless(t)
 	left, err := leftInSession(session, &checkpoint.Manifest{})
 	if err != nil || len(left) != 1 || left[0] != session {
 		t.Fatalf("got the processes %v in session %d, %v; want the process that leads it", left, session, err)

@@ -347,3 +347,16 @@ func stateOf(pid int) byte {
 	s, _ := procfs.Read(pid)
 	return s.State
 }
+
+// liveStateOf returns the state of a thread of the process that has not exited, or 0 if there is
+// none. A process can outlive its first thread, for which stateOf then returns 'Z'.
+func liveStateOf(pid int) byte {
+	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
+	threads, _ := os.ReadDir(dir)
+	for _, t := range threads {
+		if s, err := procfs.ReadFile(dir + t.Name() + "/stat"); err == nil && s.State != 'Z' && !s.Ended() {
+			return s.State
+		}
+	}
+	return 0
+}
