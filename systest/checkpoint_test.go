@@ -285,7 +285,7 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 	j.mustRun(c, lockctl, "checkpoint", "--node", b.Name, "--lock", "job1", "--suspend", "--file", j.file("second.ckpt"))
 	j.wantRefused(a, "is no longer kept for the job", lockctl, "restart", "--node", c.Name, "--file", file)
 	must(t, os.Chmod(j.file("second.ckpt"), 0o666))
-	j.wantRefused(a, "or say --trust", lockctl, "restart", "--node", c.Name, "--no-restore-pid", "--file", j.file("second.ckpt"))
+	j.wantRefused(a, "or use --trust", lockctl, "restart", "--node", c.Name, "--no-restore-pid", "--file", j.file("second.ckpt"))
 	j.mustRun(a, lockctl, "restart", "--node", c.Name, "--no-restore-pid", "--trust", "--file", j.file("second.ckpt"))
 	if last := j.hold(a); last == nil || last.Fence <= h.Fence {
 		t.Errorf("the lock after the second restart is %+v, want a new fence", last)

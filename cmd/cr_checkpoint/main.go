@@ -129,7 +129,7 @@ func (o *options) failed(err error) int {
 	errors.As(err, &e)
 	hint := ""
 	if errors.Is(err, checkpoint.ErrPipe) {
-		hint = ", or say --reconnect: cr_restart then replaces the pipe by its own stream"
+		hint = ", or use --reconnect: cr_restart then replaces the pipe by its own stream"
 	}
 	o.say("Checkpoint failed: " + err.Error() + hint)
 	if o.kmsg != kmsgNone {

@@ -114,9 +114,9 @@ func (o *options) failed(err error) int {
 	hint := ""
 	switch {
 	case errors.Is(err, checkpoint.ErrUntrusted):
-		hint = ", or say --trust"
+		hint = ", or use --trust"
 	case errors.Is(err, checkpoint.ErrInUse) && !o.plan.NewPIDs:
-		hint = ": end that process, or say --no-restore-pid"
+		hint = ": end that process, or use --no-restore-pid"
 	case errors.Is(err, checkpoint.ErrSuspended):
 		hint = ", or --without-lock to restart the job without the lock"
 	}

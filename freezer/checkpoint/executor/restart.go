@@ -28,7 +28,7 @@ func (x *Executor) prepareRestart(ctx context.Context, order uint64, s RestartSp
 	}
 	if !s.Trust {
 		if err := checkpoint.Trust(s.File); errors.Is(err, checkpoint.ErrUntrusted) {
-			return nil, fmt.Errorf("%w, or say --trust", err)
+			return nil, fmt.Errorf("%w, or use --trust", err)
 		}
 	}
 	m, err := inspect(s.File)
