@@ -42,7 +42,7 @@ Options:
 const usageEnd = `
 If options exclude each other, the last one counts. But --file and --fd together are
 an error. A process can only be saved with all its descendants. So a group or session
-must be such a tree, or it is refused.
+is refused unless it consists of one process and all its descendants.
 
 --self saves the job that runs this cr_checkpoint. The server at the socket
 $LOCKERD_CHECKPOINT_SOCKET makes the checkpoint, so this needs no root rights.

@@ -21,8 +21,8 @@ Usage: cr_restart [OPTION]... [FILE]
 
 Restarts processes that cr_checkpoint has saved. All of them descend from one, the
 eldest process. cr_restart waits until that process ends, and then ends in the same way:
-with the same exit status, or by the same signal (128+n after signal n if cr_restart is
-the first process of a container).
+with the same exit status, or by the same signal. As the first process of a container,
+cr_restart cannot die by signal n, and exits with 128+n instead.
 
 Examples:
   cr_restart context.4711
@@ -52,7 +52,7 @@ Environment:
   TMPDIR        where the file is unpacked with --fd, or if the directory of FILE is full
                 or read-only
 
-Exit status: that of the eldest process. If the restart failed, it is the number of the
+Exit status: the eldest process's status or, if the restart failed, the number of the
 error (errno(3)):
    1 EPERM   only root can restart; or another user could have written the file (see --trust)
    2 ENOENT  the file, or a file that the job needs, is missing
@@ -186,7 +186,7 @@ func parse(args []string) (*options, error) {
 	}
 	o.plan.Streams = [3]*os.File{os.Stdin, os.Stdout, os.Stderr}
 	if fs.Changed("fd") {
-		if o.fd < len(o.plan.Streams) { // the checkpoint is read from it, so the job cannot have it
+		if o.fd < len(o.plan.Streams) { // this stream carries the checkpoint, so the job cannot use it
 			o.plan.Streams[o.fd] = nil
 		}
 		if _, err := unix.FcntlInt(uintptr(o.fd), unix.F_GETFD, 0); err != nil {

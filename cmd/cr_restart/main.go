@@ -60,7 +60,7 @@ func restart(o *options) int {
 		if <-started; err != nil {
 			job.EndBy(s.(syscall.Signal))
 		}
-		_ = restarted.Signal(s.(syscall.Signal)) // the job started at the same moment, so it gets the signal
+		_ = restarted.Signal(s.(syscall.Signal)) // too late to cancel the restart: pass the signal on
 	}
 	if err != nil {
 		return o.failed(err)

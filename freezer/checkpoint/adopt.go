@@ -15,17 +15,17 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/tty"
 )
 
-// outsideID is an id that no process of a checkpoint has. If the eldest process has this
-// session or group id in the images, CRIU finds no leader for it. CRIU assumes that the leader
-// was a shell, and uses its own session or group instead.
+// outsideID is a session or group id whose leader is never in a checkpoint. Writing it into the
+// images makes a process join CRIU's own session or group: CRIU finds no leader for the id, and
+// treats the job as one that was started from a shell (--shell-job).
 const outsideID = 1
 
 // editTree edits the images so that the processes join our session and group. If keepSession is
 // true, they keep their own sessions. If keepGroup is true, they keep their own groups.
 //
-// A session is also kept if its leader and its terminal are in the checkpoint, because such a
-// leader cannot join another session. This rule does not apply to the eldest process's session,
-// because CRIU replaces that session's terminal with ours.
+// Even without keepSession, a session is kept if its leader and its controlling terminal are in the
+// checkpoint, because such a leader cannot join another session. The exception is the eldest
+// process's session, whose terminal CRIU replaces with ours.
 func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 	root := m.process(m.Root)
 	terminals := filepath.Join(dir, "tty-info.img")
@@ -44,13 +44,14 @@ func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 		if kept[*sid] {
 			return false
 		}
-		// With keepSession, a process joins CRIU's session in one case: it was in the eldest
-		// process's session, and the leader was not checkpointed. A helper (see stage.go) then
-		// takes the leader's pid and runs CRIU, so CRIU's session has the old id.
+		// Without keepSession, every other process joins CRIU's session. With keepSession, a
+		// process joins it only if it was in the eldest process's session, and that session's
+		// leader was not checkpointed. In that case a stage (see stage.go) takes the leader's pid
+		// and runs CRIU, so joining CRIU's session gives the process its old session id.
 		joins := !keepSession || int(*sid) == root.Session && m.process(root.Session) == nil
-		// A process joins CRIU's group in two cases. Without keepGroup, it does so if it joins the
-		// session too, because a group lies within one session. It also does so if it was in the
-		// eldest process's group, and that group's leader was not checkpointed.
+		// A process joins CRIU's group in two cases. The first is that keepGroup is false and the
+		// process joins CRIU's session; a group cannot span sessions. The second is that the
+		// process was in the eldest process's group, and that group's leader was not checkpointed.
 		if !keepGroup && joins || int(*pgid) == root.Group && m.process(root.Group) == nil {
 			*pgid, changed = outsideID, true
 		}

@@ -37,7 +37,7 @@ func (m *Manifest) Advice() string {
 		name := strings.Trim(strconv.QuoteToGraphic(f.Path), `"`)
 		contains := func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") }
 		switch {
-		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint has its content
+		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint contains its data
 		case slices.ContainsFunc(tempDirs, contains):
 			cleaned = append(cleaned, name)
 		case slices.ContainsFunc(m.risks.tmpdirs, contains):
@@ -96,10 +96,10 @@ func tmpdirs(members []process) (dirs []string) {
 	return dirs
 }
 
-// localFiles returns the files that the job writes on a disk of this host. It returns nil if dir,
-// the checkpoint's directory, is on such a disk too: the job is then unlikely to move. Files that
-// the job only reads are left out, because most of them are programs and libraries that every host
-// has.
+// localFiles returns the files that the job has open for writing on a local file system, where
+// another host cannot reach them. It returns nil if dir, the checkpoint's directory, is local too,
+// because the job is then unlikely to move to another host. Files that the job only reads are left
+// out, because most of them are programs and libraries that every host has.
 func localFiles(files []File, dir string, local func(path string) bool) (paths []string) {
 	if local(dir) {
 		return nil

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Asker is a process that asked for its own checkpoint. It reads the answer from a pipe of which it
-// has both ends (pipe(2)). A checkpoint cannot contain a connection to an outside process, but it
-// can contain this pipe. Every restarted copy of the process has its own copy of the pipe.
+// Asker is a process that asked for its own checkpoint. It reads the answer from a pipe, and keeps
+// both ends of that pipe open (pipe(2)). Such a pipe can be checkpointed, unlike a connection to an
+// outside process. Every restarted copy of the process has its own copy of the pipe.
 type Asker struct {
 	PID  int `json:"pid"`
 	Pipe int `json:"pipe"` // the descriptor of either end

@@ -56,8 +56,8 @@ type Order struct {
 	// Reconnect allows processes whose standard streams are pipes from or to processes that
 	// are not saved. The restart has to give them new streams (Plan.Streams).
 	Reconnect bool
-	// Suspended says that the cluster keeps the processes' locks while the processes exist
-	// only in File.
+	// Suspended is recorded in the manifest. It says that the processes end after the checkpoint,
+	// and that the cluster keeps their locks until they are restarted from File.
 	Suspended bool
 	// User is the owner of the new file; nil means root. If User is set, all processes must belong
 	// to this user, and the file is written with this user's rights. The images are then in
@@ -77,7 +77,7 @@ type Order struct {
 // Report describes a finished checkpoint.
 type Report struct {
 	Manifest *Manifest
-	Size     int64         // of the file, in bytes
+	Size     int64         // size of the file, in bytes
 	Pause    time.Duration // how long the processes were frozen; 0 if they stayed frozen until the file was on the disk
 	Warnings []string      // from CRIU's log
 }
@@ -159,10 +159,11 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 }
 
 // explainFull rewrites ENOSPC and EDQUOT into an error that names the full directory and says what
-// to do. It does so only if the failed write was to the images or to File; errors from Writer, for
-// example, stay unchanged. If File is set and User is nil, every write goes to File's file system,
-// so an error without a path is rewritten too. parent is the directory that contains the private
-// directory.
+// to do. parent is the directory that contains the private directory.
+//
+// Only failed writes to the images or to File are rewritten; an error from Writer, for example,
+// stays unchanged. If File is set and User is nil, all writes go to File's file system, so even an
+// error that names no path is rewritten.
 func (o *Order) explainFull(err error, parent string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
@@ -178,7 +179,7 @@ func (o *Order) explainFull(err error, parent string) error {
 		more = " (twice as much as the processes have in memory), or write to another file system"
 	case named && path.Path == o.File:
 		dir = filepath.Dir(o.File)
-	case !inPrivateDir && e.Log == nil: // neither our write to the private directory, nor CRIU's
+	case !inPrivateDir && e.Log == nil: // the failed write was not to the images
 		return err
 	case o.Writer != nil && o.Scratch == "":
 		more = ", or name another directory in TMPDIR"
@@ -437,8 +438,8 @@ func checkReplaceable(path string) error {
 	return nil
 }
 
-// checkBackup returns an error, before the checkpoint begins, if making the backup would fail
-// or lose a file.
+// checkBackup returns an error if making the backup would fail or lose a file. It runs before the
+// checkpoint begins, and makes o.Backup absolute.
 func (o *Order) checkBackup() error {
 	if o.Backup == "" {
 		return nil

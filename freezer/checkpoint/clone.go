@@ -31,7 +31,8 @@ func startAs(l missingLeader, name string, env []string) (pid int, err error) {
 		return 0, err
 	}
 	tid := int32(l.PID)
-	// cloneArgs has the address of tid as an integer, which the garbage collector does not see.
+	// cloneArgs stores the address of tid as an integer, which the garbage collector does not see,
+	// so tid must be pinned.
 	var pin runtime.Pinner
 	defer pin.Unpin()
 	pin.Pin(&tid)

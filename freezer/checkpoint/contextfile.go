@@ -18,7 +18,7 @@ import (
 
 const (
 	copyBuffer = 256 << 10
-	blockSize  = 512 // of tar
+	blockSize  = 512 // tar's block size
 )
 
 // sumParts fills in m.Parts with the size and checksum of each image in dir. The images were
@@ -107,7 +107,7 @@ func (m *Manifest) header(name string, size int64) *tar.Header {
 // It also remembers the last block that was read, which after [tar.Reader.Next] is the raw header.
 type blockReader struct {
 	r    io.Reader
-	pad  int64 // how many zeros come next
+	pad  int64 // how many of the next bytes must be zero
 	last []byte
 }
 

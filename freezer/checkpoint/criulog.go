@@ -16,12 +16,12 @@ const maxLog = 200
 // logLine is a line of CRIU's log: time, process, level, place and text.
 var logLine = regexp.MustCompile(`^(?:\([0-9.]+\))?\s*(?:pie: )?(?:[0-9]+: )?(Error|Warn)\s+\([^()]*:[0-9]+\): (.*)$`)
 
-// criuLog has the errors and warnings from a log of CRIU.
+// criuLog contains the errors and warnings from a log of CRIU.
 type criuLog struct {
 	errors, warnings []string
 }
 
-// outputSuffix, added to the log's name, names the file that gets CRIU's standard output and error.
+// outputSuffix is appended to the log's name to name the file for CRIU's standard output and error.
 // CRIU prints its messages there until it has opened its log.
 const outputSuffix = ".stderr"
 
@@ -62,8 +62,9 @@ type logRule struct {
 	explanation string // our explanation; if "", the function explain makes one
 }
 
-// The first error line that matches a rule decides, because later lines are mostly consequences.
-// The rules are tried in this order. CRIU's exit status does not help: it is 1 for every error.
+// logRules classify a failure of CRIU. Each error line of the log is compared with the rules in
+// this order. The first line that matches a rule decides, because later lines are mostly
+// consequences. CRIU's exit status does not help: it is 1 for every error.
 var logRules = []logRule{
 	{[]string{"Can't fork for", "File exists"}, Temp, syscall.EBUSY, ""},
 	{[]string{"Pid", "already exist"}, Temp, syscall.EBUSY, ""},

@@ -38,11 +38,13 @@ read -r never <&3
 rm -rf /proc/self/fd/6/*
 exec rmdir -- "$dir"`
 
-// hookScript is a hook that CRIU runs. CRIU closes all descriptors that it does not know, so
-// the hook talks to the requester through files. When the images are complete and the processes
-// are still frozen, the hook writes to the FIFO "held". It then waits until the requester
-// unlocks the file "verdict", or dies. If the requester has created the file "go", CRIU
-// finishes its work. Otherwise the hook fails, and CRIU lets the processes run on.
+// hookScript is CRIU's action script. It keeps the processes frozen until the requester (see
+// criuScript) has decided what becomes of them. It talks to the requester through files, because
+// CRIU closes all descriptors that it does not know.
+//
+// When the images are complete, the hook writes to the FIFO "held". It then waits until the
+// requester unlocks the file "verdict", or dies. If the requester has created the file "go" by
+// then, CRIU finishes its work. Otherwise the hook fails, and CRIU lets the processes run on.
 const hookScript = `#!/bin/sh
 cd "${0%/*}" || exit 1
 [ "$CRTOOLS_SCRIPT_ACTION" = post-dump ] || exit 0
@@ -101,7 +103,7 @@ func startCRIU(private *privateDir, criu string, args []string, keepFrozen bool)
 	if err := k.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start CRIU: %w", err)
 	}
-	go func() { k.finished <- k.result() }() // until CRIU has ended, which criuProcess.end ensures
+	go func() { k.finished <- k.result() }() // returns when CRIU has ended; see criuProcess.end
 	return k, nil
 }
 
@@ -216,11 +218,12 @@ func (k *criuProcess) end(early bool) {
 	k.private.remove()
 }
 
-// abort makes CRIU end early. CRIU runs code inside the processes, and has to restore their
-// registers afterwards. If CRIU is killed before it has restored them, the processes can die.
-// So abort first sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next
-// write fails, and CRIU restores the processes and gives up. If CRIU takes too long, abort
-// kills it.
+// abort makes CRIU end early, if possible without killing it. CRIU runs code inside the processes
+// and restores their registers afterwards, so killing CRIU in between can crash them.
+//
+// abort therefore sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next
+// write fails, and CRIU restores the registers and exits. abort kills CRIU only if that takes
+// longer than k.patience.
 func (k *criuProcess) abort() {
 	none := &unix.Rlimit{}
 	k.eachInGroup(k.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
@@ -258,9 +261,9 @@ const (
 	killTimeout = 10 * time.Second
 )
 
-// eachInGroup calls do for every living process in the shell's process group. It repeats this until
-// all of them and the shell have ended, or the timeout has passed. It leaves out the shell itself,
-// because the shell must wait for CRIU.
+// eachInGroup calls do for every living process in the shell's process group, except the shell,
+// which must stay to wait for CRIU. It repeats this until the whole group, including the shell, has
+// ended, or until the timeout has passed.
 func (k *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
 	shell := k.cmd.Process.Pid
 	repeat(timeout, func(all table) (done bool) {

@@ -25,9 +25,9 @@ const (
 	taskStopped = 3
 )
 
-// describe makes a manifest from the images in dir. It leaves Parts empty, for sumParts. before
-// lists the job's processes as they were before the checkpoint. It supplies their start times,
-// which the images lack.
+// describe makes a manifest from the images in dir. It leaves Parts empty, for sumParts. The
+// argument before lists the job's processes as they were before the checkpoint; describe takes
+// their start times from it, because the images lack them.
 func describe(dir string, before []process) (*Manifest, error) {
 	m := &Manifest{Format: Format, ID: rand.Text(), Created: time.Now().Truncate(time.Millisecond)}
 	m.describeHost()

@@ -20,8 +20,8 @@
 //
 // A checkpoint is stored in a context file: a tar archive, optionally compressed with zstd. Its
 // first member is the manifest ([Manifest]). The manifest says what was checkpointed, where and
-// when. It also has the size and the CRC-32C of every other member. The other members are
-// CRIU's images. A context file can be written to a pipe, and read from one.
+// when. It also lists the size and the CRC-32C of every other member. The other members, called
+// parts, are CRIU's images. A context file can be written to a pipe, and read from one.
 //
 // By default, CRIU's images and the unfinished file are in a private directory beside the context
 // file. The file system therefore needs room for twice the processes' memory. The unfinished file
@@ -31,9 +31,11 @@
 //
 // If the processes are to run on, they do so as soon as CRIU has written their images; the file is
 // written afterwards. If they are to get a signal other than SIGCONT, they stay frozen until the
-// file is on the disk. CRIU freezes them with ptrace(2), never with SIGSTOP, so the kernel resumes
-// them if CRIU is killed. They may then crash, however: CRIU changes their registers to run code
-// inside them, and only CRIU can restore the registers.
+// file is on the disk.
+//
+// CRIU freezes the processes with ptrace(2), never with SIGSTOP, so the kernel resumes them if CRIU
+// is killed. They may then crash, however: CRIU changes their registers to run code inside them,
+// and only CRIU can restore the registers.
 //
 // While the processes stay frozen, CRIU waits for a file lock that the calling program holds.
 // If that program ends, the kernel releases the lock, and CRIU lets the processes run on (see
@@ -48,9 +50,9 @@
 // Every member is read and compared with the manifest before CRIU is started. By default the eldest
 // process becomes a child of the calling program, has its old pid, and joins the caller's session
 // and process group. Other settings may need helper processes, called stages, between the caller
-// and the eldest process. A stage runs the caller's executable (see stage.go). It is the first
-// process of a new pid namespace, or it replaces a session or group leader that was not
-// checkpointed.
+// and the eldest process. A stage runs the caller's executable (see stage.go). A stage is needed as
+// the first process of a new pid namespace, and as a stand-in for a session or group leader that
+// was not checkpointed.
 //
 // # Invariants
 //
@@ -61,8 +63,8 @@
 // tells what has to change before a retry can succeed: the arguments, a temporary condition,
 // the file or the host.
 //
-// File contents are not saved. A restart opens the files again by their names. Process numbers
-// are those of our pid namespace. Checkpoints and restarts need root.
+// File contents are not saved. A restart opens the files again by their names. All pids are as seen
+// in the caller's pid namespace. Checkpoints and restarts need root.
 //
 // A restart runs, as root, what the file contains. So a file that other users could have
 // written is refused, unless [Plan].Trusted is set (see [Trust]). The checksums detect damage,

@@ -46,8 +46,9 @@ func (e *Error) prefix(text string) *Error {
 	return e
 }
 
-// classify turns a system error into an [Error] with the class for its errno, and with doing
-// before its text. If err is nil or already wraps an Error, it is returned unchanged.
+// classify turns a system error into an [Error], and chooses the class by the errno. The argument
+// doing names the failed operation, and becomes the prefix of the message. If err is nil or already
+// wraps an Error, it is returned unchanged.
 func classify(err error, doing string) error {
 	if e := (*Error)(nil); err == nil || errors.As(err, &e) {
 		return err

@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A cancelled restart must not let the restored processes run. CRIU traces them until it exits, and
-// they start to run when it does. So they are killed first, and CRIU after them.
+// A cancelled restart must not let the restored processes run. CRIU traces them, and they start to
+// run as soon as CRIU exits. So they are killed first, and CRIU after them.
 
-// temporaryPIDs returns the pids of the processes that live only while CRIU restores the job.
-// CRIU starts one for each zombie (restore_one_zombie in its cr-restore.c), and one for each
-// missing leader of a group or session (prepare_pstree_ids in pstree.c). A temporary process
-// waits until the job is restored. If the job is killed first, the process waits for ever.
+// temporaryPIDs returns the pids of the processes that live only while CRIU restores the job. CRIU
+// starts one for each zombie (restore_one_zombie in its cr-restore.c), and one for each missing
+// leader of a group or session (prepare_pstree_ids in pstree.c). A cancelled restart must kill them
+// too, or they would wait for ever for the job to be restored.
 func (m *Manifest) temporaryPIDs() (pids []int) {
 	seen := map[int]bool{0: true} // 0 stands for a leader outside of the pid namespace
 	for _, p := range m.Processes {
@@ -58,7 +58,8 @@ func (o *restoreOrder) killBelow(criu int) {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
 		}
-		// Finish once the table shows CRIU stopped or ended: it cannot have started a child since.
+		// Repeat until the table shows CRIU as stopped or ended. Until then, CRIU may start a child
+		// that this table lacks.
 		return all[criu].state == 'T' || !all[criu].lives()
 	})
 }
@@ -89,8 +90,8 @@ func adoptOrphans() (stop func()) {
 }
 
 // kill kills the job's processes that descend from us, and repeats until none of them lives. It
-// first makes this process a subreaper. Otherwise killing a parent would move its children out of
-// our tree.
+// makes this process a subreaper, because killing a parent would otherwise move its children out of
+// our tree. It does not undo that setting.
 func (o *restoreOrder) kill() {
 	adoptOrphans()
 	repeat(killTimeout, func(all table) (done bool) {

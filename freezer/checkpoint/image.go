@@ -23,9 +23,9 @@ const (
 	imageService = 0x55105940
 )
 
-// maxImage is the largest image that we read as a whole, in bytes. Such images are lists, for
-// example of files, with a few hundred bytes for each entry. The images of memory are only
-// copied.
+// maxImage is the largest image that we read as a whole, in bytes. We parse only images that are
+// lists, for example of files, with a few hundred bytes for each entry. The much larger images of
+// memory are copied without being parsed.
 const maxImage = 256 << 20
 
 var errImage = errors.New("not an image of CRIU")

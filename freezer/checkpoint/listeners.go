@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The states of server sockets: TCP_LISTEN for TCP, and TCP_CLOSE for UDP
-// without a peer (the kernel's include/net/tcp_states.h).
+// The states in which a socket waits for clients: TCP_LISTEN for TCP, and TCP_CLOSE, which the
+// kernel also uses for an unconnected UDP socket (the kernel's include/net/tcp_states.h).
 const (
 	tcpListen = 10
 	tcpClose  = 7

@@ -66,11 +66,12 @@ type Terminal struct {
 	Index   int `json:"index"`   // N of /dev/pts/N
 }
 
-// File is a file that a process had open. The context file has its name, but not its contents.
+// File is a file that a process had open. The context file stores the file's name, but not its
+// contents.
 type File struct {
 	Path     string    `json:"path"`
 	Size     uint64    `json:"size"`
-	Modified time.Time `json:"modified,omitzero"` // as read soon after the checkpoint; zero if the file was gone then
+	Modified time.Time `json:"modified,omitzero"` // mtime just after the checkpoint; zero if the file was deleted
 	Written  bool      `json:"written,omitempty"` // open for writing
 }
 
@@ -100,7 +101,7 @@ func (m *Manifest) size() (n uint64) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// The first member of the tar archive is the manifest. Its first line has the format version
+// The first member of the tar archive is the manifest. Its first line contains the format version
 // and the checksum of the remaining text. That text is the Manifest as JSON.
 const (
 	manifestName = "MANIFEST"
@@ -206,9 +207,9 @@ func (m *Manifest) describeHost() {
 }
 
 // On amd64, a restart compares only the flags in /proc/cpuinfo that begin with one of these
-// prefixes. These flags stand for processor instructions that a program may have detected, and
-// will go on using. The other flags are ignored, because they depend on the version of the
-// kernel.
+// prefixes. These flags stand for processor instructions. A program may have detected them when it
+// started, and would go on using them after a restart. The other flags are ignored, because they
+// depend on the version of the kernel.
 var instructionFlags = []string{
 	"sse", "ssse", "avx", "amx", "aes", "vaes", "pclmulqdq", "vpclmulqdq", "fma", "f16c", "bmi", "abm", "adx", "sha", "gfni",
 	"movbe", "popcnt", "xsave", "rdrand", "rdseed", "erms", "fsrm", "cx16", "rtm", "clflushopt", "clwb", "movdir", "lahf_lm",

@@ -13,7 +13,8 @@ import (
 )
 
 // Omit says whether later checkpoints leave out the process that restarted a job, such as
-// cr_restart. That process waits for the job, so a user may well name it as a checkpoint's target.
+// cr_restart. That process stays above the job and waits for it, so users often name it as the
+// target when they mean the job.
 type Omit string
 
 const (
@@ -89,10 +90,13 @@ func readMark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save, which is normally root. If root has restarted a
-// job, and is marked to be left out (see [Job.Mark]), rootToSave returns the job's eldest process.
-// That also leaves out any stages between the two. It fails if a process of the tree is still
-// restoring a job, or if a process to save below root is marked with OmitAlways.
+// rootToSave returns the eldest process to save, which is normally root. But root may be a process
+// such as cr_restart that has asked to be left out (see [Job.Mark]). Then rootToSave returns the
+// eldest process of the job that root has restarted, which also leaves out any stages between the
+// two.
+//
+// It fails if a process in root's tree is still restoring a job, or if the checkpoint would include
+// a descendant of root that is marked with OmitAlways.
 func rootToSave(all table, root int) (int, error) {
 	for pid, p := range all {
 		if pid != os.Getpid() && p.lives() && all.descends(pid, root) && isRestoring(pid) {

@@ -69,7 +69,7 @@ func pipeEnds(pid int) map[pipeEnd]int {
 // outerPipe is a pipe end of the job whose opposite end is open outside the checkpoint.
 type outerPipe struct {
 	pipeEnd
-	pid, fd  int   // the job's lowest descriptor for this end
+	pid, fd  int   // the job's lowest descriptor for this end, and its process
 	both     bool  // the job has the opposite end too
 	peers    []int // the outside processes that have the opposite end
 	sharers  []int // the outside processes that have the same end, except lockersh and its children
@@ -79,15 +79,16 @@ type outerPipe struct {
 // isStandard reports whether the pipe is the job's standard input, output or error output.
 func (p *outerPipe) isStandard() bool { return p.fd < len(streamNames) }
 
-// carryOver keeps what an earlier check has found out about the same end.
+// carryOver merges into p what an earlier call of checkPipes found for the same pipe end.
 func (p *outerPipe) carryOver(earlier *outerPipe) {
 	p.accepted = true
 	if len(p.peers) == 0 { // the peers have ended, but a restart breaks the pipe all the same
 		p.peers = earlier.peers
 	}
-	// A temporary redirection must not change which stream a pipe is. While a shell runs "cmd >&2",
-	// the pipe of its error output is also at descriptor 1, and the pipe of its standard output is
-	// at 10 or above. Both keep their earlier descriptor.
+	// A temporary redirection must not change which stream a pipe counts as. Suppose that the job
+	// is a shell, and is frozen while it runs "cmd >&2". Its stderr pipe is then also at descriptor
+	// 1, and its stdout pipe has moved to 10 or above. For both pipes, the descriptor from the
+	// earlier check is the right one.
 	if earlier.isStandard() && (!p.isStandard() || p.fd < earlier.fd) {
 		p.fd = earlier.fd
 	}
@@ -155,9 +156,10 @@ func (p *outerPipe) carriesData(all table) bool {
 		// the job is the only writer of a FIFO, it has probably opened the FIFO on purpose.
 		return p.isNamed() && len(p.sharers) == 0
 	}
-	// The job reads the pipe. If an outside descendant of a writer reads it too, and does not write
-	// it, the data is probably meant for that descendant. The runner of a CI system controls its
-	// worker in this way.
+	// The job has the read end, but may only have inherited it. For example, a CI runner writes
+	// commands to its worker through a pipe, and the worker leaks the read end to the job. So
+	// assume that the data is not for the job if an outside process only reads the pipe, and
+	// descends from one of its writers.
 	for _, reader := range p.sharers {
 		if !slices.Contains(p.peers, reader) && slices.ContainsFunc(p.peers, func(writer int) bool { return all.descends(reader, writer) }) {
 			return false
@@ -188,16 +190,17 @@ func (p *outerPipe) String() string {
 	return fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint", name, p.pid, way, nameOf(peer), peer)
 }
 
-// checkPipes returns the members' pipes from or to processes outside the checkpoint, or an error
-// if one of them prevents the checkpoint. If reconnect is false, every such standard stream is
-// an error. If it is true, a stream is an error only if the job has both ends of the pipe open.
-// The argument earlier is the result of the previous check of this job, or nil.
+// checkPipes returns the pipes between the job's processes (members) and outside processes, or an
+// error if one of these pipes prevents the checkpoint. A standard stream may be such a pipe only if
+// reconnect is true, and the job does not have both ends open. The argument earlier is the result
+// of the previous check of this job, or nil.
 func checkPipes(all table, members []process, reconnect bool, earlier []*outerPipe) ([]*outerPipe, error) {
 	pipes := findOuterPipes(all, members, earlier)
 	for _, p := range pipes {
 		switch {
 		case !p.isStandard():
-			// Guess only once. The guess depends on outside processes, which may end during the save.
+			// Do not ask carriesData again about a pipe that an earlier check has accepted. Its
+			// answer depends on outside processes, which may have ended since.
 			if !p.accepted && p.carriesData(all) {
 				return nil, fail(Env, syscall.EOPNOTSUPP, "%v, so a restart would break this pipe: use a file instead; if the job does not use the descriptor, start the job with %d<&-", p, p.fd)
 			}

@@ -99,9 +99,9 @@ const probePipe = 3
 const probeInterval = 200 * time.Millisecond
 
 // execProbe executes this program again, as the probe, without inherited descriptors. Their files
-// may be on mounts that CRIU cannot find, and Preflight would fail on a host that is fine. Closing
-// the descriptors here would also close those of the Go runtime. So they are only marked
-// close-on-exec.
+// may be on mounts that CRIU cannot find, which would make Preflight fail on a healthy host. Simply
+// closing all descriptors would also close the Go runtime's own, so execProbe marks them
+// close-on-exec and lets exec close them.
 func execProbe() int {
 	if unix.CloseRange(probePipe+1, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		_ = unix.Exec("/proc/self/exe", []string{probeAlone}, os.Environ())

@@ -15,14 +15,14 @@ import (
 // that uses the directory keeps its lock file locked (flock(2)). So an unlocked lock file means
 // that killed processes have left the directory behind.
 //
-// The private directory may be in another user's directory. That user can rename the private
-// directory and put something else in its place: a program that CRIU would run, or a link to a
-// place where root would write. So a checkpoint uses the path only to create and remove the
-// directory, and an open descriptor for everything else. A restart uses the path: see Restart.
+// The parent directory may belong to another user. That user could rename the private directory and
+// put a fake in its place, containing a program that CRIU would run, or a link through which root
+// would write. So a checkpoint uses the path only to create and remove the directory, and an open
+// descriptor for everything else. A restart has to use the path; Restart says when that is safe.
 type privateDir struct {
 	dir    string   // its path
 	handle *os.File // an open descriptor of the directory
-	prefix string   // path prefix of the files in it
+	prefix string   // path by which its files are opened, normally /proc/PID/fd/N
 	lock   *os.File
 	// owner is the uid of the files that we create there. On NFS it may be the user "nobody".
 	owner uint32
@@ -88,7 +88,8 @@ func (d *privateDir) fill() (err error) {
 	if err = unix.Flock(int(d.lock.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
 		return err
 	}
-	// The new lock file has our uid. The directory must have the same one.
+	// Compare the directory's owner with the owner of the lock file that we have just created, and
+	// not with our euid: NFS may map root to another user.
 	var ours, theirs unix.Stat_t
 	if err = errors.Join(unix.Fstat(int(d.lock.Fd()), &ours), unix.Fstat(int(d.handle.Fd()), &theirs)); err != nil {
 		return err
@@ -131,10 +132,10 @@ func (d *privateDir) checkWritable() error {
 	return os.WriteFile(d.path("room"), make([]byte, 4096), 0o600)
 }
 
-// remove deletes the contents of the private directory, even if the directory was renamed.
-// Then it removes the directory that is now at the original path, if that directory is empty.
-// The lock file is deleted last, and only if nothing else is left: without it, sweep would not
-// remove the rest later.
+// remove deletes the contents of the private directory, even if the directory was renamed. Then it
+// removes the directory that is now at the original path, if that directory is empty. The lock file
+// is deleted last, and only if everything else is gone, because a later sweep empties only
+// directories that contain a lock file.
 func (d *privateDir) remove() {
 	if d.handle != nil {
 		_, _ = d.handle.Seek(0, 0)
@@ -157,9 +158,9 @@ func (d *privateDir) remove() {
 func Sweep(parent string) { sweep(parent, uint32(os.Geteuid())) }
 
 // sweep is like Sweep, for the user with the given uid. It empties a directory only if the
-// directory and its lock file belong to that user, and no other user has rights on them. This
-// rule protects other users' directories. It also protects the user's own ordinary directories:
-// another user could rename one of them to look like a private directory.
+// directory and its lock file belong to that user, and no other user has rights on them. This rule
+// protects other users' directories. It also protects the user's ordinary directories, which an
+// attacker could rename to .checkpoint-* to have them deleted.
 func sweep(parent string, owner uint32) {
 	left, _ := fs.Glob(os.DirFS(parent), privateDirPattern)
 	for _, name := range left {

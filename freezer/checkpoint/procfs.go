@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// process has the fields of proc_pid_stat(5) that this package needs.
+// process contains the fields of proc_pid_stat(5) that this package needs.
 type process struct {
 	pid, parent, group, session int
 	state                       byte

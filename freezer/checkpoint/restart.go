@@ -23,8 +23,9 @@ type Plan struct {
 	Reader io.Reader // instead of File
 	// Trusted allows a file that other users could have written (see [Trust]).
 	Trusted bool
-	// Suspended allows a file whose locks the cluster keeps (Manifest.Suspended). The caller is
-	// then responsible for these locks. Without it, Restart returns [ErrSuspended] for such a file.
+	// Suspended allows a file for which the cluster keeps the job's locks (Manifest.Suspended).
+	// Restart does nothing about these locks; the caller is responsible for them. If Suspended is
+	// false, Restart refuses such a file with [ErrSuspended].
 	Suspended   bool
 	Relocations []Relocation
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
@@ -124,11 +125,10 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 		return nil, classify(err, "make a directory for the images")
 	}
 	defer private.remove()
-	// Normally the paths of the images begin with /proc/PID/fd of this process (see
-	// privateDir). A stage in a new pid namespace has another /proc, so a restart uses the
-	// real path of the private directory. This is safe only if other users cannot replace that
-	// directory. For the directory of the context file, Plan.open has checked this, unless
-	// Plan.Trusted is set. os.TempDir is not checked.
+	// Reach the images by the directory's real path, and not through /proc/PID/fd as a checkpoint
+	// does (see privateDir): a stage in a new pid namespace sees another /proc. The real path is
+	// safe only if other users cannot replace the directory. Plan.open has checked that for the
+	// context file's directory, unless Plan.Trusted is set. os.TempDir is not checked.
 	private.prefix = private.dir
 	if err := saved.unpack(private.images()); err != nil {
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
@@ -143,7 +143,8 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	return j, nil
 }
 
-// withFileName adds the file's name to an error of class Perm, which the file's content causes.
+// withFileName prefixes an error of class Perm with the file's name, because such errors are about
+// the file's content.
 func (p *Plan) withFileName(err error) error {
 	if e := (*Error)(nil); p.File != "" && errors.As(err, &e) && e.Class == Perm {
 		return e.prefix(p.File)
@@ -261,8 +262,8 @@ type restoreOrder struct {
 	Args      []string
 	Log       string
 	Root      int
-	PIDs      []int // of the saved processes, except zombies
-	Stopped   []int // those of PIDs that were stopped when checkpointed
+	PIDs      []int // the saved processes, except zombies
+	Stopped   []int // the subset of PIDs that was stopped at the checkpoint
 	Temporary []int // see Manifest.temporaryPIDs
 	Signal    syscall.Signal
 	Asker     *Asker

@@ -12,8 +12,9 @@ import (
 // CRIU can also time out because CRIU itself waits for that disk: the timeout is an alarm(2), in
 // collect_pstree of its seize.c. Both causes are usually temporary, so we try again.
 //
-// Several attempts are better than one long one. The sleeping process may need another process
-// of the job, which CRIU has already stopped. That process can run only between the attempts.
+// Several short attempts are better than one long one. Suppose that the sleeping process waits for
+// another process of the job, which CRIU has already stopped. Neither can go on until CRIU gives
+// up, so a longer timeout would not help.
 const (
 	stopAttempts = 6
 	attemptPause = time.Second
@@ -39,8 +40,8 @@ func (o *Order) retry(ctx context.Context, attempt func() (*Report, error)) (*Re
 	}
 }
 
-// didNotStop reports whether CRIU gave up waiting for the processes to stop. Other timeouts,
-// such as those of Order.Writer, have no log.
+// didNotStop reports whether CRIU gave up waiting for the processes to stop. CRIU's log
+// distinguishes this from other timeouts, such as one of Order.Writer, whose errors have no Log.
 func didNotStop(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Errno == syscall.ETIMEDOUT && e.Log != nil

@@ -63,9 +63,9 @@ type stage struct {
 // second one how it has ended.
 type stageReport struct {
 	Failed string              // why the job was not restored
-	CRIU   bool                // CRIU failed, and has a log
-	Class  Class               // of the failure
-	Errno  syscall.Errno       // of the failure
+	CRIU   bool                // CRIU failed; its log may say why
+	Class  Class               // Error.Class of the failure
+	Errno  syscall.Errno       // Error.Errno of the failure
 	Status *syscall.WaitStatus // how the job has ended
 }
 
@@ -189,9 +189,9 @@ func stageMain() int {
 	return reap(o.Root, func(status syscall.WaitStatus) { _ = out.Encode(stageReport{Status: &status}) })
 }
 
-// restoreInStage restores the job, and then passes on the signals that come through the socket. If the
-// other end closes, a restored job stays as it is, running or stopped. A job that is not
-// restored yet is ended.
+// restoreInStage restores the job, and starts a goroutine that carries out the messages from the
+// socket. If the caller of Restart closes the socket during the restore, the job is killed. If it
+// does so later, the job stays as it is, running or stopped.
 func (o *restoreOrder) restoreInStage(in *json.Decoder) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	restored := make(chan struct{})
@@ -233,7 +233,8 @@ const (
 // stage.
 const orderVariable = "LOCKERD_CHECKPOINT_STAGE"
 
-// startNext starts the next stage, which replaces the first of the remaining leaders.
+// startNext starts the next stage as the stand-in for o.Leaders[0], and passes it the remaining
+// leaders.
 func (o *restoreOrder) startNext() (pid int, err error) {
 	first := o.Leaders[0]
 	o.Leaders = o.Leaders[1:]

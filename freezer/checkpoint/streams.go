@@ -21,8 +21,8 @@ import (
 // A restart replaces a standard stream that was a pipe to an outside process, in two steps. First,
 // it edits the images so that the pipe becomes a regular file with an invented name. Then it tells
 // CRIU to use one of our descriptors for that file (criu(8), --inherit-fd). The first step is
-// needed because CRIU would reopen an inherited pipe. With an inherited regular file, CRIU uses the
-// descriptor as it is, and keeps its position.
+// needed because CRIU would reopen the descriptor if the images still called it a pipe. For a
+// regular file, CRIU uses the descriptor as it is, and keeps its position.
 
 // Stream is a standard stream of the job that was a pipe or FIFO from or to a process which
 // was not saved.
@@ -149,8 +149,8 @@ func unreadInput(images string, pipe uint32) ([]byte, error) {
 	return nil, nil
 }
 
-// pipeData finds the contents of a pipe in an image. There, each message is followed by the
-// contents of its pipe.
+// pipeData returns the buffered contents of a pipe from the image data. In this kind of image, each
+// protobuf message is followed by the raw bytes of the pipe that it describes.
 func pipeData(data []byte, pipe uint32) ([]byte, error) {
 	if len(data) < 8 {
 		return nil, errImage

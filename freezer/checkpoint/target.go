@@ -133,7 +133,7 @@ func wrongNamespace(pid, eldest int) string {
 	return ""
 }
 
-// eldest returns the member that all other members descend from.
+// eldest returns the process of the group or session from which all its other processes descend.
 func (t Target) eldest(all table, belongs func(process) bool) (root int, err error) {
 	for pid, p := range all {
 		if !belongs(p) || !p.lives() {
@@ -158,9 +158,9 @@ func (t Target) eldest(all table, belongs func(process) bool) (root int, err err
 	return root, nil
 }
 
-// frozenCgroup returns the directory of the frozen cgroup that contains a process, directly or in a
-// descendant, or "" if there is none. CRIU has to know this cgroup, or it waits in vain for the
-// process to stop.
+// frozenCgroup searches the process's cgroup and then that cgroup's ancestors, and returns the
+// directory of the first frozen one, or "". CRIU must be told about a frozen cgroup, or it waits in
+// vain for the process to stop.
 func frozenCgroup(pid int) (dir string, err error) {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	if err != nil {

@@ -24,9 +24,9 @@ type User struct {
 // ErrNotTheirs says that a user may not read the memory of a process.
 var ErrNotTheirs = errors.New("it does not belong to this user alone")
 
-// checkMayRead returns an error unless the user may read the memory in the images, by the rules
-// of ptrace(2). All user and group ids of each process must be the user's. No process may have
-// capabilities or hide its memory.
+// checkMayRead returns an error unless the user may read the memory in the images, by the rules of
+// ptrace(2). All user and group ids of each process must be the user's. No process may have
+// capabilities or be non-dumpable (PR_SET_DUMPABLE).
 func (u *User) checkMayRead(dir string, m *Manifest) error {
 	refuse := func(p Process, why string) error {
 		return fail(Env, syscall.EPERM, "%w: process %d (%s) %s", ErrNotTheirs, p.PID, p.Command, why)
@@ -183,9 +183,9 @@ func (u *User) create(path string) (f *userFile, err error) {
 	return f, nil
 }
 
-// lock locks an open unfinished file. It returns ENOENT if the name f.part() now means another
-// file or none. Only the process that has locked the file may remove or rename it, so other
-// checkpoints leave the name alone after lock has succeeded.
+// lock locks the unfinished file that is open at fd. It returns ENOENT if that file has meanwhile
+// lost the name f.part(). A checkpoint may remove or rename an unfinished file only after locking
+// it, so once lock has succeeded, the file keeps its name.
 func (f *userFile) lock(fd int) error {
 	if err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return err

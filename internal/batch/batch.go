@@ -50,10 +50,10 @@ const (
 type Job struct {
 	Lock     string        `json:"lock"`            // the lock's name in messages
 	Name     string        `json:"name"`            // the lock's name in file names, see FileName
-	Dir      string        `json:"dir,omitempty"`   // of the checkpoint files; "" without --checkpoint
+	Dir      string        `json:"dir,omitempty"`   // where checkpoints are kept; "" without --checkpoint
 	Every    time.Duration `json:"every,omitempty"` // time from one checkpoint to the next, in ns
 	Compress bool          `json:"zstd,omitempty"`
-	Wait     time.Duration `json:"wait"`            // timeout for a signalled command's request, in ns
+	Wait     time.Duration `json:"wait"`            // the value of --checkpoint-wait, in ns
 	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
 	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
 	Verbose  bool          `json:"verbose,omitempty"`

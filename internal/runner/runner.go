@@ -1,13 +1,13 @@
-// Package runner runs a command for lockersh, and makes checkpoints of the command. The runner
-// is a process between lockersh and the command. Lockersh and its guard treat the runner as the
-// command. The runner starts the command, or restores it as its child. It makes the
-// checkpoints, and ends in the same way as the command. The file of a checkpoint is called a
-// context.
+// Package runner runs a command for lockersh, and makes checkpoints of the command. The runner is a
+// process between lockersh and the command. To lockersh and its guard, the runner is the command.
+// The runner starts or restores the real command as its child, makes the checkpoints, and ends in
+// the same way as the command. The file of a checkpoint is called a context.
 //
-// The runner is a separate process, so that no context is restored or written after the lease has
-// ended: lockersh's guard ([job.Guard]) kills all descendants of lockersh, including the runner,
-// even if lockersh itself no longer runs. On a host that was asleep, the guard may act too late.
-// For that case, the names of the contexts include the fence; see [series].
+// No context may be restored or written after the lease has ended. That is why the runner is a
+// separate process: lockersh's guard ([job.Guard]) kills all descendants of lockersh, including the
+// runner, even if lockersh itself no longer runs. On a host that was asleep, the guard may act too
+// late. A context that is written then has an old fence in its name, and counts as older than the
+// next holder's; see [series].
 //
 // The command gets a session of its own, without a terminal, for two reasons. CRIU refuses a
 // process whose session leader is outside its pid namespace, and it cannot restore a terminal on
@@ -54,9 +54,9 @@ type runner struct {
 	exited chan struct{}      // closed when that process has ended
 	status syscall.WaitStatus // how it has ended
 
-	// The comment of each field begins with the states in which the field is used.
+	// The state machine. A field's comment begins with the states in which the field is valid.
 	state      state
-	why        syscall.Signal     // asking, saving: the signal that the checkpoint is for
+	why        syscall.Signal     // asking, saving: the kind of checkpoint: batch.Save, SaveAndEnd or Drain
 	askTimeout <-chan time.Time   // asking: fires if the command has not requested its checkpoint in time
 	askedPID   int                // asking: the process of the command that was told to request a checkpoint
 	cancel     context.CancelFunc // saving: gives the checkpoint up
@@ -64,13 +64,13 @@ type runner struct {
 
 	requests       chan *commandRequest // the command's own requests
 	waitingRequest *commandRequest      // a request that waits for the end of the current checkpoint
-	nextSignal     syscall.Signal       // a signal that came in the state saving, and waits; 0 if none
+	nextSignal     syscall.Signal       // a checkpoint signal that arrived while saving; 0 if none
 	nextTime       <-chan time.Time     // fires when the next regular checkpoint is due
 	overdue        bool                 // nextTime has fired in the state saving
 
 	toldToEnd bool   // the command got a signal that should end it
-	haveSaved bool   // there is a context
-	advice    string // the last advice that was given about files that a restart needs
+	haveSaved bool   // a context has been written or restored
+	advice    string // the last Manifest.Advice that was printed, to avoid repeating it
 }
 
 func (r *runner) say(format string, args ...any) {
@@ -161,8 +161,8 @@ func (r *runner) begin() (code int, err error) {
 	if err != nil {
 		return batch.ExitInternal, fmt.Errorf("the lock has no fence: %w", err)
 	}
-	// If Apart is set, this runner replaces an earlier one, which has already taken the
-	// contexts over.
+	// If Apart is set, this runner was started by runInNewNamespace, and the first runner has
+	// already called takeOver.
 	r.series = &series{dir: r.Dir, name: r.Name, fence: fence, takenOver: r.Apart}
 	done, err := r.series.lastEnding()
 	if err != nil {

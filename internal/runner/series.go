@@ -27,8 +27,8 @@ import (
 // Such a file counts as older than ours, so it is used only if no newer one can be restored.
 type series struct {
 	dir, name string
-	fence     uint64 // of our hold
-	number    uint64 // of the last context
+	fence     uint64 // the fence of our hold
+	number    uint64 // the number of the last context
 	takenOver bool   // an earlier runner of the same hold has already called takeOver
 }
 
@@ -49,8 +49,8 @@ func (s *series) path(id contextID, suffix string) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%s.%d.%d%s", s.name, id.fence, id.number, suffix))
 }
 
-// list returns the contexts whose file names end in suffix, contextSuffix or damagedSuffix, newest
-// first.
+// list returns the contexts whose file names end in suffix, newest first. suffix is contextSuffix
+// or damagedSuffix.
 func (s *series) list(suffix string) (ids []contextID, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -73,8 +73,9 @@ func (s *series) parse(file, suffix string) (id contextID, ok bool) {
 	return id, err == nil && filepath.Base(s.path(id, suffix)) == file
 }
 
-// takeOver renames the newest contexts to our fence, and returns them, newest first. It removes
-// the others: those beyond keptContexts, and those of the finished run that done describes.
+// takeOver renames the newest contexts to our fence, and returns them, newest first. It keeps at
+// most keptContexts, and removes the rest. It also removes all contexts of the job's last finished
+// run, which done describes.
 func (s *series) takeOver(done ending) (ours []contextID, err error) {
 	all, err := s.list(contextSuffix)
 	if err != nil {
@@ -128,7 +129,7 @@ func (s *series) prune() {
 
 // ending is the content of NAME.done: how a job has ended by itself.
 type ending struct {
-	Fence  uint64    `json:"fence"` // of the hold that it ended in
+	Fence  uint64    `json:"fence"` // the fence of the hold under which the job ended
 	Status int       `json:"status"`
 	Host   string    `json:"host"`
 	Time   time.Time `json:"time"`
@@ -179,9 +180,9 @@ func (s *series) finish(status int) error {
 	if err != nil {
 		return err
 	}
-	// Another host may have continued the job, and may be finishing it right now. That host writes
-	// its ending before it removes its contexts. We list the contexts first and read the ending
-	// second, so we see at least one of the two.
+	// Detect whether another host has continued the job. That host may be in finish too, where it
+	// writes NAME.done and then removes its contexts. We read in the opposite order: first the
+	// contexts, then NAME.done. So if its contexts were already gone, we see its NAME.done.
 	done, err := s.lastEnding()
 	if err != nil {
 		return err

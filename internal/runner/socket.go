@@ -75,10 +75,10 @@ func (r *runner) serve(l *net.UnixListener) (stop func()) {
 	}
 }
 
-// A restored command has the path of the socket in its old environment. So the path must be
-// the same on every host, and is made from the names of the locks. Without --checkpoint,
-// several lockersh on this host can need the same name, for example for a shared lock. Then
-// the name also gets a number.
+// A restored command finds the socket's path in its old environment. So the path must be the same
+// on every host, and is made from the names of the locks. Without --checkpoint, several lockersh
+// processes on one host can need the same path, for example because they share a lock. All but the
+// first then append a number.
 const (
 	socketSuffix = ".checkpoint"
 	socketsLock  = ".lock" // no socket has this name: an escaped lock name never begins with a dot
@@ -91,8 +91,8 @@ func socketName(locks string) string {
 	name, err := batch.FileName(locks)
 	if err != nil || len(name) > maxSocketName {
 		sum := sha256.Sum256([]byte(locks))
-		// The hashed name looks different from an escaped name: it has 32 hexadecimal digits
-		// after the %, while an escaped byte has two.
+		// Hash a name that is too long. The hash gets a leading %, like an escaped byte, but with
+		// 32 hexadecimal digits instead of two.
 		name = fmt.Sprintf("%%%x", sum[:16])
 	}
 	return name

@@ -20,14 +20,14 @@ import (
 // each state are the events that end it, each with the next state:
 //
 //	running  no checkpoint is being made
-//	           A checkpoint is due, or a signal asks for one.
-//	             The command handles the checkpoint signal:          asking
+//	           A checkpoint is due, or a checkpoint signal arrives.
+//	             The command handles checkpoint signals:             asking
 //	             The command does not, or cannot be signalled:       saving
-//	           The command asks for a checkpoint by itself:          saving
-//	asking   the command was told to ask for a checkpoint
-//	           A signal asks for more than the last one did:         asking or saving, as in running
-//	           The command asks:                                     saving
-//	           The command does not ask in time:                     running
+//	           The command requests a checkpoint by itself:          saving
+//	asking   the runner has signalled the command, and waits for its request on the socket
+//	           A stronger checkpoint signal arrives:                 asking or saving, as in running
+//	           The request arrives:                                  saving
+//	           The request does not arrive in time:                  running
 //	           The signal was batch.Drain, and it comes again:       running
 //	           The lock is lost:                                     running
 //	saving   a checkpoint is being made
@@ -38,10 +38,11 @@ import (
 //	saved    the command was ended by its checkpoint
 //	ended    the command has ended in another way; this can happen in any state
 //
-// batch.SaveAndEnd asks for more than batch.Save, and batch.Drain asks for the most.
+// The checkpoint signals are, from the weakest to the strongest, batch.Save, batch.SaveAndEnd and
+// batch.Drain.
 //
-// If a signal asks for a checkpoint in the state saving, that checkpoint begins when the runner
-// is back in the state running. The last two states are final: [runner.end] follows.
+// If a checkpoint signal arrives in the state saving, its checkpoint begins when the runner is back
+// in the state running. The last two states are final: [runner.end] follows.
 type state uint8
 
 const (
@@ -104,14 +105,16 @@ func (r *runner) watch() {
 	r.noteLateSignals()
 }
 
-// tellsToEnd reports whether a command that exits after the signal s counts as unfinished.
+// tellsToEnd reports whether s tells the command to end. A command that exits after such a signal
+// has not finished its work, so its checkpoints are kept.
 func tellsToEnd(s os.Signal) bool {
 	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTERM
 }
 
-// noteLateSignals reads the signals that came together with the command's end. If the lock is
-// lost, the runner gets SIGTERM. But the command may exit before the runner has read that
-// signal. Such a command has not finished its work, and its checkpoints must stay.
+// noteLateSignals reads the signals that are still unread when the command has ended. Suppose that
+// the lock is lost, so that the runner gets SIGTERM and the command is signalled too. The command
+// may exit before watch has read the runner's signal. It would then seem to have finished its work,
+// and its checkpoints would be removed.
 func (r *runner) noteLateSignals() {
 	// Flush pending signals into r.signals. signal.Stop, on any channel, waits until all signals
 	// that have arrived are in their channels (signalWaitUntilIdle in os/signal).
@@ -143,9 +146,9 @@ func (r *runner) handleSignal(s syscall.Signal) {
 	case s >= batch.Save && s <= batch.Drain:
 		r.checkpointFor(s)
 	case s == syscall.SIGTERM && r.series != nil:
-		// This SIGTERM means that the lock is lost. lockersh itself sends the signal of --on-lost
-		// to all processes of the command. When a user sends SIGTERM to lockersh, the runner gets
-		// batch.Drain instead.
+		// The lock is lost. SIGTERM has no other meaning here, because lockersh turns a user's
+		// SIGTERM into batch.Drain. The runner need not pass it on: lockersh itself sends the
+		// signal of --on-lost to all processes of the command.
 		r.stopSaving()
 		switch r.state {
 		case asking:
@@ -171,8 +174,8 @@ func (r *runner) postponeSaving() {
 	r.overdue = false
 	r.schedule(r.Every)
 	if r.state == saving && r.why == batch.Save {
-		// The checkpoint may still wait for the fence file. It would then save the command in the
-		// middle of its cleanup.
+		// Cancel the checkpoint. If it is still waiting for the fence file, it would otherwise save
+		// the command in the middle of its cleanup.
 		r.cancel()
 	}
 }
@@ -191,13 +194,13 @@ func (r *runner) checkpointFor(why syscall.Signal) {
 	switch {
 	case r.state == saving:
 		r.nextSignal = max(r.nextSignal, why)
-	case r.state == running || r.why < why: // or asking, and the new signal asks for more
+	case r.state == running || r.why < why: // in the state asking, only a stronger signal counts
 		r.ask(why)
 	}
 }
 
-// ask tells the command to ask for a checkpoint. If no process of the command handles the
-// signal for that, the command is saved at once.
+// ask signals the command to request a checkpoint at a moment that suits it. If no process of the
+// command handles the signal, ask saves the command at once.
 func (r *runner) ask(why syscall.Signal) {
 	pid, err := self.Forward(r.root, min(why, batch.SaveAndEnd))
 	if err != nil {
@@ -210,9 +213,9 @@ func (r *runner) ask(why syscall.Signal) {
 	r.state, r.why, r.askedPID, r.askTimeout = asking, why, pid, time.After(r.Wait)
 }
 
-// saveOnRequest makes the checkpoint that the command asks for. If the command was told to ask,
-// the checkpoint does at least what the runner wanted: after batch.SaveAndEnd or batch.Drain,
-// it also ends the command.
+// saveOnRequest makes the checkpoint that the command has requested. If the request answers a
+// signal from ask, the checkpoint does at least what that signal demanded. For example, after
+// batch.SaveAndEnd the command is ended even if it requested to run on.
 func (r *runner) saveOnRequest(q *commandRequest) {
 	if r.state == saving {
 		r.waitingRequest = q

@@ -4,25 +4,28 @@
 // # A checkpoint
 //
 // A checkpoint order names a process, or the lock that the process holds. It may also ask to
-// suspend the lock: the cluster's lock table (the table) then keeps the hold for the file. For such
-// an order, the executor freezes the job, writes the file, asks the table to suspend the lock, and
-// then ends the job. So a lock is suspended only if the file is complete. If the table refuses, the
-// job runs on, and the file is removed. If the table does not answer before the order ends, the job
-// runs on, and the file stays. If a late answer says that the lock is suspended, the executor ends
-// the job.
+// suspend the lock. The cluster's lock table (the table) then keeps the hold until the job is
+// restarted from the file.
 //
-// When all processes of the job have ended, the executor tells the table. Only then can
-// a restart get the lock. If this program is killed after the lock is suspended, but
-// before the job has ended, the job runs on, and its lock stays suspended. The next start of
-// this program then ends the job ([Executor.Recover]).
+// To suspend a lock, the executor freezes the job, writes the file, asks the table to suspend the
+// lock, and then ends the job. So a lock is suspended only if the file is complete. If the table
+// refuses, the job runs on, and the file is removed. If the table does not answer before the order
+// ends, the job runs on, and the file stays. If a late answer says that the lock is suspended, the
+// executor ends the job.
 //
-// A job with a second hold is refused, because it would lose that hold. If the job runs under
-// two nested lockersh, the hold of the outer lockersh counts as a second hold.
+// When all processes of the job have ended, the executor tells the table. Only then can a restart
+// get the lock. Suppose that this program is killed after the lock is suspended, but before the job
+// has ended. The job then runs on while its lock is suspended, until the program starts again and
+// [Executor.Recover] ends the job.
+//
+// Only one hold can be suspended, so the executor refuses to suspend a job that has a second one.
+// If the job runs under two nested lockersh, the hold of the outer lockersh counts as a second
+// hold.
 //
 // Every checkpoint file lists all locks that the job held, even if the order names a process or
-// suspends no lock. If a file lists locks, the executor restarts it only if the job's hold is
-// suspended, and the table keeps the hold for this very file. So a restart order never runs a
-// second copy of the job without its locks.
+// suspends no lock. The executor restarts a file that lists locks only if the table keeps a
+// suspended hold for exactly this file. So a restart order never runs a second copy of the job
+// without its locks.
 //
 // # A restart
 //
@@ -31,12 +34,14 @@
 // The job runs only if the lock is granted. So if two nodes restart one file, only one of the two
 // jobs runs. A job that is still stopped is killed if the order ends, or if this program is killed.
 //
-// Once the job runs, the executor tells the table. If the job ends before that, the table suspends
-// the hold again, and keeps it for the file. If this program is killed after it has let the job
-// run, but before it has told the table, its next start tells the table.
+// Once the job runs, the executor reports that to the table ([Locks.Runs]). If the job ends before
+// this report, the table suspends the hold again, and keeps it for the file. If this program is
+// killed between letting the job run and reporting it, [Executor.Recover] reports it at the next
+// start.
 //
-// The job's parent is a separate process of this program, in its own session ([AtParent]). It
-// outlives the executor. The hold does not depend on this parent: the hold ends when the job ends.
-// If the parent is killed while the job is still stopped, the executor kills all processes in the
-// parent's session. CRIU and the stopped job would otherwise stay behind.
+// The job's parent is a separate process that runs this program's executable ([AtParent]). It has
+// its own session, and outlives the executor. The hold does not depend on this parent: the hold
+// ends when the job ends. If the parent is killed while the job is still stopped, the executor
+// kills all processes in the parent's session. CRIU and the stopped job would otherwise stay
+// behind.
 package executor

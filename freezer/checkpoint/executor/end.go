@@ -125,9 +125,9 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 			resumed = append(resumed, h)
 		}
 	}
-	// Wait until each restarted job runs or has ended. A job may still be stopped for a moment: the
-	// earlier executor may have told the job's parent (see AtParent) to let it run just before it
-	// ended.
+	// Poll until each restarted job runs or has ended, because one look is not enough. Suppose that
+	// the earlier executor told the job's parent (see AtParent) to let the job run, and then died.
+	// The job is still stopped for a moment, but is about to run.
 	for len(resumed) > 0 && ctx.Err() == nil {
 		resumed = slices.DeleteFunc(resumed, func(h Hold) bool { return x.reportIfRunning(ctx, locks, h) })
 		select {
@@ -158,7 +158,8 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 	if h.Over { // the hold is from an earlier boot, so its job has ended
 		return locks.Ended(ctx, h)
 	}
-	// We kill the processes that the file names. So it must be the file that this host wrote.
+	// We are about to kill the processes that the file lists. So first make sure that this host
+	// wrote the file, for this hold, and since its last boot.
 	st, err := os.Lstat(h.Context)
 	if err != nil {
 		return err
@@ -187,9 +188,11 @@ func finishSuspension(ctx context.Context, locks Locks, h Hold) error {
 }
 
 // jobState reports whether a process exists, and whether it is running, that is, not stopped. If
-// start is not 0, a process with another start time does not count. The process may be a stage, the
-// helper that restores a job and is its parent. A stage counts as running only if it has children,
-// and they are running too.
+// start is not 0 and differs from the process's start time, the pid was reused, and exists is
+// false.
+//
+// pid may be a stage: the helper process that restores a job and is its parent. A stage counts as
+// running only if it has children, and they are running too.
 func jobState(pid int, start uint64) (exists, running bool) {
 	if now, err := startOf(pid); err != nil || start != 0 && now != start {
 		return false, false

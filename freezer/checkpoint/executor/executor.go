@@ -38,8 +38,7 @@ type CheckpointSpec struct {
 // RestartSpec says which job to restart.
 type RestartSpec struct {
 	File string `json:"file"`
-	// Lock is the name that the job's suspended lock must have. With "", the job may have any
-	// suspended lock, or none.
+	// If Lock is set, the restart is refused unless the job's suspended hold includes this lock.
 	Lock string `json:"lock,omitempty"`
 	// NewPIDs restarts the job in a new pid namespace.
 	NewPIDs     bool                    `json:"new_pids,omitempty"`
@@ -60,12 +59,12 @@ type Hold struct {
 	Here      bool   // the process is on this host, and PID is its pid here
 	Over      bool   // the hold is from an earlier boot of this host
 	Suspended bool
-	By        string // the user who has suspended it
-	Context   string // the file with its job, if it is suspended
-	ContextID string // the id of that file
+	By        string // the user who suspended the hold
+	Context   string // if Suspended: the path of the job's context file
+	ContextID string // Manifest.ID of that file
 	Job       uint64 // the fence that the hold had when its job was saved
 	Ended     bool   // the job of the suspended hold is known to have ended
-	Resumed   bool   // given to a restored process that is not known to run yet
+	Resumed   bool   // Locks.Resume has succeeded, but Locks.Runs has not been called yet
 }
 
 // Locks is the lock table.
@@ -77,8 +76,8 @@ type Locks interface {
 	// be repeated.
 	Suspend(ctx context.Context, fence uint64, file, id string) error
 	// Ended tells the table that the job of a suspended hold has ended. Resume refuses the hold
-	// until then. h normally comes from Holds. If the same order has suspended the hold, its Fence,
-	// Context and ContextID are enough.
+	// until then. h normally comes from Holds. A caller that has just suspended the hold itself
+	// need only fill in Fence, Context and ContextID.
 	Ended(ctx context.Context, h Hold) error
 	// Resume gives a suspended hold to a restored process of this host. id identifies the file
 	// from which the process was restored. Resume returns the new fence.
@@ -102,9 +101,8 @@ type Executor struct {
 }
 
 // New returns an Executor. It records its unfinished work in the directory records, for the next
-// executor. The directory is created when it is needed; with "", no records are kept. log, which
-// may be nil, gets the messages of background work, with args that alternate between names and
-// values.
+// executor. The directory is created when it is needed; with "", no records are kept. Background
+// work reports to log, which may be nil; its args are key-value pairs.
 func New(records string, log func(text string, args ...any)) *Executor {
 	if log == nil {
 		log = func(string, ...any) {}

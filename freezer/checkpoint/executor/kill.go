@@ -60,9 +60,9 @@ func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 	return v.kill(ctx)
 }
 
-// add opens a pidfd of a process. Then it calls isMeant, to find out whether the pid still
-// belongs to the process that is to be killed. If so, it adds the process. The order matters:
-// if the check came first, the pid could be reused before the pidfd is opened.
+// add adds a process to v if isMeant confirms that pid still belongs to the process to be killed.
+// It opens the pidfd before it calls isMeant. In the opposite order, the pid could be reused
+// between the two steps.
 func (v *victims) add(pid int, isMeant func() bool) (added bool, err error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	switch {
@@ -93,9 +93,10 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 	return nil
 }
 
-// leftInSession returns the next processes to kill, out of those that are in a session or descend
-// from a process in it. It returns the job's processes as long as any of them lives, and only then
-// the others, such as CRIU. If CRIU ended first, the job would start to run.
+// leftInSession returns the next batch of processes to kill. The candidates are the processes in
+// the session and their descendants. While any process of the job (m) lives, it returns only the
+// job's processes. After that it returns the rest, such as CRIU. The job must die first, because it
+// would start to run when CRIU ends.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {

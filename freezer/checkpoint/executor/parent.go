@@ -24,13 +24,12 @@ const parentName = "lockerd-job"
 // parentSocket is the descriptor of the parent's socket to the executor.
 const parentSocket = 3
 
-// restored is an answer of the parent. The executor sends the parent two messages: a
-// [RestartSpec], and then a verdict. The parent answers both with this type, but the second
-// answer uses only Failed.
+// restored is the parent's answer to each of the executor's two messages: first a [RestartSpec],
+// and then a verdict. The answer to the verdict uses only Failed.
 type restored struct {
 	Failed string
-	PID    int    // of the job's eldest process, or of the stage above it: see checkpoint.Job.PID
-	ID     string // of the file that it was restored from
+	PID    int    // the job's eldest process, or the stage above it: see checkpoint.Job.PID
+	ID     string // Manifest.ID of the file that the job was restored from
 }
 
 // verdict says whether a stopped job may run, and under which fence.

@@ -160,9 +160,10 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 }
 
 // resume asks the table to give the suspended hold to the restored job, and returns the new fence.
-// If ctx ends first, it is unknown whether the job has its lock, and the caller must kill the job
-// before it runs. If the job did get the lock, the table suspends the hold again when the killed
-// job has ended, and keeps it for the job's file.
+//
+// If ctx ends first, the table may or may not have granted the lock, and the caller must kill the
+// job before it runs. A late grant does no harm: when the killed job has ended, the table suspends
+// the hold again, and keeps it for the job's file.
 func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job restored) (uint64, error) {
 	type answer struct {
 		fence uint64
@@ -233,9 +234,9 @@ func (p *parent) ask(question, answer any) error {
 	return p.answers.Decode(answer)
 }
 
-// killLeftovers waits for the end of a parent whose job must not run. Then it kills all processes
-// that are left in the parent's session. If the parent was killed, these are CRIU and the
-// stopped job. The job is killed before CRIU, because the end of CRIU would let the job run.
+// killLeftovers cleans up after a failed restart. It waits until the parent has exited, and then
+// kills all processes that are left in the parent's session. If the parent was killed, these are
+// CRIU and the stopped job. The job is killed first, because it would start to run when CRIU ends.
 func (p *parent) killLeftovers(ctx context.Context, m *checkpoint.Manifest) error {
 	session := p.cmd.Process.Pid // cannot be reused before we have reaped the parent
 	defer func() { _ = p.cmd.Wait() }()

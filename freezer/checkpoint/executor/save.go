@@ -81,13 +81,13 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if o.CRIU, err = checkpoint.Find(ctx); err != nil {
 		return nil, err
 	}
-	for _, h := range holds { // a restart without these locks is refused, see findSuspended
+	for _, h := range holds { // recorded so that findSuspended refuses a restart without these locks
 		for _, name := range h.Locks {
 			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence})
 		}
 	}
 	return func(ctx context.Context) (string, error) {
-		if now, err := startOf(pid); err != nil || now != start { // the other nodes may have taken long to prepare
+		if now, err := startOf(pid); err != nil || now != start { // the pid may have been reused since Prepare
 			return "", fmt.Errorf("process %d has ended", pid)
 		}
 		forget, err := x.record(order, filepath.Dir(s.File))
@@ -122,8 +122,8 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		case !sus.kept:
 			return "", explainConnection(err, pid)
 		case err != nil:
-			// CRIU was to end the job, but has failed. A possible reason is that the lock's
-			// holder, such as lockersh, learned of the suspension and ended the job first.
+			// The lock is suspended, but CRIU has failed to kill the job. This can happen if
+			// lockersh learns of the suspension and kills the job first.
 			x.log("CRIU has not killed the job; killing it now", "order", order, "file", s.File, "error", err)
 		}
 		ended := make(chan struct{})
@@ -271,8 +271,8 @@ func isLockersh(pid int) bool {
 	return err == nil && (name == "lockersh" || name == batch.Program)
 }
 
-// lockershAbove returns the parent of the process pid, the grandparent, and so on, as long as
-// each is a lockersh. These nested lockersh processes end when the process pid ends.
+// lockershAbove returns the unbroken chain of lockersh processes above pid, beginning with its
+// parent. They all end when the process pid ends.
 func lockershAbove(pid int) (all []int) {
 	for p, err := parentOf(pid); err == nil && isLockersh(p); p, err = parentOf(p) {
 		all = append(all, p)

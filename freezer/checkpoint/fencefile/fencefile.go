@@ -1,18 +1,18 @@
 // Package fencefile manages the files in which jobs find the fences of their locks.
 //
-// A restored job still has its old environment. The fence in that environment belongs to an
-// earlier hold. The current fence is in a file, whose path is in the environment too. The path
-// is made from the lock's name, so it is the same on every host. The file is not on a disk
-// that hosts share. On such a disk, a job that has outlived its hold would find the fence of
-// the next hold, written by another host.
+// A restored job still has its old environment. The fence in that environment belongs to an earlier
+// hold. The current fence is in a file, whose path is in the environment too. The path is made from
+// the lock's name, so it is the same on every host. Each host has its own file, however. If hosts
+// shared the file, a job that has outlived its hold would read the fence that another host wrote
+// for the next hold.
 //
 // A job also locks this file (flock(2)) while it must not be checkpointed. For each step of its
 // work, the job locks the file, reads the fence, checks that the step is not done yet, does the
 // step, and unlocks the file. If a checkpoint were made between the check and the step, the
 // restored job would repeat the step, with an outdated fence.
 //
-// The file always has the same size. If the size had changed, CRIU would not restore a process
-// that had the file open for reading.
+// The file always has the same size, because CRIU refuses to restore a process if a file that it
+// had open for reading has changed its size.
 package fencefile
 
 import (
@@ -32,7 +32,7 @@ import (
 )
 
 const (
-	// Variable is the environment variable that has the path of the job's fence file.
+	// Variable is the environment variable that contains the path of the job's fence file.
 	Variable = "LOCKERSH_FENCE_FILE"
 	// Dir is the directory of all fence files.
 	Dir = "/run/lockersh"

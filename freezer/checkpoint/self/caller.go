@@ -57,9 +57,10 @@ func (c *caller) identify(root func(int) int) error {
 		}
 		pidfd, err := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, soPeerPIDFD)
 		if errors.Is(err, unix.ENOPROTOOPT) {
-			// Older kernels lack SO_PEERPIDFD, so we open the pidfd by the pid. If the caller
-			// has ended, another process may have its pid. That process is refused, unless it
-			// belongs to the job and has a pipe at the descriptor that the caller named.
+			// Older kernels lack SO_PEERPIDFD, so open the pidfd by the pid. If the caller has
+			// ended and its pid was reused, the pidfd refers to the wrong process. The later checks
+			// refuse that process, unless it belongs to the job and happens to have a pipe at the
+			// requested descriptor.
 			pidfd, err = unix.PidfdOpen(int(cred.Pid), 0)
 		}
 		if err != nil {
@@ -109,8 +110,8 @@ func (c *caller) findJob(root func(int) int) (err error) {
 	if c.user == nil {
 		return nil
 	}
-	// Checkpoint checks the owner of every process later, in CRIU's images. This early check of the
-	// eldest process keeps a user from having another user's job frozen at all.
+	// checkpoint.Checkpoint checks the owner of every process, but only after it has frozen the
+	// job. Check the eldest process now, so that a user cannot get another user's job frozen.
 	if uid, err := ownerOf(c.root); err != nil || uid != c.uid {
 		return fmt.Errorf("user %d may not checkpoint process %d: %w", c.uid, c.root, syscall.EPERM)
 	}
@@ -132,7 +133,7 @@ func ownerOf(pid int) (uid int, err error) {
 	return strconv.Atoi(ids[1])
 }
 
-// maxDepth bounds a walk up a process tree that changes meanwhile.
+// maxDepth bounds the loop in descends, because the process tree may change during the walk.
 const maxDepth = 1 << 16
 
 // descends reports whether a process descends from ancestor, or is ancestor itself.
@@ -206,7 +207,7 @@ func (c *caller) awaitClose() error {
 // checkWaiting returns an error if the caller no longer waits for a checkpoint.
 func (c *caller) checkWaiting() error {
 	n, err := unix.Poll([]unix.PollFd{{Fd: int32(c.pidfd), Events: unix.POLLIN}}, 0)
-	if err != nil && err != unix.EINTR || n > 0 { // EINTR means that poll found the process still running
+	if err != nil && err != unix.EINTR || n > 0 { // poll returns EINTR only if the process has not ended
 		return fmt.Errorf("process %d, which asked for the checkpoint, has ended: %w", c.pid, syscall.ESRCH)
 	}
 	if inode, err := c.pipeInode(); err != nil || inode != c.pipe {

@@ -16,7 +16,7 @@ import (
 // SocketVariable is the environment variable that names the server's socket.
 const SocketVariable = "LOCKERD_CHECKPOINT_SOCKET"
 
-// Mode says what becomes of the program when the file is safe.
+// Mode says what becomes of the program when the file is safe: complete, and on the disk.
 type Mode bool
 
 const (

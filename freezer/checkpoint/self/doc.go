@@ -1,5 +1,5 @@
 // Package self lets a program ask for its own checkpoint at a moment that suits it. It also
-// has the server that makes such checkpoints.
+// contains the server that makes such checkpoints.
 //
 //	restored, err := self.Checkpoint(ctx, "/var/jobs/state.ckpt", self.Stay)
 //	switch {
@@ -32,9 +32,10 @@
 // connection. PATH is the rest of the line: an absolute path of at most [MaxPath] bytes. If the
 // request has the word "exit", all processes of the job are killed when the file is safe.
 //
-// The program must keep both ends of the pipe open until it has read an answer. It may stop
-// waiting, because a killed server never answers. Even then it must keep the pipe open. Otherwise a
-// new pipe could get the same descriptor number, and with it the late answer of a slow server.
+// The program must keep both ends of the pipe open until it has read an answer. It may give up
+// waiting, since a killed server never answers, but it must still not close the pipe. Suppose that
+// it did, and that a new pipe got the same descriptor number. A slow server would then write its
+// late answer into the new pipe.
 //
 // The line "restored" is written by the process that restarts the program. The file does not
 // contain the server, and a restart does not need it.

@@ -59,7 +59,7 @@ func Catches(pid int, sig syscall.Signal) (bool, error) {
 	return hasMark(dir + "/fd")
 }
 
-// realTimeMask has the bits of the signals 35 to 64.
+// realTimeMask selects the real-time signals 35 to 64 in a signal mask such as SigCgt.
 const realTimeMask = ^uint64(1<<34 - 1)
 
 // Forward sends sig to one process of root's tree that catches it ([Catches]): the one nearest to
