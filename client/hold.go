@@ -50,11 +50,11 @@ func (l Loss) String() string {
 	return l.Cause
 }
 
-// hold is one grant, with its keeper. The keeper is a goroutine that stays connected to the
+// hold is one grant, with its monitor. The monitor is a goroutine that stays connected to the
 // cluster, renews the lease, and notices when the hold ends.
 //
-// Invariant: while the keeper runs, only the keeper uses the fields conn and renewed. After
-// stopKeeper, only the caller of stopKeeper uses them.
+// Invariant: while the monitor runs, only the monitor uses the fields conn and renewed. After
+// stopMonitor, only the caller of stopMonitor uses them.
 type hold struct {
 	// Grant.Since is one of three times:
 	//   - granted at once: when the request was sent;
@@ -67,7 +67,7 @@ type hold struct {
 	conn    *conn
 	renewed time.Duration // start of the current lease, on CLOCK_BOOTTIME
 
-	lost chan Loss // closed when the keeper has ended
+	lost chan Loss // closed when the monitor has ended
 	loss atomic.Pointer[Loss]
 
 	unlockSent bool           // an UNLOCK for this hold may have reached a server
@@ -77,24 +77,24 @@ type hold struct {
 	done chan struct{}
 }
 
-// start starts the keeper.
+// start starts the monitor.
 func (h *hold) start() *hold {
 	h.renewed = max(h.renewed, h.Since)
 	h.lost, h.done = make(chan Loss, 1), make(chan struct{})
 	ctx, stop := context.WithCancel(context.Background())
 	h.stop = stop
-	keep := h.keep
+	monitor := h.monitor
 	if h.proto == 1 {
 		// Close the connection: a server of IPC::Locker gets slower with each open connection,
 		// and would send nothing on this one.
 		h.conn.close()
 		h.conn = nil
-		keep = h.awaitLimit
+		monitor = h.awaitLimit
 	}
 	go func() {
 		defer close(h.done)
 		defer close(h.lost)
-		if loss := keep(ctx); loss != nil {
+		if loss := monitor(ctx); loss != nil {
 			h.loss.Store(loss)
 			h.lost <- *loss
 		}
@@ -102,15 +102,15 @@ func (h *hold) start() *hold {
 	return h
 }
 
-// stopKeeper ends the keeper. It may be called more than once.
-func (h *hold) stopKeeper() {
+// stopMonitor ends the monitor. It may be called more than once.
+func (h *hold) stopMonitor() {
 	h.stop()
 	<-h.done
 }
 
 func (h *hold) hasLost() bool { return h.loss.Load() != nil }
 
-// awaitLimit is the keeper of a hold on a server of IPC::Locker. Such a server does not report
+// awaitLimit replaces the method monitor for a server of IPC::Locker. Such a server does not report
 // the end of a hold, so only the hold limit counts.
 func (h *hold) awaitLimit(ctx context.Context) *Loss {
 	for {
@@ -124,9 +124,9 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 	}
 }
 
-// keep is the keeper of a hold on a lockerd server (protocol 2). It returns the loss if the hold is
-// lost, and nil after stopKeeper.
-func (h *hold) keep(ctx context.Context) *Loss {
+// monitor watches a hold on a lockerd server (protocol 2). It returns the loss if the hold is
+// lost, and nil after stopMonitor.
+func (h *hold) monitor(ctx context.Context) *Loss {
 	if loss := h.loss.Load(); loss != nil {
 		return loss // Adopt has already learned that the hold is lost
 	}
@@ -153,7 +153,7 @@ func (h *hold) reportRenewed() {
 }
 
 // watchConn reads from the connection, and sends pings, or renewals if there is a lease. It
-// returns nil if ctx has ended, or if the keeper has to reconnect.
+// returns nil if ctx has ended, or if the monitor has to reconnect.
 func (h *hold) watchConn(ctx context.Context) *Loss {
 	interval, answer := pingInterval, pingAnswer
 	lease := h.l.opts.Lease

@@ -62,7 +62,7 @@ func TestAdoptRenewsAnOldLease(t *testing.T) {
 			if loss := <-l.Lost(); loss.Cause != CauseUnknown {
 				t.Errorf("got the loss %v, want the server's answer: %s", loss, CauseUnknown)
 			}
-		} else if l.held.stopKeeper(); !l.Locked() {
+		} else if l.held.stopMonitor(); !l.Locked() {
 			t.Errorf("got the loss %v, want none", <-l.Lost())
 		}
 		_ = l.Close()

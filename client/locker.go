@@ -175,7 +175,7 @@ func (l *Locker) unlock(ctx context.Context) error {
 		return nil
 	}
 	l.current.Store(nil)
-	h.stopKeeper()
+	h.stopMonitor()
 	if h.hasLost() {
 		if h.exit.Known && h.loss.Load().Cause == CauseProcess {
 			// The cluster ended the hold when the process exited, but does not know the exit
@@ -288,7 +288,7 @@ func (l *Locker) Close() error {
 		return l.unlock(ctx)
 	}
 	l.current.Store(nil)
-	l.held.stopKeeper()
+	l.held.stopMonitor()
 	if l.held.conn != nil {
 		l.held.conn.close()
 	}

@@ -120,7 +120,7 @@ class Lock:
                 raise Error(f"the server sent no fence for {self.name}; is it a server of IPC::Locker?")
             hold = _Hold(conn, settings, fence)
             self._hold, self.fence, self.lost = hold, int(fence), hold.lost
-            threading.Thread(target=self._keep, args=(hold,), name="lockerd", daemon=True).start()
+            threading.Thread(target=self._monitor, args=(hold,), name="lockerd", daemon=True).start()
             return self.fence
         except BaseException:  # KeyboardInterrupt too
             self.fence = self._hold = None
@@ -157,7 +157,7 @@ class Lock:
         if hold.lost.is_set():
             raise Lost(f"the lock {self.name} was lost before its release: {hold.cause}")
 
-    def _keep(self, hold):
+    def _monitor(self, hold):
         """Stays connected to the cluster until the hold ends, and reports a loss."""
         cause, attached = None, True
         while not cause and not hold.released.is_set():
@@ -228,7 +228,7 @@ class Lock:
 
 
 class _Hold:
-    """One grant. Its keeper is a thread that runs Lock._keep."""
+    """One grant. Its monitor is a thread that runs Lock._monitor."""
 
     def __init__(self, conn, settings, fence):
         self.conn, self.settings, self.fence = conn, settings, fence

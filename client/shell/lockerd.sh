@@ -42,21 +42,21 @@ lockerd_lock() {
 	ld_name=$1
 	ld_check || return
 	ld_run LOCK || return
-	lockerd_fence=$ld_answer ld_keeper=$ld_worker ld_keeper_start=$ld_worker_start ld_keeper_dir=$ld_dir
+	lockerd_fence=$ld_answer ld_monitor=$ld_worker ld_monitor_start=$ld_worker_start ld_monitor_dir=$ld_dir
 }
 
 lockerd_held() {
-	[ -n "${lockerd_fence-}" ] && [ -p "${ld_keeper_dir-}/events" ] && ld_alive "$ld_keeper" "$ld_keeper_start"
+	[ -n "${lockerd_fence-}" ] && [ -p "${ld_monitor_dir-}/events" ] && ld_alive "$ld_monitor" "$ld_monitor_start"
 }
 
 lockerd_unlock() {
 	[ -n "${lockerd_fence-}" ] || return 0
 	ld_stat self && [ "$ld_stat_pid" = "$ld_pid" ] || return 0 # a subshell must not release its parent's lock
-	# Stop the keeper first, or it would report the release as a loss.
+	# Stop the monitor first, or it would report the release as a loss.
 	if lockerd_held; then
-		{ echo stop 1<>"$ld_keeper_dir/events"; } 2>/dev/null || :
+		{ echo stop 1<>"$ld_monitor_dir/events"; } 2>/dev/null || :
 	fi
-	ld_keeper_start=stopped
+	ld_monitor_start=stopped
 	ld_run UNLOCK || [ "$ld_status" = 76 ] || return "$ld_status" # the caller may try again
 	lockerd_fence=''
 	return "$ld_status"
@@ -188,7 +188,7 @@ ld_run() {
 }
 
 # All functions below run in the worker, a background process. After a grant, the worker stays
-# as the keeper of the hold.
+# as the monitor of the hold.
 #
 # A POSIX shell cannot read with a timeout. So the worker reads one named pipe with all events:
 #
@@ -201,7 +201,7 @@ ld_run() {
 # time to time, because bash and nc do not notice that the host of a server has died.
 ld_work() {
 	set +eu
-	# The caller may survive a signal to its process group, and then still needs its keeper.
+	# The caller may survive a signal to its process group, and then still needs its monitor.
 	trap '' HUP INT QUIT TERM USR1 USR2 PIPE
 	exec 8>"$ld_dir/answer" 7<>"$ld_dir/events" 3>&- 4>&- 5>&- 9>&-
 	exec 6>"$ld_dir/events"
