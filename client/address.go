@@ -107,7 +107,7 @@ func checkHost(h string) error {
 // SplitHosts splits a list in the form of IPCLOCKER_HOST: hosts separated by colons, commas or
 // blanks. A number after a host and a colon is the port of that host. An IPv6 address needs
 // brackets if a colon separates it from another host or from its port. If the list contains the
-// path of a UNIX socket, only colons separate hosts. For example, "a:b:1752" is the hosts "a" and
+// path of a UNIX socket, only colons separate hosts. For example, "a:b:1752" splits into "a" and
 // "b:1752".
 func SplitHosts(list string) []string {
 	if strings.Contains(list, "/") {

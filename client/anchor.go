@@ -75,10 +75,10 @@ func (l *Locker) askAnchor(ctx context.Context, c *conn, fence uint64) error {
 	}
 }
 
-// file returns a copy of the socket's descriptor. Anchor closes c afterwards, and the copy stays
-// connected only if that Close sends nothing to the server. So this method refuses a standard
-// tls.Conn (Options.TLS), whose Close sends close_notify. It accepts a keys.Conn, which also uses
-// TLS but sends nothing when it is closed.
+// file returns a duplicate of the socket's descriptor. Anchor closes c afterwards, and the
+// duplicate stays usable only if closing c sends nothing to the server. A standard tls.Conn
+// (Options.TLS) sends close_notify when it is closed, so file refuses it. A keys.Conn also uses
+// TLS, but sends nothing, so file accepts it.
 func (c *conn) file() (*os.File, error) {
 	f, ok := transport.Find[interface{ File() (*os.File, error) }](c.nc)
 	if _, own := c.nc.(*tls.Conn); own || !ok {

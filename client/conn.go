@@ -35,7 +35,7 @@ type conn struct {
 	proto   int // protocol version, 1 or 2; 0 until the server's first reply shows it
 	replies chan transport.Reply
 	stop    chan struct{}
-	ended   chan struct{} // the reader has ended; err says why
+	ended   chan struct{} // closed when the reader has ended; err is the reason
 	err     error
 	// unansweredRenewals counts the RENEW requests that hold.watchConn has sent, and that the
 	// server has not answered yet. A later request on this connection skips their answers.
@@ -46,8 +46,8 @@ type conn struct {
 	out                []byte      // buffer for encoding requests
 }
 
-// dial opens an unshared connection. To take, renew or release a hold, use connect instead, which
-// limits the number of connections by sharing one (see share.go).
+// dial opens an unshared connection. To take, renew or release a hold, use connect instead: it lets
+// Lockers share a connection when there are many of them (see share.go).
 func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	nc, err := dialNet(ctx, at, o)
 	if err != nil {
@@ -81,8 +81,8 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The connection must survive a short network failure, because our place in the queue
-	// depends on it: see attempt.silent.
+	// Keep the connection open through a short network failure, because closing it would give up
+	// our place in the queue: see attempt.silent.
 	if err := transport.SetSilence(nc, serverProbe, transport.ClientSilence); err != nil {
 		nc.Close()
 		return nil, err
@@ -184,7 +184,7 @@ func (c *conn) next(ctx context.Context, timeout <-chan time.Time) (transport.Re
 	case r := <-c.replies:
 		if c.proto == 0 {
 			c.proto = 1
-			if r.Kind == transport.ReplyProto { // a server that speaks version 2 says so before anything else
+			if r.Kind == transport.ReplyProto { // a version 2 server always sends this reply first
 				c.proto = 2
 			}
 		}

@@ -1,10 +1,10 @@
 // Package client takes, keeps and releases locks. It is for Go what IPC::Locker is for Perl.
 // It uses the same line protocol and the same environment variables.
 //
-// A [Locker] takes a lock for one owner. It can also take any one of several locks, or all of
-// them at once. Lock waits for the lock, and Unlock releases it. Lost reports that the hold has
-// ended without Unlock. Fence returns the hold's fence. With the fence, the protected resource
-// can refuse requests of an earlier holder.
+// A [Locker] takes a lock for one owner. It can also take any one of several locks, or all of them
+// at once. [Locker.Lock] waits for the lock, and [Locker.Unlock] releases it. [Locker.Lost] reports
+// that the hold has ended without Unlock. [Locker.Fence] returns the hold's fence, with which the
+// protected resource can refuse requests from an earlier holder.
 //
 // # What can go wrong, and what happens then
 //
@@ -13,12 +13,12 @@
 //   - The connection drops during a wait, or the node stops: the client repeats the request
 //     at the next server, with the same request id. The request keeps its place in the queue.
 //   - The connection drops while the lock is held: the hold stays. The Locker reconnects and
-//     asks for the hold by its fence. If the hold has ended, Lost says so.
+//     asks for the hold by its fence. If the hold has ended, Lost reports the loss.
 //   - The answer to Unlock is lost: the client sends the release again. Releasing twice is
-//     harmless, because a release names the fence of its hold. If the hold has already ended,
-//     the servers say why. If the cause is a release by the owner, such as the first one, Unlock
-//     succeeds. For any other cause, it returns [ErrLost]. The servers forget the cause after a
-//     while, and when they restart. Unlock then returns [ErrUncertain].
+//     harmless, because a release names the fence of its hold. If the hold has already ended, the
+//     servers report the cause. Unlock succeeds if the owner released the hold, which normally
+//     means that the first release arrived. For any other cause, it returns [ErrLost]. The servers
+//     forget the cause after a while, and when they restart. Unlock then returns [ErrUncertain].
 //
 // Invariant: the client reports a lock as held only after it has read a server's answer that
 // says so. It relies on a lease only while the lease certainly lasts. The client measures the

@@ -23,10 +23,10 @@ var (
 	// ErrLost is returned by Unlock when the hold had ended already.
 	ErrLost = errors.New("the lock was lost")
 
-	// ErrUncertain is returned by Unlock when the hold has ended, but it is unknown whether
-	// this Unlock ended it. The answer was lost, and the servers no longer remember the cause.
-	// Normally this Unlock has ended the hold. A program whose resource checks the fence at
-	// each write can treat ErrUncertain as success.
+	// ErrUncertain is returned by Unlock when the hold has ended, but it is unknown whether this
+	// Unlock ended it. This happens if the answer to the first release was lost, and the servers no
+	// longer remember why the hold ended. Normally the first release did end it. A program whose
+	// resource checks the fence at each write can treat ErrUncertain as success.
 	ErrUncertain = errors.New("the hold has ended, but it is unknown whether this release ended it")
 
 	// ErrSuspended wraps ErrLost. It means that the job that held the lock was saved to disk,
@@ -45,7 +45,7 @@ var (
 	// doing it.
 	ErrSkipped = errors.New("skipped")
 
-	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text has the cycle.
+	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text lists the cycle.
 	ErrDeadlock = errors.New("deadlock")
 
 	// ErrUnsupported is returned when a request needs a feature that the server does not
@@ -68,7 +68,7 @@ func (e *againError) Is(target error) bool { return target == errAgain }
 
 func again(format string, args ...any) error { return &againError{fmt.Errorf(format, args...)} }
 
-// fromFault turns an error line of a server into one of the errors above.
+// fromFault converts an error reply from a server to one of the errors above.
 func fromFault(f *transport.Fault) error {
 	shown := transport.Printable(f.Text) // the text may quote names that other users chose
 	switch f.Word {

@@ -20,9 +20,9 @@ const (
 	// minLease leaves time for an election between two renewals.
 	minLease = 2 * time.Second
 
-	// With Options.Once, the client sends a RENEW confirmTime after the grant, even without a
-	// lease. This tells the cluster that the work has begun. Other requests with Once wait for this
-	// RENEW before they are skipped.
+	// With Options.Once, the client sends a RENEW when confirmTime has passed since the grant, even
+	// without a lease. This RENEW confirms that the work has begun. Until it arrives or the hold
+	// ends, the cluster does not skip the queued requests that have Once.
 	confirmTime = time.Second
 )
 
@@ -56,10 +56,10 @@ func (l Loss) String() string {
 // Invariant: while the monitor runs, only the monitor uses the fields conn and renewed. After
 // stopMonitor, only the caller of stopMonitor uses them.
 type hold struct {
-	// Grant.Since is one of three times:
-	//   - granted at once: when the request was sent;
-	//   - queued, without a lease: when the grant arrived;
-	//   - queued, with a lease: when the first renewal was sent, right after the grant arrived.
+	// Grant.Since depends on how the lock was granted:
+	//   - at once: the time when the request was sent;
+	//   - after a wait, without a lease: the time when the grant arrived;
+	//   - after a wait, with a lease: the time when the first renewal was sent, right after the grant.
 	Grant
 	l       *Locker
 	proto   int
@@ -177,9 +177,10 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	if confirm {
 		first = min(first, confirmTime)
 	}
-	// The timer is already set to interval, and wakeIn costs a system call. So call it only if the
-	// first renewal is due sooner, or if the hold limit may be near. The limit may be near if it is
-	// short, or if the hold is no longer new (h.renewed != h.Since).
+	// The timer is already set to interval. wakeIn costs a system call, so call it only if the
+	// timer may have to fire sooner: the first renewal is due earlier, or the hold limit may be
+	// near. The limit can be near only if it is short, or if the hold is no longer new
+	// (h.renewed != h.Since).
 	if limit := h.l.opts.HoldLimit; first < interval || limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
 		wakeIn(first)
 	}
@@ -270,8 +271,8 @@ func (h *hold) lossFrom(st transport.Status) *Loss {
 	return &Loss{Cause: CauseUnknown}
 }
 
-// reattach connects to a server and asks it for our hold. From then on, that server tells us when
-// the hold ends. reattach tries until it succeeds, the hold is lost, or ctx ends.
+// reattach connects to a server and sends RENEW for our hold. From then on, that server notifies us
+// when the hold ends. reattach retries until it succeeds, the hold is lost, or ctx ends.
 func (h *hold) reattach(ctx context.Context) *Loss {
 	r := &retries{pause: firstPause}
 	for {
@@ -293,7 +294,7 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 	}
 }
 
-// attach asks one server for the hold, and keeps the connection if the server confirms it.
+// attach sends RENEW to one server. If the server confirms the hold, attach sets h.conn.
 func (h *hold) attach(ctx context.Context, at endpoint, timeout time.Duration) *Loss {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -106,16 +106,16 @@ type attempt struct {
 	checked map[int32]bool // the dead processes that reportIfDead has handled, by pid
 	hold    *hold
 
-	// needsWithdrawal means that a server to which we have lost the connection may still have
-	// our request. If this attempt fails, it must withdraw the request. Otherwise the server
-	// could grant it later, though no client would use the lock.
+	// needsWithdrawal means that we have lost the connection to a server that may still have our
+	// request queued. If this attempt fails, it must withdraw the request. Otherwise the server
+	// could grant it later, and the lock would be held although no client uses it.
 	needsWithdrawal bool
 
 	// silent lists the connections to servers that stopped answering while we were queued there.
-	// They stay open until our request is queued at another server. When the network recovers, the
-	// old server's keepalive probe may reach us before our request reaches a new server. If we had
-	// closed the connection, our host would answer with a reset, and the old server would withdraw
-	// our request.
+	// They stay open until our request is queued at another server. Suppose we closed such a
+	// connection at once, and the network recovered before our request reached a new server. Our
+	// host would answer the old server's next keepalive probe with a reset. That server would then
+	// withdraw our request, and we would lose our place in the queue.
 	silent []*conn
 }
 
@@ -154,8 +154,8 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		a.noteUnanswered(c)
 		return err
 	}
-	// A working server sends something at once: that it speaks proto 2, that the lock is busy,
-	// or the grant.
+	// A working server replies at once: with its protocol version, with a notice that the lock is
+	// busy, or with the grant.
 	silence := c.startTimer(answerTime)
 	defer silence.Stop()
 	answered := false
@@ -239,7 +239,7 @@ func (a *attempt) request() *transport.Request {
 	return &q
 }
 
-// finish handles the status block that ends a LOCK.
+// finish handles the status block that answers a LOCK. asked is the time when the LOCK was sent.
 func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, asked time.Duration) error {
 	if st.Fault != nil {
 		err := fromFault(st.Fault)
@@ -315,11 +315,11 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 	return nil
 }
 
-// noteUnanswered is called when we leave a server without a final answer. It sets needsWithdrawal,
-// because the server may still have our request, or may have granted it. There are two exceptions.
-// If the caller chose the request's id, other processes may use the same request, so it must not be
-// withdrawn. And a server of IPC::Locker has no request ids, so the request cannot be withdrawn by
-// its id.
+// noteUnanswered is called when we leave a server without a final answer. The server may still have
+// our request queued, or may have granted it, so noteUnanswered sets needsWithdrawal. It does not
+// do so in two cases:
+//   - The caller chose the request id. Other processes may be using the same request.
+//   - The server runs IPC::Locker. It has no request ids, so we cannot name the request.
 func (a *attempt) noteUnanswered(c *conn) {
 	a.needsWithdrawal = a.needsWithdrawal || a.ownID && c.proto != 1
 }

@@ -21,12 +21,14 @@ const closeTime = 5 * time.Second
 type Locker struct {
 	opts    Options
 	servers servers
-	host    string
-	boot    string
-	start   uint64
+	host    string // this host's name: see FQDN
+	boot    string // the scope in which Options.PID is valid: see pidprobe.Here
+	start   uint64 // start time of the process Options.PID, to detect a reused pid; 0 if unknown
 
-	mutex  chan struct{} // guards held and closed; a channel (full when unlocked), so that ctx can end a wait
-	held   *hold         // the hold of the last Lock, until Unlock knows that it has ended
+	// mutex guards held and closed. It is a channel, so that a context can cancel the wait for it.
+	// The channel is full while the mutex is unlocked.
+	mutex  chan struct{}
+	held   *hold // the latest hold; stays set until it has certainly ended, so that Unlock can be retried
 	closed bool
 
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
@@ -45,9 +47,9 @@ func (l *Locker) WaitedFor() string {
 	return ""
 }
 
-// InQueue reports whether the latest call of Lock waits in a queue, or did so when it gave up.
-// After ErrTimeout, true means that the lock was busy, and false means that no working server could
-// be reached.
+// InQueue reports whether the latest call of Lock is waiting in a queue, or was when it gave up.
+// After ErrTimeout, true means that the lock was busy. False means that Lock could reach no working
+// server at the time it gave up.
 func (l *Locker) InQueue() bool { return l.inQueue.Load() }
 
 // New prepares a Locker. It does not contact a server.
@@ -69,7 +71,7 @@ func New(o Options) (*Locker, error) {
 	return l, nil
 }
 
-// Acquire is New and Lock.
+// Acquire calls New and then Lock.
 func Acquire(ctx context.Context, o Options) (*Locker, error) {
 	l, err := New(o)
 	if err != nil {
@@ -246,8 +248,8 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		case repeated && loss.Cause == CauseOwner:
 			return nil // our own earlier request has released the lock
 		case loss.Cause == CauseSuspended:
-			// The reply "lost" says that our hold was suspended. The error in the status block no
-			// longer says so, because the job has been resumed since then, under a new fence.
+			// Our hold was suspended, and the job has since been resumed under a new fence. So only
+			// the reply "lost" reports the suspension, and the status block does not.
 			return ErrSuspended
 		case loss.Cause != "":
 			return fmt.Errorf("%w: %v", ErrLost, loss)

@@ -45,10 +45,10 @@ type Options struct {
 	// the path of a UNIX socket. If Hosts is empty, the list comes from IPCLOCKER_HOST, in the
 	// form that [SplitHosts] reads. If that is empty too, the host is localhost.
 	Hosts []string
-	// Port is the port of hosts that name none: a number or the name of a service. If it is
-	// the path of a UNIX socket, the client uses only that socket and ignores Hosts. If Port
-	// is empty, IPCLOCKER_PORT applies. If that is empty too, the port is that of the service
-	// lockerd in /etc/services, or else 1751.
+	// Port applies to the hosts that have no port of their own. It is a number or the name of a
+	// service. If it is the path of a UNIX socket, the client uses only that socket and ignores
+	// Hosts. If Port is empty, IPCLOCKER_PORT applies. If that is empty too, the client looks up
+	// the service lockerd in /etc/services, and falls back to 1751.
 	Port   string
 	Family Family
 	// KeyFile is a file with cluster keys, from lockctl keygen. With it, TCP connections use
@@ -85,7 +85,7 @@ type Options struct {
 	// User is the owner's name. Lists show it, and the servers recognise a repeated request by
 	// User and Request. If User is empty, it is host_pid_USER, as in IPC::Locker.
 	User string
-	// Request is an id that distinguishes this request from others of User. If any process
+	// Request is an id that distinguishes this request from User's other ones. If any process
 	// repeats a request with the same User and Request, the server answers with the existing
 	// hold. Zero means that each call of Lock makes a new id.
 	Request [16]byte
@@ -97,10 +97,10 @@ type Options struct {
 	// HoldLimit is how long the lock may be held. After that, the servers end the hold. 0
 	// means 30 minutes, and NoLimit means no limit.
 	HoldLimit time.Duration
-	// If Lease is not 0, the lock ends when the servers have received no renewal for that
-	// long. The Locker renews the lease automatically. If that fails, Lost fires when a
-	// quarter of the lease is left. The servers can grant the lock to another client only when
-	// that quarter has passed too.
+	// If Lease is not 0, the lock ends when the servers have received no renewal for that long. The
+	// Locker renews the lease automatically. If renewals fail, Lost fires when a quarter of the
+	// lease is left. That gives the program time to stop, because the servers grant the lock to
+	// another client only after the whole lease has passed.
 	Lease time.Duration
 	// WaitLimit is the longest time that Lock waits. 0 means no limit.
 	WaitLimit time.Duration
@@ -147,12 +147,12 @@ type Hooks struct {
 	Waiting  func(owner string)                   // the lock is busy
 	Place    func(n int)                          // the place in the queue; 1 is next
 	Obtained func()                               // the lock is granted; called only after Waiting
-	Broke    func(owner string)                   // owner's hold has been broken
+	Broke    func(owner string)                   // a hold of this owner has been broken
 	Retry    func(delay time.Duration, err error) // no server is available; the client tries again after delay
 	Down     func(err error)                      // no server is available; the client gives up
 	Deadlock func(cycle string)                   // the request waits in a cycle: see Options.Inside
 
-	// Renewed gets the time at which the lease ends, on CLOCK_BOOTTIME. It is called after the
+	// Renewed receives the time at which the lease ends, on [Clock]. It is called after the
 	// grant and after each renewal. It runs in the goroutine that renews the lease, so it must
 	// return soon.
 	Renewed func(until time.Duration)

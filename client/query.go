@@ -26,8 +26,8 @@ type Suspension = api.Suspension
 // WaiterInfo is a queued request in the cluster's table. It has the fields of [api.Waiter].
 type WaiterInfo api.Waiter
 
-// UnmarshalJSON restores names that are not UTF-8. JSON cannot carry them unchanged, so they
-// are encoded.
+// UnmarshalJSON decodes the hold, and restores names that are not UTF-8. JSON cannot carry such
+// names, so the server sends them encoded by [transport.ToUTF8].
 func (h *HoldInfo) UnmarshalJSON(b []byte) error {
 	err := json.Unmarshal(b, (*api.Hold)(h))
 	h.Lock, h.Locks, h.Owner = transport.FromUTF8(h.Lock), transport.ListFromUTF8(h.Locks), transport.FromUTF8(h.Owner)
@@ -59,7 +59,7 @@ type Table struct {
 	Waiters []WaiterInfo `json:"waiters"`
 }
 
-// Health is what PingStatus found.
+// Health is the result of PingStatus.
 type Health struct {
 	OK     bool
 	Status string        // a text for people and for Nagios, the same as in IPC::Locker
@@ -117,8 +117,8 @@ func (l *Locker) Owner(ctx context.Context) (string, error) {
 }
 
 // HeldFences returns the fences of the holds that Options.User already has on the locks in
-// Options.Locks. It asks the servers, so the result includes holds that another Locker or
-// process has taken as the same user.
+// Options.Locks. It asks the servers, so the result includes holds taken by another Locker or
+// process under the same user name.
 func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 	var fences []uint64
 	for _, name := range l.opts.Locks {

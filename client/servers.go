@@ -35,7 +35,7 @@ func (s *servers) promote(at endpoint) {
 	}
 }
 
-// demote moves a server to the end of the list, because it does not serve now.
+// demote moves a server to the end of the list, because it is not answering or is stopping.
 func (s *servers) demote(at endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,9 +48,9 @@ func (s *servers) demote(at endpoint) {
 // add addresses to it.
 const maxServers = 64
 
-// moved handles the message of a stopping server that names other servers. It puts the named
-// servers first, and the stopping server last. If the list would become too long, the last of
-// the named servers are left out.
+// moved handles the reply "moved", in which a stopping server lists other servers to use. It puts
+// the listed servers first, and the stopping server last. New addresses are added only while the
+// list is shorter than maxServers.
 func (s *servers) moved(from endpoint, addrs []string) {
 	s.demote(from)
 	s.mu.Lock()

@@ -23,8 +23,8 @@ const (
 	// unusedTime is how long the shared connection stays open without a stream.
 	unusedTime = time.Second
 
-	// askStreamsAgain is the time after which the client asks a server again whether it can
-	// carry streams. The server may have been upgraded.
+	// askStreamsAgain is how long the client remembers that a server has refused streams. After
+	// that it asks again, because the server may have been upgraded.
 	askStreamsAgain = time.Minute
 )
 
@@ -115,7 +115,7 @@ func (s *sharing) release(t target) {
 	s.forget(t)
 }
 
-// forget drops s if nobody uses it. The caller holds the lock of sharings.
+// forget removes s from sharings if s has no connections. The caller has locked sharings.
 func (s *sharing) forget(t target) {
 	if s.unshared == 0 && s.carrier == nil && s.dialing == nil && sharings.at[t] == s {
 		delete(sharings.at, t)
@@ -123,7 +123,7 @@ func (s *sharing) forget(t target) {
 }
 
 // open opens a stream of the shared connection, or returns nil if there is none that works. The
-// caller holds the lock of sharings.
+// caller has locked sharings.
 func (s *sharing) open() *streams.Stream {
 	if s.carrier == nil {
 		return nil
@@ -182,7 +182,7 @@ func (s *sharing) dial(t target, o Options, d *sharedDial) {
 	s.forget(t)
 }
 
-// askStreams asks a server to carry streams.
+// askStreams asks a server to multiplex streams over nc. If it cannot, the error is errNoStreams.
 func askStreams(nc net.Conn) error {
 	if err := nc.SetDeadline(time.Now().Add(answerTime)); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Grant has the data that another Locker needs to take over a hold.
+// Grant contains the data that another Locker needs to take over a hold.
 type Grant struct {
 	Locks []string
 	Fence uint64
@@ -55,8 +55,8 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 	return l, nil
 }
 
-// Relinquish releases every hold of Options.User that has one of Options.Locks, even if
-// another process took it. It returns ErrLost if there is no such hold.
+// Relinquish releases every hold that Options.User has on any of Options.Locks, even if another
+// process took it. It returns ErrLost if there is no such hold.
 func (l *Locker) Relinquish(ctx context.Context) error {
 	t, err := l.Table(ctx)
 	if err != nil {

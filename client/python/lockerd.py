@@ -22,7 +22,7 @@ __all__ = ["Lock", "Error", "Busy", "Lost", "Unavailable"]
 # Times in seconds.
 _CONNECT_TIME = 5  # timeout for connecting
 _ANSWER_TIME = 10  # timeout for an answer
-_PING_INTERVAL = 3  # between two pings of a holder
+_PING_INTERVAL = 3  # time between two pings while the lock is held
 _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a waiter's place this long
 _SHORT_PATIENCE = 5  # the same with timeout=0, and for withdrawing a request; enough for an election
 
@@ -84,7 +84,7 @@ class Lock:
 
     @property
     def held(self):
-        """Whether this process got the lock, has not released it, and knows of no loss."""
+        """Whether this process got the lock, has not released it, and has seen no loss."""
         hold = self._hold
         return bool(hold) and hold.pid == os.getpid() and not (hold.released.is_set() or hold.lost.is_set())
 
@@ -234,7 +234,7 @@ class _Hold:
         self.conn, self.settings, self.fence = conn, settings, fence
         self.pid = os.getpid()
         self.released, self.lost = threading.Event(), threading.Event()
-        self.cause = None  # of the loss
+        self.cause = None  # why the hold was lost
 
     def request(self, verb):
         return f"{self.settings}fence {self.fence}\n{verb}\n"
@@ -257,7 +257,8 @@ class _Connection:
                 self._socket.settimeout(_left(deadline))
                 self._socket.connect(server)
                 return
-            # A server answers no ping while a LOCK waits. Keepalive finds a dead host in 9 s.
+            # The server answers no pings while our LOCK is queued, so use TCP keepalive.
+            # It detects a dead host in 9 s.
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in (("TCP_KEEPIDLE", 3), ("TCP_KEEPINTVL", 1), ("TCP_KEEPCNT", 6)):
                 if hasattr(socket, option):
@@ -271,7 +272,7 @@ class _Connection:
             self._socket.close()
 
     def interrupt(self):
-        """Ends a read in another thread."""
+        """Unblocks another thread that is reading from this connection."""
         with self._closing, contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -296,7 +297,7 @@ class _Connection:
         return word, rest
 
     def status(self, deadline):
-        """Reads to the end of a status block. Returns its lines by their first words."""
+        """Reads a status block. Returns a dict from the first word of each line to the rest."""
         status = {}
         until = min(deadline, time.monotonic() + _ANSWER_TIME)
         while True:
@@ -344,14 +345,14 @@ def _encode(text):
 
 
 def _word(what, text):
-    """Returns text if it is one word of the protocol. A blank or a newline would begin another."""
+    """Returns text if it is one word of the protocol. A blank or a newline would split it."""
     if not 1 <= len(_encode(text)) <= 1024 or re.search("[\x00-\x20\x7f]", text):
         raise ValueError(f"a {what} needs 1 to 1024 bytes without blanks or control characters: {text[:80]!r}")
     return text
 
 
 def _servers():
-    """Returns the servers of the environment: (host, port) for TCP, or the path of a socket."""
+    """Returns the servers that the environment names: (host, port) for TCP, or the path of a socket."""
     hosts = os.environ.get("IPCLOCKER_HOST", "").strip() or "localhost"
     port = re.sub("^tcp://.*:", "", os.environ.get("IPCLOCKER_PORT", "").strip())  # from Kubernetes
     if port.startswith("/"):

@@ -9,7 +9,7 @@
 #   lockerd_unlock    Releases the lock. Fails with 76 if the hold was lost before.
 #
 # A lock is exclusive, has no time limit, and ends with the shell or subshell that took it.
-# A failure prints one line, and returns a status of docs/exit-statuses.md.
+# A failure prints one line, and returns a status listed in docs/exit-statuses.md.
 # All names that begin with lockerd_ or ld_ belong to this file.
 
 # Times in seconds.
@@ -84,7 +84,7 @@ ld_stat() {
 # ld_alive PID START
 ld_alive() { ld_stat "$1" && [ "$ld_stat_start" = "$2" ]; }
 
-# ld_is_word TEXT succeeds for one word of the protocol. A blank or a newline would begin another.
+# ld_is_word TEXT succeeds for one word of the protocol. A blank or a newline would split it.
 ld_is_word() (
 	LC_ALL=C
 	case $1 in '' | *[[:space:][:cntrl:]]*) exit 1 ;; esac
@@ -122,7 +122,7 @@ ld_is_signal() (
 	trap '' "$1" 2>/dev/null
 )
 
-# ld_list_servers prints "HOST/PORT " for each server of the environment.
+# ld_list_servers prints "HOST/PORT " for each server that the environment names.
 ld_list_servers() {
 	LC_ALL=C awk 'BEGIN {
 		port = ENVIRON["IPCLOCKER_PORT"]
@@ -194,7 +194,7 @@ ld_run() {
 #
 #   tick          a second has passed
 #   stop          the caller releases the lock
-#   RELAY LINE    the server has sent a line; RELAY is the pid of the program with the socket
+#   RELAY LINE    the server has sent a line; RELAY is the pid of the connection's ld_connect
 #   end RELAY     the connection has ended
 #
 # Each connection carries one request. The worker repeats its request on a new connection from
@@ -267,8 +267,8 @@ request $ld_request $ld_turn"
 	jobs >/dev/null # makes the shell forget the jobs that have ended
 }
 
-# ld_connect HOST PORT sends its input, and copies the answers. It must leave the sending side
-# of the connection open, or the server would withdraw a waiting request.
+# ld_connect HOST PORT sends its standard input to the server, and copies the replies to descriptor 5.
+# It must leave the sending side of the connection open, or the server would withdraw a waiting request.
 ld_connect() {
 	exec >&5 4<&- 6>&- 7<&- 8>&-
 	case $ld_tool:$1 in
@@ -279,9 +279,9 @@ ld_connect() {
 	esac
 }
 
-# ld_leave stops listening to the current connection. If its server has queued the request, the
-# connection stays open until the request is queued or granted on a new connection. Closing it
-# earlier would give up the place.
+# ld_leave stops reading from the current connection. If its server has queued the request, the
+# connection stays open (as ld_old) until the request is queued or granted on a new connection.
+# Closing it earlier would give up our place in the queue.
 ld_leave() {
 	if [ -n "$ld_served" ]; then
 		ld_old=$ld_relay
@@ -315,7 +315,7 @@ ld_on_tick() {
 	ld_now=$((ld_now + 1))
 	[ -z "$ld_served" ] || ld_since=$ld_now ld_untried=$ld_servers
 	if [ "$ld_verb" != UNLOCK ] && ! ld_alive "$ld_pid" "$ld_start"; then
-		ld_give_up "70 the shell has ended" # this frees the lock on a host without a node too
+		ld_give_up "70 the shell has ended" # frees the lock even if no node watches this host
 	elif [ "$ld_verb" = LOCK ] && [ -n "$ld_wait" ] && [ "$ld_now" -ge "$ld_wait" ]; then
 		case $ld_why in 'it is held by '*) ld_code=75 ;; *) ld_code=69 ;; esac
 		ld_give_up "$ld_code $ld_name was not granted within $ld_wait s: ${ld_why:-no answer yet}"
@@ -382,8 +382,8 @@ ld_on_loss() {
 	ld_exit
 }
 
-# ld_give_up ANSWER withdraws the request, and then answers. A server may have queued or granted
-# the request. An UNLOCK with the request's id undoes both.
+# ld_give_up ANSWER withdraws the request, and then sends ANSWER to the caller. A server may have
+# queued or granted the request. An UNLOCK with the request's id undoes both.
 ld_give_up() {
 	[ "$ld_verb" != UNLOCK ] || ld_exit "${ld_verdict:-$1}"
 	ld_verdict=$1 ld_patience=${ld_contact:+$ld_short_patience}
