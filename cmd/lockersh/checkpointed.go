@@ -201,9 +201,8 @@ func (b *batchCommand) status(code int) int {
 // of an earlier hold. Without --checkpoint the mark is empty, because lockersh never restores such
 // a command.
 //
-// The lockersh that holds the lock and those that wait for it all compute the same mark. So a
-// lockersh tells its guard the mark only after the grant. Otherwise the guard of a waiter could
-// kill the holder's job.
+// Waiters compute the same mark as the holder. So lockersh passes the mark to its guard only after
+// the grant. Otherwise a waiter's guard could kill the holder's job.
 func (b *batchCommand) mark() string {
 	if b == nil || b.Dir == "" {
 		return ""
@@ -213,9 +212,9 @@ func (b *batchCommand) mark() string {
 }
 
 // tellRunnersOfLoss sends SIGTERM, which means "the lock is lost", to the runner with this pid. If
-// the job runs in a new pid namespace, that runner has a second runner as its child. The second
-// runner gets the signal directly too, because the job might exit before the first runner has
-// passed the signal on.
+// the job runs in a new pid namespace, that runner has a second runner as its child, and
+// tellRunnersOfLoss signals the child too. The first runner would pass the signal on, but the job
+// might exit before it has done so.
 func tellRunnersOfLoss(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGTERM)
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)

@@ -75,8 +75,8 @@ func runInPlace(s *settings) (code int, err error) {
 	return code, nil
 }
 
-// executeUnder executes the command in this process, which has the lock. It returns only if the
-// command does not run, with the reason and the exit status.
+// executeUnder executes the command in this process, which holds the lock. It returns only if the
+// command cannot be executed.
 func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
 	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
 		return exitInternal, err
@@ -106,7 +106,8 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 
 // handOver gives the keeper the lock and its anchor (see takeAnchor). From then on the lock ends
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
-// when the keeper watches this process, so that the keeper cannot miss the command's end.
+// only after the keeper has begun to watch this process, so the keeper cannot miss the command's
+// end.
 func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor *os.File) error {
 	g := l.Grant()
 	c := keptLock{

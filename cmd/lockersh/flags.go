@@ -141,7 +141,7 @@ type settings struct {
 
 	local      bool   // --local is in effect
 	mayBeLocal bool   // no --local, and all servers are on this host: see localHint
-	suspect    string // see nameList
+	suspect    string // a value of --lock that was probably meant as one name: see nameList
 	busyStatus int
 	onLostRun  string
 	reentrant  bool
@@ -158,13 +158,13 @@ func (s *settings) lockNames() string { return strings.Join(s.locker.Locks, ":")
 // shownNames returns lockNames in a form that is safe to print.
 func (s *settings) shownNames() string { return transport.Printable(s.lockNames()) }
 
-// With a lease, the command gets the signal of --on-lost when a quarter of the lease is left.
-// lockersh kills it at most leaseGrace later. The guard kills it when guardMargin, a tenth of
-// the lease, is left.
+// If a lease cannot be renewed, the command gets the signal of --on-lost when a quarter of the
+// lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the guard
+// kills the command too, when guardMargin is left.
 func leaseGrace(lease time.Duration) time.Duration  { return lease / 10 }
 func guardMargin(lease time.Duration) time.Duration { return lease / 10 }
 
-// raw has the values of the flags, before they are checked.
+// raw contains the values of the flags, before they are checked.
 type raw struct {
 	getopt.Standard
 	hosts, port, path      string
@@ -258,7 +258,7 @@ func parseArgs(args []string) (*settings, error) {
 	}
 	// Later checks refuse an empty --for or --on-lost-run, with messages of their own.
 	except := []string{"for", "on-lost-run"}
-	if r.hosts != "" || r.path != "" { // one option names the server, so the others of these three may be empty
+	if r.hosts != "" || r.path != "" { // if --dhost or --path names the server, the other server options may be empty
 		except = append(except, "dhost", "port", "path")
 	}
 	if err := getopt.RefuseEmpty(fs, except...); err != nil {
@@ -378,9 +378,9 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 	return nil
 }
 
-// checkInherited returns an error if lockersh cannot write to the descriptor, or has not
-// inherited it. The close-on-exec flag tells the two kinds apart: the Go runtime sets it on all its
-// own descriptors, and an inherited descriptor never has it.
+// checkInherited returns an error unless fd is an inherited descriptor that is open for writing.
+// The Go runtime opens all its own descriptors with close-on-exec, and an inherited descriptor
+// never has that flag.
 func checkInherited(fd int) error {
 	if fd < 1 {
 		return errors.New("the number must be 1 or more")

@@ -40,8 +40,8 @@ func startGuard(s *settings, id string) (*guard, error) {
 }
 
 // watch tells the guard which processes to kill, and when the lease ends. It must be called before
-// the command runs. With --checkpoint, mark is batchCommand.mark, by which the guard finds the
-// processes that were restored from a checkpoint. Otherwise mark is empty.
+// the command runs. With --checkpoint, mark is the result of batchCommand.mark, and lets the guard
+// find processes that were restored from a checkpoint. Otherwise mark is empty.
 func (g *guard) watch(pid int, inherited *os.File, until time.Duration, mark string) error {
 	if g == nil {
 		return nil
@@ -83,7 +83,7 @@ func (g *guard) expired() bool {
 	return g.passed()
 }
 
-// passed is expired for a caller that holds g.mu.
+// passed is like the method expired, but the caller holds g.mu.
 func (g *guard) passed() bool { return g.until != 0 && client.Clock() >= g.until }
 
 // killCommand makes the guard kill all processes of the command.
@@ -95,14 +95,15 @@ func (g *guard) dismiss() {
 	}
 }
 
-// leaseOver says why the guard has killed the command.
+// leaseOver returns the error that explains why the guard has killed the command.
 func (h *lockedCommand) leaseOver() error {
 	return fmt.Errorf("the guard has killed the command, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", h.shownNames())
 }
 
-// explainStart turns an error of h.start into a lost lock if the guard has caused it. At its
-// deadline, the guard kills the process that waits to execute the command, and exits. h.start sees
-// only the symptoms, such as a killed process or a failed write to the guard.
+// explainStart replaces an error of h.start with exitLost if the guard has caused it. Suppose the
+// guard's deadline passes before the command runs. The guard then kills the process that waits to
+// execute the command, and exits. h.start sees only the symptoms, such as a killed process or a
+// failed write to the guard.
 func (h *lockedCommand) explainStart(code int, err error) (int, error) {
 	effect := code == exitInternal || errors.Is(err, job.ErrGateEnded) || errors.Is(err, signalled(syscall.SIGKILL))
 	if effect && h.guard.expired() {

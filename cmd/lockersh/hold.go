@@ -26,8 +26,8 @@ const (
 	// anchorTime is how long lockersh waits for the node on this host to give it an anchor: see
 	// takeAnchor.
 	anchorTime = 5 * time.Second
-	// signalLag is how much later than the other processes of our group we may get a signal from
-	// the terminal.
+	// A signal from the terminal goes to our whole process group, but may reach lockersh later than
+	// the other processes. signalLag is the longest delay that lockersh allows for.
 	signalLag = 100 * time.Millisecond
 	// A signal that kills the command may kill its other processes a little later. dyingTime is how
 	// long lockersh waits for them to die, before it reports them as left running.
@@ -162,10 +162,10 @@ func takeAnchor(l *client.Locker) *os.File {
 	return anchor
 }
 
-// withoutAutounlock asks for the same hold again, this time without Autounlock. After that, only
-// the lease or a release ends the hold. A hold with a guard but no anchor needs this. If such a
-// hold kept Autounlock, the lock would be free as soon as the command's process ends, while the
-// guard may still be killing the command's descendants.
+// withoutAutounlock requests the same hold again, this time without Autounlock. After that, only
+// the lease or a release ends the hold. This is needed if there is a guard but no anchor. Suppose
+// the guard kills the command's process. With Autounlock, the lock would be free at once, although
+// the guard may still be killing the command's descendants.
 func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 	o := s.locker
 	o.Autounlock, o.Try = false, true
@@ -221,10 +221,10 @@ func (h *lockedCommand) watch() {
 	}
 }
 
-// endCommand ends the command after a loss. With --checkpoint, the runner first gets SIGTERM,
-// whatever --on-lost says. This signal tells the runner that the lock is lost. Without it, the
-// runner would conclude from the command's exit that the job is finished, and would remove the
-// checkpoints.
+// endCommand ends the command after a loss. With --checkpoint, the runner (see batchCommand) first
+// gets SIGTERM, whatever --on-lost says, because to the runner SIGTERM means that the lock is lost.
+// Otherwise the runner would take the command's exit for the normal end of the job, and would
+// remove the checkpoints.
 func (h *lockedCommand) endCommand() {
 	if h.batch.mark() != "" && h.settings.job.LostSignal != syscall.SIGTERM {
 		select {
@@ -287,7 +287,7 @@ func (h *lockedCommand) finish(exit job.Exit) int {
 }
 
 // awaitRemaining keeps the lock for the processes that a killed command has left running. If all
-// of them have the anchor, it returns without waiting for them, because the anchor keeps the lock
+// of them have the anchor open, it returns without waiting, because the anchor keeps the lock
 // until they end. Otherwise it waits until they have ended, a signal comes, or the lock is lost.
 // After a loss, the result says whether the caller must end these processes.
 func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
@@ -329,9 +329,9 @@ func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 }
 
 // endsRemaining reports whether lockersh, after a loss, must end the processes that a killed
-// command has left running. It must, with one exception. Without an anchor, the lock ends with
-// the command's own process (CauseProcess). In that case the other processes may go on, and
-// endsRemaining only tells the user.
+// command has left running. It must, unless the cause is CauseProcess. That cause is expected
+// without an anchor, where the lock ends with the command's own process. The other processes then
+// keep running, and endsRemaining only warns the user.
 func (h *lockedCommand) endsRemaining(loss client.Loss) bool {
 	if loss.Cause == client.CauseProcess {
 		fmt.Fprintf(os.Stderr, "lockersh: the lock %s has ended with the command's own process, and the processes that it started run without it; --wait-all keeps the lock for them\n", h.shownNames())

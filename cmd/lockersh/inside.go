@@ -21,7 +21,7 @@ const holdsVariable = "LOCKER_HOLDS"
 // outerHold is the hold of an outer lockersh, whose command has started this lockersh.
 type outerHold struct {
 	transport.Outer
-	pid   int // of the outer command
+	pid   int // the outer command's pid
 	mode  string
 	owner string
 }
@@ -64,10 +64,10 @@ func (s *settings) mode() string {
 	return exclusive
 }
 
-// fitsInto reports whether the mode of an outer hold covers the requested one.
+// fitsInto reports whether the outer hold h is exclusive, or has the requested mode.
 func (s *settings) fitsInto(h outerHold) bool { return h.mode == exclusive || h.mode == s.mode() }
 
-// locksHeldBy asks the cluster which of the wanted locks an outer hold has now.
+// locksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
 func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
 	for _, name := range s.locker.Locks {
 		o := s.locker
@@ -115,7 +115,8 @@ func reenter(s *settings) (code int, err error) {
 	return 0, nil
 }
 
-// proofPause is the time between two checks whether an outer command waits for this lockersh.
+// proofPause is the time between two calls of job.WaitsForUs. Two equal results in a row prove that
+// the outer command waits for this lockersh.
 const proofPause = 100 * time.Millisecond
 
 // watchDeadlock warns if the request is part of a cycle of holds and waiters. The wait goes on,

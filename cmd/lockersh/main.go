@@ -104,10 +104,9 @@ func (s signalled) Error() string { return syscall.Signal(s).String() }
 // misuse is the error for an invalid command line.
 type misuse struct{ error }
 
-// failed prints why lockersh ends, and returns the exit status. The status is code, unless err is
-// of the type signalled or misuse, which have their own statuses. For a signal it prints nothing.
-// If the signal is SIGINT and lockersh has a terminal, failed ends lockersh with SIGINT instead of
-// returning.
+// failed prints err, and returns code as the exit status. Two error types override code: misuse
+// gives exitUsage, and signalled gives 128+n and prints nothing. If the signal is SIGINT and
+// lockersh has a terminal, failed ends lockersh with SIGINT instead of returning.
 func failed(code int, err error) int {
 	switch err := err.(type) {
 	case signalled:

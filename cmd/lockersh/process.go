@@ -41,10 +41,10 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	// Without --hold, our request would remove the time limit of the earlier hold. If no node
-	// watches the process, that hold would then never end. So test for a node before the request,
-	// and not only after it. Ignore errors other than ErrElsewhere: the request below retries, and
-	// reports its own errors.
+	// Suppose the process already has a hold with a time limit, and no node watches the process.
+	// Our request, without --hold, would remove that limit, and the hold would never end. The check
+	// for a node further below would come too late, so check here too. Ignore errors other than
+	// ErrElsewhere: awaitLock retries, and reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
 		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 		defer cancel()
@@ -62,9 +62,9 @@ func lockForProcess(s *settings) (code int, err error) {
 			_ = l.Close() // the process keeps the lock
 		}
 	}()
-	// Test that a node on this host watches the process: only such a node hands out an anchor (see
-	// takeAnchor). A node on another host does not see the process end. So without a node here, the
-	// lock would never be released.
+	// Check that a node on this host watches the process, by asking for an anchor (see takeAnchor),
+	// which only such a node grants. A node on another host cannot see the process exit, and would
+	// never release the lock.
 	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 	defer cancel()
 	anchor, anchorErr := l.Anchor(ctx)
@@ -111,8 +111,8 @@ func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Sign
 	}
 }
 
-// releaseNew releases the hold, unless an earlier lockersh took it for the process: earlier lists
-// the fences of those holds.
+// releaseNew releases the hold, unless an earlier lockersh took it for the process. The parameter
+// earlier lists the fences of the holds that the process had before this lockersh started.
 func releaseNew(l *client.Locker, earlier []uint64) {
 	if slices.Contains(earlier, l.Fence()) {
 		_ = l.Close() // this does not end the hold

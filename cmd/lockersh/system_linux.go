@@ -2,7 +2,7 @@ package main
 
 import "golang.org/x/sys/unix"
 
-// isThread reports whether a number belongs to a thread, and not to a process.
+// isThread reports whether pid is the id of a thread other than the main thread of its process.
 func isThread(pid int32) bool {
 	fd, err := unix.PidfdOpen(int(pid), 0)
 	if err == nil {

@@ -18,7 +18,7 @@ import (
 // server has answered, because --quiet and --busy-status must not hide a dead cluster.
 type busy struct{ error }
 
-// setHooks lets the client tell lockersh what happens during the wait.
+// setHooks installs the client hooks that report events during the wait for the lock.
 func (s *settings) setHooks() {
 	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
 	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
@@ -49,10 +49,10 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(context.Background(), limit, client.ErrTimeout)
 }
 
-// awaitLock waits for the lock. It gives up when a signal comes, or when the process that waits
-// to execute the command is killed. The channel killed is closed when that process has ended, and
-// is nil if there is no such process. If awaitLock gives up, it releases a grant that has already
-// arrived, unless its fence is in earlier: see releaseNew.
+// awaitLock waits for the lock. It gives up when a signal arrives, or when the channel killed is
+// closed. That channel reports the death of the process that waits to execute the command, and is
+// nil if there is no such process. If awaitLock gives up, it releases a grant that has already
+// arrived, unless its fence is in the list earlier: see releaseNew.
 func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
 	var observers sync.WaitGroup
 	defer observers.Wait()
@@ -147,8 +147,8 @@ func delayedSignal(signals <-chan os.Signal) syscall.Signal {
 // explainTime is the timeout for asking why the lock is not granted (--verbose).
 const explainTime = 2 * time.Second
 
-// explainWait prints what keeps the lock from being granted. It prints to standard error, because
-// scripts may parse the lines of IPC::Locker that --verbose prints to standard output.
+// explainWait prints why the lock is not granted. It uses standard error, because on standard
+// output --verbose prints only the lines that IPC::Locker prints, and scripts may parse them.
 func (s *settings) explainWait(ctx context.Context, l *client.Locker) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
