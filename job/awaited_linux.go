@@ -9,9 +9,9 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// WaitsForUs checks whether an ancestor is blocked until this process exits. For that, each
-// process from our parent up to the ancestor must have one thread and one child, and must sleep in
-// wait(2). This process counts as its own ancestor.
+// WaitsForUs checks whether the process ancestor is blocked until this process exits. That is the
+// case if each process from our parent up to ancestor has one thread and one child, and sleeps in
+// wait(2). It is also the case if ancestor is this process itself.
 //
 // If the ancestor is blocked, the result is an opaque text with the context switch counts of these
 // processes. Otherwise it is "". The files of proc(5) cannot be read atomically, so the caller

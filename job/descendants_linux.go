@@ -16,10 +16,13 @@ import (
 )
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It
-// recognises a descendant by any of three ties to the command: its parent is the command or a
-// descendant, it has the command's mark in its environment (see [Mark]), or it has a file open that
-// the command inherited. After it has signalled a process, it finds that process until the process
-// ends.
+// recognises a descendant by any of three ties to the command:
+//   - Its parent is the command or a descendant.
+//   - Its environment contains the command's mark (see [Mark]).
+//   - It has a file open that the command inherited.
+//
+// Once descendantFinder has signalled a process, it keeps finding that process, even if the process
+// loses its ties.
 //
 // A daemon with its own environment and no inherited descriptors has none of these ties. It can be
 // found only through the wrapper, the program that runs the command. The wrapper is a subreaper, so
@@ -40,11 +43,14 @@ type descendantFinder struct {
 	pidfds map[int]int // by pid: the pidfds of signalled processes that have not ended
 }
 
-// A search of the process table can miss a process that is in the middle of execve(2), because
-// its environment cannot be read at that moment. It can also miss a process that was forked
-// after the search began, if the parent ended before the search reached the parent. So a search
-// makes further passes as long as new pids appear, up to maxPasses. And the command and its
-// descendants count as ended only after emptySearches searches in a row have found nothing.
+// A search of the process table can miss a process in two ways:
+//   - The process is in the middle of execve(2), when its environment cannot be read.
+//   - The search lists the pids. Then a descendant forks and exits before the search reaches it.
+//     The new child is not in the list.
+//
+// Therefore a search makes further passes as long as new pids appear, up to maxPasses. And the
+// command and its descendants count as ended only after emptySearches searches in a row have found
+// nothing.
 const (
 	emptySearches = 3
 	searchPause   = 2 * time.Millisecond
@@ -58,8 +64,8 @@ func (k *descendantFinder) find() []process {
 	return k.findLocked(false)
 }
 
-// findLocked is find for a caller that has locked mu. The caller sets stop if it is about to kill
-// the processes. The search then has these side effects:
+// findLocked is like find, but the caller has locked mu. The caller sets stop if it is about to
+// kill the processes. The search then has these side effects:
 //
 //   - If the wrapper lives, its descendants are killed before the search for the others begins.
 //   - A process found by a mark or by the file gets SIGSTOP, so that it cannot escape by forking
@@ -97,9 +103,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			add(all...)
 			searchFile = false
 			if stop {
-				// The searches below read the process table several more times. On a host with
-				// thousands of processes, the lease would be over before they finish, so kill these
-				// processes now. The wrapper adopts the children of the killed processes, so they
+				// Kill these processes now. The searches below read the process table several more
+				// times, and on a host with thousands of processes the lease would be over before
+				// they finish. Killing early loses no children: the wrapper adopts them, so they
 				// can be found as long as it lives.
 				k.send(found, syscall.SIGKILL)
 			}
@@ -131,9 +137,9 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	for _, hasTie := range ties {
 		if stop && searchFile {
 			// Stop the processes found so far, so that they do no work during the slow search. Do
-			// not kill them yet: their pipes would close, and a process that we have not found
-			// could exit as a result. We would then lose its children, if their parent was their
-			// only tie.
+			// not kill them yet. Suppose a killed process shares a pipe with a process P that we
+			// have not found. The pipe closes, and P exits. A child of P that has neither the mark
+			// nor the file could then no longer be found.
 			for _, p := range found {
 				p.signal(syscall.SIGSTOP)
 			}
@@ -148,7 +154,7 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 	return found
 }
 
-// pass checks each process that is not yet in the map checked, and adds the process to that map.
+// pass calls hasTie for each process that is not yet in the map checked, and adds it to that map.
 // It returns the processes that have a tie, and whether there was any process to check.
 func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
 	for _, pid := range allPIDs() {

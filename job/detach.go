@@ -16,8 +16,9 @@ const launchName = "job-launch"
 
 // Detach starts this program again, with name as argv[0], in its own session. The new process is an
 // orphan, and not our child. Of our descriptors, it inherits only one end of a socket, and the
-// number of that descriptor is its first argument. The other end is returned. Call Detach before
-// [Prepare], which makes us a subreaper: we would then adopt the orphan.
+// number of that descriptor is its first argument. Detach returns the other end.
+//
+// Call Detach before [Prepare]. Prepare makes us a subreaper, so we would adopt any later orphan.
 func Detach(name string, args ...string) (*os.File, error) {
 	ours, sock, err := socketPair()
 	if err != nil {

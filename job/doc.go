@@ -8,10 +8,10 @@
 //
 // # Process groups and the terminal
 //
-// The command stays in our process group. So the signals that shells, terminals, timeout, make
-// and batch systems send to the group reach the command as they would without us. This
-// includes SIGKILL and SIGSTOP. We pass on only the signals that were sent to us alone. To tell the
-// two kinds apart, we keep an idle process in the group, the witness. If it got the signal too, the
+// The command stays in our process group. So the signals that shells, terminals, timeout, make and
+// batch systems send to the group reach the command as they would without us. This includes SIGKILL
+// and SIGSTOP. We pass on only the signals that were sent to us alone. To tell the two kinds apart,
+// we keep an idle process in the group, the witness. If the witness has received a signal too, that
 // signal was sent to the group.
 //
 // # The gate
@@ -41,10 +41,10 @@
 //
 // # Invariants
 //
-// The wrapper's own process group is never signalled. A process is signalled only
-// while it is certain to be the command or a descendant. When Done is closed, the Job's
-// goroutines have ended. There is one exception: if Exit.Left is above 0, two of them run
-// until the remaining processes end.
+// We never send a signal to our whole process group. We signal a process only while it is certain
+// to be the command or a descendant. When [Job.Done] is closed, the Job's goroutines have ended.
+// There is one exception: if Exit.Left is above 0, two goroutines run until the remaining processes
+// end.
 //
 // The command is executed only after Open, and only while we live.
 //

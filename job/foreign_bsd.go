@@ -33,9 +33,8 @@ func Watch(pid int, id string) (*Foreign, error) {
 func (f *Foreign) Ended() <-chan struct{} { return closedAfter(f.descendants.root.await) }
 
 // Over returns a channel that is closed when the process has ended, and the processes that it
-// started in its session have ended too. Here, and on Linux before 6.15, Over always waits for
-// those processes. On later versions of Linux, it waits for them only if a signal ended the
-// watched process.
+// started in its session have ended too. This differs from Linux 6.15 and later, where Over waits
+// for those processes only if a signal ended the watched process.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
 		f.descendants.root.await()

@@ -32,7 +32,7 @@ func (f *Foreign) Ended() <-chan struct{} {
 // Over returns a channel that is closed when the command has finished. After a normal exit, that is
 // at once. If a signal killed the process, the channel is closed only when the processes that it
 // started in its session have ended too: see Exit.Remains. For a process that is not our child,
-// only Linux 6.15 and later tell how it ended. On older kernels, every process counts as ended by a
+// only Linux 6.15 and later report how it ended. On older kernels, every process counts as ended by a
 // signal.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
@@ -49,7 +49,7 @@ func (f *Foreign) Over() <-chan struct{} {
 }
 
 // reapTime is how long we wait until the parent has reaped an ended process. Only after that
-// does the kernel tell how the process ended.
+// does the kernel report how the process ended.
 const reapTime = time.Second
 
 // endedByItself reports whether it is certain that no signal ended the process of a pidfd.

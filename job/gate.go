@@ -35,7 +35,7 @@ import (
 // gateName is the name (argv[0]) of a process that waits at the gate.
 const gateName = "job-gate"
 
-// maxOpening is the largest size of our first message in bytes. The kernel allows an
+// maxOpening is the largest size of message 1 above, in bytes. The kernel allows an
 // environment of at most 6 MiB (execve(2)).
 const maxOpening = 8 << 20
 
@@ -43,8 +43,9 @@ const maxOpening = 8 << 20
 // high, because scripts use the low numbers themselves.
 const firstInherited = 100
 
-// AtGate must be the first call in main of a program that uses this package. In the helper
-// processes that this package starts from the same program, it does not return.
+// AtGate must be the first call in main of a program that uses this package. The package starts its
+// helper processes by running the same program again. In such a process, AtGate runs the helper and
+// does not return.
 func AtGate() {
 	if len(os.Args) < 3 {
 		return
@@ -82,7 +83,7 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 		return reportError(sock, err)
 	}
 	if unix.Getppid() != parent {
-		return 0 // the parent has died, so its messages no longer count
+		return 0 // the parent died before dieWithParent took effect
 	}
 	// While this process waits, it ignores signals such as SIGINT to the process group: the parent
 	// gets them too, and decides what to do. Stop signals, such as Ctrl-Z, still stop this process.
@@ -118,7 +119,7 @@ func execute(path string, argv, changes []string, inherited int) error {
 	env := changeEnviron(os.Environ(), changes)
 	err := syscall.Exec(path, argv, env)
 	if err == syscall.ENOEXEC {
-		// A script without an interpreter line: execvp has the shell read it.
+		// Run a script without a #! line with the shell, as execvp(3) does.
 		err = syscall.Exec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), env)
 	}
 	return err

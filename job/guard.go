@@ -42,7 +42,7 @@ const guardName = "job-guard"
 func (g *Guard) Gone() <-chan struct{} { return g.gone }
 
 // Watch tells the guard the pid of the command and, if not nil, the file that the command
-// inherits. The guard and we keep copies of this file open until Dismiss. Call Watch only once.
+// inherits. Both processes keep a copy of this file open until Dismiss. Call Watch only once.
 func (g *Guard) Watch(pid int, inherited *os.File) error {
 	text := "root " + strconv.Itoa(pid) + "\n"
 	if inherited == nil {

@@ -48,5 +48,5 @@ func startTether(pid int) (*os.File, error) {
 	return Detach(guardName, fmt.Sprintf(tetherRole, p.PID, p.Start))
 }
 
-// fileLink returns "": here, the open files of other processes are not searched.
+// fileLink returns "": on these systems, the open files of other processes are not searched.
 func fileLink(*os.File) string { return "" }

@@ -18,9 +18,10 @@ import (
 // spares only SIGHUP, SIGINT and the signals that stop a process (initsig in
 // runtime/signal_unix.go).
 //
-// So we read which signals our parent ignores, and assume that we inherited them. That is wrong for
-// a shell with job control, which does not pass them on. Such a shell gives each job its own
-// process group, so we look at the parent only if it is in our process group.
+// So we read which signals our parent ignores, and assume that we inherited them. This assumption
+// is wrong if the parent is a shell with job control, which ignores some signals only for itself.
+// Such a shell puts each job in its own process group, so we look at the parent only if it is in
+// our group.
 
 // shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}

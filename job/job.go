@@ -65,7 +65,8 @@ const killPatience = 5 * time.Second
 // signals them one by one.
 const groupSignalTime = 100 * time.Millisecond
 
-// noticeTime bounds how much later than the [witness] we receive a signal to the process group.
+// A signal to the process group may reach the [witness] before it reaches us. noticeTime bounds
+// that delay.
 const noticeTime = 20 * time.Millisecond
 
 // killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
@@ -76,12 +77,12 @@ const killInterval = 20 * time.Millisecond
 type Job struct {
 	opts             Options
 	pid              int
-	gate             *os.File // our end of the socket
+	gate             *os.File // our end of the socket to the process at the gate
 	tty              bool     // there is a controlling terminal
 	witness          *witness
 	changes          chan change
 	resume           chan bool     // run's answer to each change: true if the method wait must go on
-	opened           chan struct{} // the command is about to run
+	opened           chan struct{} // Open sends on it just before the command runs
 	running          chan *witness // Open sends the witness once, when the command runs or has failed to start
 	lost             chan struct{}
 	once             sync.Once
@@ -179,9 +180,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	return nil
 }
 
-// takeOver is called just before the process at the gate executes the command, when that process
-// has stopped ignoring signals. It passes on the signals that are still unread in Options.Signals,
-// and then starts the witness.
+// takeOver is called just before the process at the gate executes the command. That process ignored
+// signals while it waited, and has just stopped doing so. takeOver sends it the signals that are
+// still unread in Options.Signals, and then starts the witness.
 func (j *Job) takeOver() *witness {
 	for {
 		select {
@@ -204,7 +205,7 @@ func (j *Job) Abandon() {
 	}
 }
 
-// Start is Prepare and Open.
+// Start calls Prepare and then Open.
 func Start(o Options) (*Job, error) {
 	j, err := Prepare(o)
 	if err != nil {
@@ -219,7 +220,7 @@ func Start(o Options) (*Job, error) {
 // PID returns the process id of the command.
 func (j *Job) PID() int { return j.pid }
 
-// Ended is closed when the command itself has ended, and at the latest with Done.
+// Ended is closed when the command's own process has ended. It is never closed later than Done.
 func (j *Job) Ended() <-chan struct{} { return j.ended }
 
 // Done is closed when the command has ended. After Lost, or with Options.WaitAll, it is closed
@@ -315,8 +316,9 @@ func (j *Job) run() {
 			halts = notifyStops()
 		case s := <-signals:
 			if ended || j.opts.WaitAll && hasEnded(j.pid) {
-				// With WaitAll, the signal goes to the processes that the command has left
-				// behind. The report of the command's end may still be on its way to us.
+				// With WaitAll, the signal goes to the processes that the command has left behind.
+				// hasEnded covers the moment when the command has exited, but j.changes has not
+				// reported it yet.
 				signalDescendants(s.(syscall.Signal))
 			} else {
 				j.forward(s.(syscall.Signal))
@@ -326,11 +328,14 @@ func (j *Job) run() {
 				j.forward(s.(syscall.Signal))
 			}
 		case l := <-j.late:
-			// We passed l.signal on a moment ago, because the witness did not have it. If the
-			// witness has it now, there are two cases. It may be the same signal, delivered late:
-			// the witness must then forget it. Or it may be a new signal to the group, whose copy
-			// we have yet to read: the witness must then keep it for forward. So forget the signal
-			// only if it is still there at a second check, and we have no unread signals.
+			// A moment ago, forward passed l.signal on, because the witness had not received it. If
+			// the witness has received it since, there are two possible causes:
+			//   - The same signal reached the witness late. The witness must forget it, or the next
+			//     such signal would count as sent to the group.
+			//   - A new signal was sent to the group, and we have not read our copy yet. The
+			//     witness must keep it, or forward would send the command a duplicate.
+			// In the second case our copy arrives within noticeTime. So check again after that
+			// time, and forget the signal only if we have no unread signals then.
 			switch {
 			case !j.witness.has(l.signal):
 			case l.seen && len(signals)+len(halts) == 0:
@@ -350,7 +355,7 @@ func (j *Job) run() {
 				signalDescendants(syscall.SIGCONT)
 			}
 		case <-kill:
-			now := time.Now() // the timer's own time is long past if this process was stopped
+			now := time.Now() // the time from the channel is stale if this process was stopped
 			if giveUp.IsZero() {
 				giveUp = now.Add(killPatience)
 			}
@@ -385,11 +390,12 @@ func (j *Job) forward(s syscall.Signal) {
 	case s == syscall.SIGCONT && j.stoppedToo:
 		j.stoppedToo, j.resumed = false, time.Now()
 	case s == syscall.SIGTSTP && (j.stoppedToo || time.Since(j.resumed) < groupSignalTime):
-		// Do not pass this SIGTSTP on. Usually it is our copy of the Ctrl-Z that stopped the
-		// command: we stopped ourselves before we read it. The command has been continued since, so
-		// stopToo does nothing. But it may be a second Ctrl-Z right after fg, which makes the
-		// kernel discard our pending SIGCONT (signal(7)). Then the command is stopped again, and
-		// stopToo stops us too.
+		// Do not pass this SIGTSTP on. There are two ways to get here:
+		//   - Usually, Ctrl-Z stopped the command, and we stopped ourselves before we had read our
+		//     copy of the signal. Then fg continued both, and now we read that old copy. The
+		//     command is running, so stopToo does nothing.
+		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
+		//     pending SIGCONT (signal(7)). The command is stopped again, so stopToo stops us too.
 		j.stopToo()
 		return
 	}
@@ -419,8 +425,8 @@ func (j *Job) checkWitnessLater(d time.Duration, l lateSignal) {
 	})
 }
 
-// stopToo stops this process too when the command has stopped. The shell that waits for us
-// then sees the same as if it had started the command itself.
+// stopToo stops this process after the command has stopped. The shell that waits for us then sees a
+// stopped job, as if it had started the command itself.
 func (j *Job) stopToo() {
 	// Stop only if our parent is a shell with job control, which can continue us. Also check that
 	// the command is still stopped: it may have been continued before we learned of the stop.

@@ -19,8 +19,8 @@ import (
 // them only while a command runs. Before that, they have their usual effect on us.
 var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH}
 
-// forwarded yields the signals that we pass on, apart from those in stops. Each of them can be
-// caught, ends a process that has no handler for it, and is not ignored by us.
+// forwarded yields the signals that we pass on, apart from those in stops. These are the signals
+// that can be caught, that end a process by default, and that we do not ignore.
 func forwarded() iter.Seq[syscall.Signal] {
 	inheritIgnored()
 	return func(yield func(syscall.Signal) bool) {
@@ -29,9 +29,9 @@ func forwarded() iter.Seq[syscall.Signal] {
 			case syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU,
 				syscall.SIGCONT, syscall.SIGWINCH, syscall.SIGCHLD, syscall.SIGURG:
 				continue
-			case syscall.SIGPIPE: // we get it for our own writes
+			case syscall.SIGPIPE: // our own writes cause it
 				continue
-			case syscall.SIGPROF, 32, 33, 34: // the Go runtime keeps them (runtime/sigtab_linux_generic.go)
+			case syscall.SIGPROF, 32, 33, 34: // reserved by the Go runtime (runtime/sigtab_linux_generic.go)
 				continue
 			}
 			if !harmless(s) && !signal.Ignored(s) && !yield(s) {

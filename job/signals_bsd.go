@@ -37,7 +37,7 @@ func ignored() (mask uint64) {
 	return mask
 }
 
-// unread receives the signals that setAction drops.
+// unread receives the signals that setAction drops. Nothing reads from it.
 var unread = make(chan os.Signal, 1)
 
 // setAction drops a signal, or stops dropping it. It does not use signal.Ignore, because

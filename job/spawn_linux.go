@@ -23,7 +23,7 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 		Sys:   &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
 	}
 	pid, err = syscall.ForkExec(path, argv, attr)
-	if err == syscall.ENOEXEC { // a script without an interpreter line, as in the function execute
+	if err == syscall.ENOEXEC { // a script without an interpreter line, as in execute (gate.go)
 		pid, err = syscall.ForkExec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), attr)
 	}
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 var ownProgram, errOwnProgram = os.Executable()
 
 // receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. A received descriptor can therefore
-// leak into a child. That is harmless, because the only one here is the output of a [Standby]. A
-// leaked anchor would keep a lock held, but anchors need a node on the same host, and so exist only
-// on Linux.
+// leak into a child. That is harmless, because on these systems the only received descriptor is the
+// output of a [Standby]. A leaked anchor (see [Guard]) would keep a lock held, but anchors exist
+// only on Linux, because they need a node on the same host.
 const receiveFlags = 0
 
 // dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether
@@ -39,8 +39,8 @@ func dieWithParent() error {
 func adoptOrphans() {}
 
 // wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
-// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
-// ended.
+// Then wait sends every result of wait4(2) to j.changes, until it receives false from
+// j.resume.
 func (j *Job) wait(path string, sock int, started chan<- error) {
 	tether, err := j.fork(path, sock)
 	started <- err

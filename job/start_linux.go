@@ -12,9 +12,10 @@ import (
 )
 
 // wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
-// Then wait sends every result of wait4(2) to j.changes, until j.resume says that the job has
-// ended. It stays on one thread, and that thread lives as long as the command. The kernel kills
-// the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)).
+// Then wait sends every result of wait4(2) to j.changes, until it receives false from j.resume.
+//
+// The kernel kills the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)). So
+// wait locks itself to its thread, which keeps that thread alive as long as the command runs.
 func (j *Job) wait(path string, sock int, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -141,10 +141,10 @@ func (k *descendantFinder) findOnce() (found []process) {
 	return found
 }
 
-// mayDescendFrom reports whether an orphan may be our descendant: it is younger than we are, and
-// in our session. The session of launchd is an exception. All programs in it have launchd as
-// their parent, so they all look like orphans. If we are in that session, the orphan must also
-// be in our process group.
+// mayDescendFrom reports whether an orphan may be our descendant: it is younger than we are, and in
+// our session. In the session of launchd (pid 1), that test is too wide: every program there has
+// launchd as its parent, and so looks like an orphan. If we are in that session, the orphan must be
+// in our process group instead.
 func mayDescendFrom(self, orphan bsdproc.Process) bool {
 	session := sessionOf(0)
 	return orphan.Start >= self.Start && (orphan.Group == self.Group || session > 1 && sessionOf(orphan.PID) == session)
@@ -185,8 +185,8 @@ func signalDescendants(s syscall.Signal) int { return own.signal(s) }
 // Remaining counts the descendants of this process that are in its session. On macOS, all
 // orphans of the session that are younger than this process count too.
 //
-// On Linux, the second result leaves out the processes that have the inherited file open. Here,
-// open files are not searched, so the two results are the same.
+// On Linux, the second result leaves out the processes that have the inherited file open. On macOS
+// and FreeBSD, open files are not searched, so the two results are the same.
 func Remaining(inherited *os.File) (all, without int) {
 	session := sessionOf(0)
 	for _, p := range descendants() {

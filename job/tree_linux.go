@@ -103,9 +103,9 @@ func readProcess(pid int) (process, bool) {
 	return process{pid: pid, parent: int(s.Parent), stopped: s.State == 'T'}, true
 }
 
-// signal sends a signal to the process p. With a pidfd, the signal cannot reach an unrelated
-// process that has reused the pid, because a pidfd belongs to one process only. After this
-// method has opened the pidfd, it compares the parent, to check that the pid still belongs to p.
+// signal sends a signal to the process p, unless its pid has been reused. It first opens a pidfd,
+// which refers to one process forever. Then it checks that this process is still p: its parent must
+// be unchanged, or must be us, because we adopt orphans.
 func (p process) signal(s syscall.Signal) {
 	fd, err := pidfdOpen(p.pid, 0)
 	if err == nil {
@@ -140,10 +140,10 @@ func hasEnded(pid int) bool {
 	return syscall.Kill(pid, 0) == syscall.ESRCH // hidepid of proc(5) can hide a living process
 }
 
-// stopSelf stops this process, and returns when it has been continued. The signal goes to the
-// calling thread (tgkill(2)). With kill(2), another thread may take the signal while the caller
-// keeps running for a moment. The caller could then call stopSelf again, and that second stop would
-// take effect after the SIGCONT.
+// stopSelf stops this process, and returns when it has been continued. It signals the calling
+// thread (tgkill(2)), so that the caller stops at once. With kill(2), another thread could take the
+// signal while the caller keeps running for a moment. If the caller called stopSelf again in that
+// moment, the second stop could take effect after the SIGCONT.
 func stopSelf() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -16,9 +16,10 @@ import (
 // whole group, and so to the command too. It does not get a signal that was sent to us alone,
 // and we must pass that signal on.
 //
-// macOS does not show the pending signals of a process. So the witness is this program again. It
-// catches the signals, and writes their numbers to a socket. It ends when we end. A nil witness
-// is allowed for saw(), has() and end(). Every signal then counts as sent to us alone.
+// macOS does not show the pending signals of a process. So the witness runs this same program,
+// catches the signals, and writes their numbers to a socket. It ends when we end.
+//
+// The methods saw, has and end accept a nil witness. Every signal then counts as sent to us alone.
 type witness struct {
 	pid    int
 	socket *os.File

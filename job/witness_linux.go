@@ -15,9 +15,10 @@ import (
 // Without a witness, the command would get every signal to the group twice: once directly, and once
 // from us.
 //
-// The witness is the program cat, which reads from a pipe of ours. It needs 1 MB of memory. It
-// ends when we end, even if we are killed. A nil witness is allowed for saw(), has() and
-// end(). Every signal then counts as sent to us alone.
+// The witness is the program cat, which reads from a pipe of ours. It needs 1 MB of memory. It ends
+// when we end, even if we are killed.
+//
+// The methods saw, has and end accept a nil witness. Every signal then counts as sent to us alone.
 type witness struct {
 	pid, pipe int
 	before    uint64 // signals that earlier witnesses got, and that saw() has not reported yet
@@ -43,7 +44,7 @@ func newWitness() *witness {
 		return nil
 	}
 	defer unix.Close(null)
-	// A child inherits the mask of the thread that forks it.
+	// Block all signals during the fork: a child inherits the signal mask of the forking thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var all, old unix.Sigset_t
@@ -91,9 +92,9 @@ func (w *witness) has(s syscall.Signal) bool {
 	return w != nil && (w.before|w.pending())&(uint64(1)<<(s-1)) != 0
 }
 
-// replace starts a new witness in place of this one, because the pending signals of another
-// process cannot be cleared. Pending signals that are in the mask keep are carried over in
-// w.before.
+// replace starts a new witness in place of this one, because the pending signals of another process
+// cannot be cleared. The parameter keep is a signal mask: the old witness's signals in this mask
+// are carried over in w.before.
 func (w *witness) replace(keep uint64) {
 	next := newWitness()
 	if next == nil {
