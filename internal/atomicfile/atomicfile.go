@@ -12,7 +12,7 @@ import (
 // prefix begins with a dot, so that other programs do not take the file for a finished one.
 const TempPrefix = ".tmp-"
 
-// Write replaces a file by one with the given content. At any moment, the path has either the
+// Write replaces the file at path with one that contains b. At any moment, a reader sees either the
 // whole old content or the whole new content. When Write returns, the new file is on the disk.
 func Write(path string, b []byte, mode os.FileMode) error {
 	return replace(path, TempPrefix, mode, func(w io.Writer) error { _, err := w.Write(b); return err })

@@ -5,5 +5,5 @@
 // start time identify a process.
 //
 // Invariants: a process keeps its start time when the clock is set. ErrGone means that the
-// process has certainly ended. All other errors mean that nothing is known.
+// process has certainly ended. After any other error, its state is unknown.
 package bsdproc

@@ -29,7 +29,7 @@ const (
 // ErrGone is returned when it is certain that no process has the pid.
 var ErrGone = errors.New("no process has this pid")
 
-// Read describes the process that has a pid now.
+// Read describes the process that has this pid now.
 func Read(pid int) (Process, error) {
 	list, err := table("kern.proc.pid", pid)
 	switch {

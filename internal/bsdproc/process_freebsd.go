@@ -31,9 +31,10 @@ const (
 var errLayout = errors.New("the process table has an unknown layout; only 64-bit FreeBSD is supported")
 
 func table(name string, arg int) ([]Process, error) {
-	// The kernel adds the boot time to each start time, and changes the boot time when the clock
-	// is set. A live process would then look like a new one with the same pid. So parse subtracts
-	// the boot time, and this loop retries if the boot time changes during the read.
+	// The kernel reports each start time as the boot time plus an offset, and changes the boot time
+	// when the clock is set. After such a change, a live process would look like a new one with the
+	// same pid. So parse subtracts the boot time, and this loop retries if the boot time changes
+	// during the read.
 	for {
 		before, err := unix.SysctlTimeval("kern.boottime")
 		if err != nil {

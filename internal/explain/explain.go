@@ -1,4 +1,4 @@
-// Package explain tells people why a lock is not granted. lockersh and lockctl share it.
+// Package explain describes why a lock is not granted. lockersh and lockctl share it.
 package explain
 
 import (

@@ -17,10 +17,10 @@ import (
 	"time"
 )
 
-// Identity is what a node or a program says about itself in its certificate.
+// Identity describes a node or a program in its own certificate.
 type Identity struct {
 	Role  Role     // None means the role of the key
-	Name  string   // of the node, or of the program's user
+	Name  string   // the node's name, or the name of the program's user
 	Hosts []string // a node's names and addresses; lockerd ignores them, but programs such as curl check them
 }
 
@@ -31,8 +31,8 @@ type Peer struct {
 	Key  string // id of the cluster key behind its certificate; empty for a site's own certificate
 }
 
-// Certificates issued from a key are valid at all times. The end date is the one that RFC 5280,
-// section 4.1.2.5, prescribes for certificates that never expire.
+// Certificates issued from a key are valid at all times. RFC 5280, section 4.1.2.5, prescribes
+// this end date for certificates that never expire.
 var (
 	always  = time.Unix(0, 0)
 	forever = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
@@ -95,7 +95,7 @@ func (k Key) issue(id Identity) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
 }
 
-// isDNSName reports whether every reader of a certificate accepts a text as a host name.
+// isDNSName reports whether s is a host name that any certificate parser accepts.
 func isDNSName(s string) bool {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789-_"
 	return !slices.ContainsFunc(strings.Split(s, "."), func(label string) bool {

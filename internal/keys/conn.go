@@ -15,9 +15,10 @@ import (
 // trust the other. Another attempt with the same files fails too.
 var ErrUntrusted = errors.New("not trusted")
 
-// keyProtocol is the prefix of ALPN protocol names. A client offers one name for each of its keys:
-// this prefix and the key's id. So the server can choose a key that both sides have, at every
-// moment of a rotation. The server only reads the names, and negotiates no protocol.
+// keyProtocol is the prefix of the ALPN protocol names with which a client lists its keys. For each
+// key, the client offers this prefix followed by the key's id. The server can then choose a key
+// that both sides have, even in the middle of a key rotation. The server only reads the names, and
+// negotiates no protocol.
 const keyProtocol = "lockerd-key-"
 
 // Conn is a TLS connection whose handshake is complete.
@@ -29,7 +30,7 @@ type Conn struct {
 	chain []*x509.Certificate
 }
 
-// Peer returns who is at the other end.
+// Peer returns the identity of the other end.
 func (c *Conn) Peer() Peer { return c.peer }
 
 // Close closes the socket, and sends no close_notify. Sending that alert can block for 5 s
@@ -73,7 +74,7 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 	for _, k := range l.keys {
 		cfg.NextProtos = append(cfg.NextProtos, keyProtocol+k.ID())
 	}
-	// crypto/tls calls this after VerifyConnection, so the server's key is known.
+	// crypto/tls calls this after VerifyConnection, so conn.peer.Key already names the server's key.
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return l.certificate(conn.peer.Key), nil
 	}
@@ -144,8 +145,8 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
-// handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The parameter
-// used is the version of the credentials with which the connection was configured.
+// handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The connection
+// was configured with the credentials in used, which may no longer be the current ones.
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {
@@ -159,7 +160,7 @@ func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 		}
 	}
 	if err != nil {
-		_ = c.Close() // the first error says more
+		_ = c.Close() // the handshake's error is the more useful one
 	}
 	return err
 }

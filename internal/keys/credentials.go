@@ -108,8 +108,8 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 	return nil
 }
 
-// loadSiteCerts loads the site's own authorities and certificate. It checks the certificate as the
-// other side of a connection will. So a wrong file fails here, where the error can name it.
+// loadSiteCerts loads the site's own authorities and certificate. It runs the same checks on the
+// certificate that a peer will run. So a wrong file fails here, where the error can name the file.
 func (c *Credentials) loadSiteCerts(l *loaded, cert, private, ca []byte) error {
 	if l.roots = x509.NewCertPool(); !l.roots.AppendCertsFromPEM(ca) {
 		return fmt.Errorf("%s has no certificate in PEM: give the certificate of the authority", c.files.CA)
@@ -168,8 +168,8 @@ func (l *loaded) check(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Peer,
 	return Peer{}, errOtherKey
 }
 
-// certificate returns the certificate that belongs to the key with this id, or the site's own
-// one. The result is empty if there is none.
+// certificate returns the certificate issued from the key with this id, or else the site's own
+// certificate. If there is neither, it returns an empty certificate.
 func (l *loaded) certificate(id string) *tls.Certificate {
 	if i := indexOf(l.keys, id); l.roots == nil && i >= 0 && i < len(l.certs) {
 		return l.certs[i]

@@ -14,14 +14,15 @@
 //	      ▼
 //	client secret ──► client authority
 //
-// A derived authority is an ECDSA key on P-256 that signs the certificates of one role. A [Key] has
-// the secret of one role, and the public keys of the authorities of all higher roles.
+// A derived authority is an ECDSA key on P-256 that signs the certificates of one role. A [Key]
+// contains the secret of one role, and the public keys of the authorities of all higher roles.
 //
 // # Invariants
 //
 //   - A key can issue certificates for its own role and the roles below it, and for no other.
-//   - A certificate issued from a key has the role that it names, if that role's authority has
-//     signed it. Nothing else in it is checked, so the clocks of the hosts do not matter.
+//   - A certificate issued from a key names a role, and is valid if that role's authority has
+//     signed it. Nothing else in it is checked, not even its dates, so the hosts' clocks do not
+//     matter.
 //   - Every connection is TLS 1.3, with a full handshake.
 //   - No handshake sends the secret of a key, and no error quotes one.
 package keys

@@ -48,8 +48,8 @@ func ReadFile(path string) ([]Key, error) {
 	return parseFile(path, text)
 }
 
-// readFile returns the content of a small text file. Errors describe the file with the
-// text in what, for example "key file".
+// readFile returns the content of a small text file. The parameter what describes the file in
+// errors, for example "key file".
 func readFile(what, path string) ([]byte, error) {
 	if strings.HasPrefix(path, "lockerd-") && strings.Contains(path, "-1.") && len(path) > 2*secretSize {
 		return nil, fmt.Errorf("the name of the %s is itself a key or a token: save it in a file, and give the file's name", what)

@@ -41,7 +41,7 @@ const (
 type Key struct {
 	role   Role
 	secret []byte
-	public [Server + 1]*ecdsa.PublicKey // of the authorities, by role
+	public [Server + 1]*ecdsa.PublicKey // the authorities' public keys, by role
 }
 
 // New returns a new server key.

@@ -50,11 +50,11 @@ func ParseTokenID(s string) (TokenID, error) {
 type Token struct {
 	ID      TokenID `json:"id"`
 	Role    string  `json:"role"`    // Admin, Operator or Reader
-	Name    string  `json:"name"`    // of the bearer, for logs and lock rules
+	Name    string  `json:"name"`    // the bearer's name, for logs and lock rules
 	Expires int64   `json:"expires"` // Unix time in seconds
 
-	// Authorities has the public keys of the agent authority and the server authority. With them,
-	// the bearer checks a node before it sends the token there.
+	// Authorities contains the public keys of the agent authority and the server authority. The
+	// bearer uses them to verify a node before sending the token to it.
 	Authorities []byte `json:"ca"`
 
 	text string
@@ -148,8 +148,8 @@ func ReadToken(path string) (Token, error) {
 	return t, nil
 }
 
-// Credentials returns credentials for the token's bearer. They have no certificate. They trust
-// the nodes whose cluster key has signed the token.
+// Credentials returns credentials for the token's bearer. They contain no certificate, and trust
+// only the nodes that use the cluster key that signed the token.
 func (t Token) Credentials() (*Credentials, error) {
 	_, signer, err := parseToken(t.text)
 	if err != nil {
@@ -160,8 +160,8 @@ func (t Token) Credentials() (*Credentials, error) {
 	return c, nil
 }
 
-// CheckToken returns the token in a text if one of the keys has signed it, and if it has not
-// expired by this host's clock. It does not know which tokens are revoked.
+// CheckToken parses a token, and verifies that one of c's keys has signed it and that it has not
+// expired by this host's clock. It does not check whether the token is revoked.
 func (c *Credentials) CheckToken(text string) (Token, error) {
 	t, signer, err := parseToken(text)
 	if err != nil {

@@ -90,9 +90,9 @@ func launch(ctx context.Context, log *os.File) error {
 		return err
 	}
 	defer ready.Close()
-	// The shell ends at once, so the server is not our child. The server does not inherit our
-	// environment, which may have the mark of an outer locked command (see job.Mark). A process
-	// with that mark is killed together with that command.
+	// The shell exits at once, so the server is not our child. The server must not inherit our
+	// environment. If we run inside another lockersh, the environment contains the mark of its
+	// command (see job.Mark), and the server would be killed together with that command.
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
 	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
 	sh.Env = []string{"HOME=" + os.Getenv("HOME"), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}

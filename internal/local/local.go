@@ -10,7 +10,7 @@
 //	log          its log
 //	run          a link to the directory with its sockets
 //	server.lock  locked while the server runs, so there is only one
-//	start.lock   locked while a client starts the server, so the other clients start none
+//	start.lock   locked while a client starts the server, so that no other client starts one
 package local
 
 import (
@@ -84,7 +84,7 @@ func makeOurs(dir string) error {
 	return nil
 }
 
-// socketPath returns the path of a socket of the server that has run last.
+// socketPath returns the path of the named socket of the most recently started server.
 func socketPath(dir, name string) (string, error) {
 	sockets, err := os.Readlink(filepath.Join(dir, "run"))
 	if err != nil {

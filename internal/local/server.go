@@ -17,14 +17,14 @@ import (
 // maxSocketPath is the longest path of a socket, in bytes (unix(7)).
 const maxSocketPath = 107
 
-// Server has the sockets and the data directory of the local server. It keeps server.lock locked
+// Server owns the sockets and the data directory of the local server. It keeps server.lock locked
 // until Close, so no second local server starts. Only this user can reach its sockets.
 type Server struct {
 	Data                string // the data directory
 	Client, Admin, Peer net.Listener
 
 	lock    *os.File
-	sockets string // their directory
+	sockets string // the directory that contains the sockets
 }
 
 // Claim makes this process the local server. It waits for a server that is stopping. If another
@@ -124,7 +124,7 @@ func Detach() error {
 
 // Close closes the sockets, and lets another process become the server.
 func (s *Server) Close() error {
-	// The sockets may be closed already, and the next server does not mind if the directory stays.
+	// Ignore errors: the sockets may be closed already, and a leftover directory does no harm.
 	_, _, _, _ = s.Client.Close(), s.Admin.Close(), s.Peer.Close(), os.Remove(s.sockets)
 	return s.lock.Close()
 }

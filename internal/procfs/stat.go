@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stat has fields of /proc/PID/stat for a process, or of /proc/PID/task/TID/stat for a thread.
+// Stat contains fields of /proc/PID/stat for a process, or of /proc/PID/task/TID/stat for a thread.
 type Stat struct {
 	PID, Parent, Group, Session int32
-	Terminal                    int32 // its device number; 0 for none
+	Terminal                    int32 // device number of the controlling terminal; 0 for none
 	State                       byte
 	Flags                       uint32 // the PF_* bits of the kernel's include/linux/sched.h
 	Threads                     int32

@@ -1,4 +1,4 @@
-// Package product has the version of lockerd that a program belongs to.
+// Package product defines the version number that all programs of lockerd share.
 package product
 
 // Version is set by the linker; see the Makefile.

@@ -13,10 +13,10 @@ import (
 )
 
 // Port returns the port of a service, or 0 if there is none. The network is tcp or udp, and the
-// name may be an alias. As in getservbyname(3), the first line with the name decides, and
-// capital and small letters differ. (net.LookupPort finds no name with a capital letter, and
-// takes the last line.) If /etc/services does not have the name, Port asks net.LookupPort,
-// which knows some services by itself.
+// name may be an alias. As in getservbyname(3), the first matching line wins, and names are
+// case-sensitive. (net.LookupPort, in contrast, finds no name with a capital letter, and takes the
+// last matching line.) If /etc/services lacks the name, Port falls back to net.LookupPort, which
+// has some services built in.
 func Port(ctx context.Context, network, name string) uint16 {
 	if f, err := os.Open("/etc/services"); err == nil {
 		defer f.Close()

@@ -1,9 +1,9 @@
 // Package streams multiplexes many logical connections (streams) over one network connection.
 // Clients with many locks use it, so that they need only one socket for each server.
 //
-// Each side sends frames ([transport.AppendFrame]). A frame has the number of a stream, and
-// either carries bytes of this stream or ends it. Only the dialing side opens streams. It
-// numbers them 1, 2 and so on, and a frame with a new number opens a stream.
+// Each side sends frames ([transport.AppendFrame]). A frame contains a stream number, and either
+// carries data for that stream or ends it. Only the dialing side opens streams. It numbers them 1,
+// 2 and so on, and opens one by sending a data frame with a new number.
 package streams
 
 import (
@@ -26,7 +26,7 @@ const (
 	maxPart   = 32 << 10  // bytes of a stream in one frame
 	maxUnsent = 256 << 10 // Write blocks while the connection has more unwritten bytes than this
 	maxUnread = 1 << 20   // a stream fails if it has more unread bytes than this
-	freeRead  = 4 << 10   // this many unread bytes of each stream do not count in Config.Memory
+	freeRead  = 4 << 10   // each stream may have this many unread bytes without reserving Config.Memory
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
 
 	// The connection fails if it has more than maxQueued unwritten bytes. maxUnsent alone is no
@@ -48,7 +48,7 @@ type Conn struct {
 	closing bool          // no new streams: the connection closes after the queued frames are written
 	err     error         // why the connection has ended
 	out     []byte        // frames to write
-	wake    chan struct{} // holds a token if the writer has something to do
+	wake    chan struct{} // signalled when the writer has something to do
 	room    chan struct{} // closed when the writer has taken all queued frames; nil if nobody waits for that
 }
 
@@ -97,7 +97,7 @@ func (c *Conn) queue(s *Stream, kind byte, b []byte) {
 	var number [binary.MaxVarintLen64]byte
 	c.out = transport.AppendFrameOf(c.out, kind, binary.AppendUvarint(number[:0], s.number), b)
 	if len(c.out) > maxQueued {
-		_ = c.conn.Close() // read ends, and Run calls end
+		_ = c.conn.Close() // makes c.read fail, after which Run calls c.end
 	}
 	c.signal()
 }
@@ -160,8 +160,9 @@ func (c *Conn) signal() {
 
 func (c *Conn) read() error {
 	r := bufio.NewReaderSize(c.conn, 16<<10)
-	// The request that began the streams may end with a blank line. No frame begins with a
-	// line break: a frame begins with its length, and such a length would be above the limit.
+	// Skip the blank line that may end the request that switched this connection to streams. This
+	// cannot eat part of a frame: a frame begins with its length, and a length whose first byte is
+	// CR or LF would be above the limit.
 	for b, err := r.Peek(1); err == nil && (b[0] == '\n' || b[0] == '\r'); b, err = r.Peek(1) {
 		_, _ = r.Discard(1)
 	}
@@ -187,7 +188,7 @@ func (c *Conn) read() error {
 	}
 }
 
-// find returns the stream with a number, or nil. If the frame opens a new stream, find passes
+// find returns the stream with this number, or nil. If the frame opens a new stream, find passes
 // that stream to Accept.
 func (c *Conn) find(number uint64, kind byte) *Stream {
 	c.mu.Lock()
@@ -226,7 +227,7 @@ func (c *Conn) write() {
 			}
 		}
 		if last {
-			_ = c.conn.Close() // read ends, and Run calls end
+			_ = c.conn.Close() // makes c.read fail, after which Run calls c.end
 			return
 		}
 		if spare = out[:0]; cap(spare) > keepSpare {

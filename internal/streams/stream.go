@@ -26,7 +26,7 @@ type Stream struct {
 	writeDeadline time.Time
 	timer         *time.Timer   // signals ready at timerAt, or later
 	timerAt       time.Time     // zero if the timer does not run
-	ready         chan struct{} // holds a token if Read must look again
+	ready         chan struct{} // signalled when Read must check in, err and readDeadline again
 }
 
 func (s *Stream) signal() {
@@ -47,7 +47,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 		if n := copy(p, s.in[s.taken:]); n > 0 || len(p) == 0 {
 			if s.taken += n; s.taken == len(s.in) {
 				s.in, s.taken = s.in[:0], 0
-				if cap(s.in) > 1024 { // most streams are silent most of the time
+				if cap(s.in) > 1024 { // free the buffer, because most streams are idle most of the time
 					s.in = nil
 				}
 				s.charge(0)

@@ -50,10 +50,12 @@ func Enter() bool {
 	return false
 }
 
-// Exit ends a test program that called Enter. If the tests passed in a namespace, it waits until
-// no other process has their output pipe open, and fails after two minutes. Without a namespace, go
-// test itself reports such a leaked process ("Test I/O incomplete" in cmd/go). With one, the kernel
-// kills the process when the namespace ends (pid_namespaces(7)), which would hide the leak.
+// Exit ends a test program that called Enter, and checks that the tests have leaked no process.
+//
+// Normally go test reports a leaked process that keeps the test's output open ("Test I/O
+// incomplete" in cmd/go). In a namespace, the kernel kills that process when the namespace ends
+// (pid_namespaces(7)), which would hide the leak. So if the tests passed in a namespace, Exit waits
+// until no other process has their output pipe open, and fails after two minutes.
 func Exit(status int) {
 	if status != 0 || os.Getenv(insideVariable) == "" {
 		os.Exit(status)
