@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	// walkingTimeout is how long a client with several servers waits for an answer before it
-	// goes to the next server.
+	// walkingTimeout is how long a walking client waits for an answer before it tries the next server. A
+	// walking client is one that has a list of several servers.
 	walkingTimeout = 2 * time.Second
-	// retryPause is the pause of a client after it has failed at each of its servers.
+	// retryPause is how long a client sleeps after all its servers have failed.
 	retryPause = 10 * time.Millisecond
 )
 
-// busy is a client that locks and unlocks all the time. If a server fails, the client goes to
-// the next server.
+// busy is a client that locks and unlocks in a loop. If a server fails, the client goes to the next
+// server.
 type busy struct {
 	*owner
 	servers []port
-	pause   time.Duration // after each pair of LOCK and UNLOCK
+	pause   time.Duration // sleep after each pair of LOCK and UNLOCK
 
 	pairs  atomic.Int64
-	worst  atomic.Int64              // the longest pair, in nanoseconds
+	worst  atomic.Int64              // duration of the slowest pair, in nanoseconds
 	marked atomic.Bool               // set by load.mark
 	grant  atomic.Pointer[time.Time] // time of the first grant for a LOCK that was sent after the mark
 	last   atomic.Pointer[error]     // the latest error
@@ -52,7 +52,7 @@ func (b *busy) run(ctx context.Context) {
 	}
 }
 
-// lockAt locks and unlocks over one connection until an error comes or ctx ends.
+// lockAt locks and unlocks over one connection until a request fails or ctx ends.
 func (b *busy) lockAt(ctx context.Context, to port) error {
 	d := dialerFor(0, 1, to)
 	if len(b.servers) > 1 {

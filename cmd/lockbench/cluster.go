@@ -16,7 +16,7 @@ import (
 // port is the client port of a server.
 type port struct {
 	addr  string
-	creds *keys.Credentials // of the clients; nil means no TLS
+	creds *keys.Credentials // the clients' credentials; nil means no TLS
 }
 
 // identity is the name in the clients' certificate.
@@ -36,11 +36,11 @@ func givenPorts(addrs []string) (ports []port, err error) {
 	return ports, nil
 }
 
-// cluster has the servers that lockbench has started. Their clients ignore the credentials of
-// the environment, which are for the user's own cluster.
+// cluster is a cluster that lockbench has started itself. Its clients ignore any credentials in the
+// environment, because those belong to the user's own cluster.
 type cluster struct {
 	*farm.Farm
-	creds  *keys.Credentials // of the clients; nil without --keys
+	creds  *keys.Credentials // the clients' credentials; nil without --keys
 	keyDir string            // empty without --keys
 }
 

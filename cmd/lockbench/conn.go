@@ -14,7 +14,7 @@ import (
 // Timeouts of one client.
 const (
 	dialTime  = 5 * time.Second
-	replyTime = 60 * time.Second // default for an answer
+	replyTime = 60 * time.Second // default of conn.replyTimeout
 )
 
 // conn is the connection of one client. It does less work than package client, so that the
@@ -79,7 +79,7 @@ func (d dialer) once(ctx context.Context, q *transport.Request) error {
 	return c.ask(q)
 }
 
-// put stores a request. The next call of send writes all stored requests.
+// put buffers a request until the next call of send.
 func (c *conn) put(q *transport.Request) {
 	q.Proto = c.proto
 	if c.protoSent {
@@ -90,7 +90,7 @@ func (c *conn) put(q *transport.Request) {
 	c.protoSent = true
 }
 
-// send writes the requests that put has added. It sets the read deadline for the answers.
+// send writes the buffered requests, and sets the read deadline for the answers.
 func (c *conn) send() error {
 	_, err := c.Write(c.out)
 	c.out = c.out[:0]
@@ -131,7 +131,7 @@ func (c *conn) ask(q *transport.Request) error {
 	return c.answer(q)
 }
 
-// owner has the requests of one client for one lock.
+// owner contains the LOCK and UNLOCK requests that one client sends for one lock.
 type owner struct {
 	lock, unlock transport.Request
 }

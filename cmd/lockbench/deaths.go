@@ -170,8 +170,8 @@ func lockFor(pid int, lock string, home *farm.Node, named bool) (*transport.Requ
 	q := newOwner("holder-"+lock, lock).lock
 	q.Autounlock, q.Host, q.PID, q.Start = true, home.Hostname(), p.PID, p.Start
 	if !named {
-		// This boot id tells every server that the process runs on the server's own host. If
-		// each server has its own host name, that name decides instead.
+		// All servers share our boot id, so each of them treats the process as local and watches it. With
+		// named hosts, the request has no boot id, and q.Host selects a single server.
 		q.Boot = pidprobe.Here()
 	}
 	return &q, nil

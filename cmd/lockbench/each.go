@@ -43,8 +43,8 @@ func each(ctx context.Context, n, limit int, f func(ctx context.Context, i int) 
 	return nil
 }
 
-// connectAll connects n clients, spread over the servers. When ctx ends, all connections are
-// closed. This includes those that were made before an error.
+// connectAll connects n clients, spread over the servers. The connections are closed when ctx ends,
+// even if connectAll has returned an error.
 func connectAll(ctx context.Context, n, proto int, ports []port) ([]*conn, error) {
 	conns := make([]*conn, n)
 	err := each(ctx, n, parallelDials, func(ctx context.Context, i int) (err error) {

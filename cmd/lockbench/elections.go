@@ -20,7 +20,7 @@ type elections struct {
 	clients       int
 }
 
-// lightPause is the pause of a calm client between two pairs of LOCK and UNLOCK.
+// lightPause is how long a client sleeps after each pair of LOCK and UNLOCK, to keep the load light.
 const lightPause = 20 * time.Millisecond
 
 func (p *program) electionsCommand() *cobra.Command {
@@ -117,7 +117,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	return r, nil
 }
 
-// newestTerm returns the highest term that any node knows.
+// newestTerm returns the highest term that any node reports.
 func newestTerm(ctx context.Context, f *farm.Farm) (term uint64, err error) {
 	for _, n := range f.Nodes {
 		s, err := n.Status(ctx)

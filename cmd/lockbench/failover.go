@@ -17,12 +17,12 @@ import (
 const (
 	goalMedian = 150 * time.Millisecond
 	goalWorst  = 2 * time.Second
-	goalCut    = 4 * time.Second // goal for the worst time if the leader's packets are dropped
+	goalCut    = 4 * time.Second // replaces goalWorst with --cut
 )
 
 const (
 	runTime   = 30 * time.Second // the timeout of one run, including the restart
-	loadPairs = 5                // how often each client must lock and unlock before the kill
+	loadPairs = 5                // LOCK and UNLOCK pairs that each client completes before the kill
 )
 
 // failover measures how long busy clients get no answer when the leader dies.
@@ -87,7 +87,7 @@ type failoverResult struct {
 	Cut      bool   `json:"cut"`
 	Attached spread `json:"attached"`
 	Walking  spread `json:"walking"`
-	// First has the earliest grant of each run.
+	// First summarizes one sample per run: the time until any client got a grant.
 	First spread `json:"first"`
 }
 

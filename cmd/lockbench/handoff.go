@@ -70,8 +70,7 @@ type waiter struct {
 	asked, queued time.Time
 }
 
-// measure fills the queue and passes the lock through it, again and again until the time is
-// over.
+// measure fills the queue and passes the lock through it, repeatedly, until --for has passed.
 func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -108,7 +107,7 @@ func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
 	return r, nil
 }
 
-// round is one queue of waiters. The functions queue and pass add their measurements to it.
+// round is one cycle of the measurement: queue fills the queue, and pass empties it.
 type round struct {
 	first             *waiter   // takes the lock before the others queue
 	waiters           []*waiter // the others
@@ -160,9 +159,10 @@ func (w *waiter) queue() error {
 // slowHandoff is how much each waiter adds to the timeout of a round.
 const slowHandoff = 100 * time.Millisecond
 
-// pass releases the first hold, and measures the handoffs until the time limit has passed. It
-// returns only when the queue is empty. If a client left while it was queued, it could still get
-// the lock. With --connect, the servers outlive lockbench, so the lock would then stay held.
+// pass releases the first hold, and measures the handoffs that happen within limit. Even after limit,
+// it lets every waiter get and release the lock. A waiter that just disconnected could still be
+// granted the lock, and would never release it. That matters with --connect, where the servers outlive
+// lockbench.
 func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	var (
 		mu       sync.Mutex
@@ -177,7 +177,7 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	}
 	return each(ctx, len(r.waiters)+1, len(r.waiters)+1, func(ctx context.Context, i int) error {
 		if i == len(r.waiters) {
-			// each starts this call last, when the waiters are reading or are about to read.
+			// This is the last goroutine to start, so the waiters are reading or are about to read.
 			released.Store(int64(time.Since(began)))
 			return r.first.ask(&r.first.unlock)
 		}
@@ -202,11 +202,11 @@ func (r *round) pass(ctx context.Context, limit time.Duration) error {
 	})
 }
 
-// swaps counts the clients that were overtaken. The argument has the clients in the order of
-// their grants. See handoffResult.Swaps for what it means to overtake.
+// swaps counts the clients that were overtaken. order lists the clients in the order of their grants.
+// handoffResult.Swaps defines overtaking.
 func swaps(order []*waiter) int {
 	n := 0
-	var latest time.Time // when the last LOCK was sent among the clients that were granted before w
+	var latest time.Time // maximum of the field asked, over the clients before w
 	for _, w := range order {
 		if w.queued.Before(latest) {
 			n++

@@ -1,6 +1,6 @@
-// Command lockbench measures a lock cluster: requests a second, how long clients get no answer
-// when the leader dies, how soon the lock of a dead process is granted to the next waiter, and
-// whether the cluster keeps its leader on a busy machine.
+// Command lockbench measures a lock cluster: requests per second, how long clients get no answer when
+// the leader dies, how soon the lock of a dead process is granted to the next waiter, and whether the
+// cluster keeps its leader on a busy machine.
 //
 // It starts the servers that it measures, as real processes with data on disk, and removes them
 // afterwards. It speaks the line protocol itself and does not use package client.
@@ -50,8 +50,8 @@ func main() {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	// Signals after the first one are ignored, so that the short cleanup always finishes. A second
-	// signal need not come from the user. If isolate has started this process, the kernel sends
-	// SIGTERM when the parent dies, and may send it more than once.
+	// signal does not always mean that the user is impatient: when the parent dies, the kernel may send
+	// SIGTERM to the child of isolate more than once (Pdeathsig).
 	go func() { cancel(interrupted{(<-signals).(syscall.Signal)}) }()
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
@@ -71,7 +71,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	if inside := (insideError{}); errors.As(err, &inside) {
-		return inside.code // the lockbench that isolate has started has printed the result or the error
+		return inside.code // the child of isolate has already printed the result or the error
 	}
 	if by := (interrupted{}); errors.As(context.Cause(ctx), &by) {
 		fmt.Fprintln(stderr, "lockbench: interrupted")
@@ -89,7 +89,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return exitUsage // all other errors are wrong options or arguments
 }
 
-// program is what the commands share.
+// program contains the state and the options that all commands share.
 type program struct {
 	out     *getopt.Output
 	err     io.Writer
@@ -196,7 +196,7 @@ func (p *program) judge(missed []string) error {
 	return fmt.Errorf("%w: %s", errMissed, strings.Join(missed, "; "))
 }
 
-// target has the options that pairs and handoff share.
+// target contains the options that pairs and handoff share.
 type target struct {
 	servers int      // how many servers to start
 	connect []string // addresses of running servers; if not empty, none are started
@@ -215,8 +215,8 @@ func (t *target) flags(c *cobra.Command, p *program) {
 	c.MarkFlagsMutuallyExclusive("keys", "connect")
 }
 
-// validate checks these options, and the number of clients. The parameter option is the name
-// of the option that sets this number.
+// validate checks the options in t, and the number of clients. option names the flag that has set that
+// number, for the error message.
 func (t *target) validate(option string, clients int) error {
 	if t.proto != 1 && t.proto != 2 {
 		return fmt.Errorf("--proto %d: the value must be 1 or 2", t.proto)

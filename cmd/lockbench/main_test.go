@@ -124,8 +124,8 @@ func TestFullDiskIsAnErrorOfTheOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer full.Close()
-	// This measurement ends after a number of runs. One that ends after a time might have no result
-	// on a busy machine.
+	// Use a measurement with a fixed number of runs. On a busy machine, a measurement with a fixed
+	// duration might have no result.
 	measurement := fmt.Sprintf("command --runs 1 --lockerd %s/lockerd --lockersh %[1]s/lockersh", bin)
 	for _, args := range []string{"--version", "pairs --help", measurement} {
 		var errs bytes.Buffer

@@ -148,9 +148,8 @@ func (w window) pairs(o *owner, maxPairs int, ask func(*transport.Request) error
 }
 
 // pipelined does the same as [window.pairs], but on one connection and without waiting for each
-// answer. Several pairs are under way at a time, and the parameter depth says how many. Each of
-// them has a lock of its own. The requests and answers are small enough to fit into the socket
-// buffers, so writing does not block.
+// answer. Up to depth pairs are in flight at a time, each for a different lock. The requests and
+// answers are small enough to fit into the socket buffers, so writing does not block.
 func (w window) pipelined(c *conn, client, depth, maxPairs int) (s samples, err error) {
 	owners := make([]*owner, depth)
 	began := make([]time.Time, depth)

@@ -21,8 +21,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// maxAnswer is the maximum size of an answer, in bytes. A table of some millions of locks
-// fits.
+// maxAnswer is the maximum size of an answer, in bytes. It is enough for a table of several million
+// locks.
 const maxAnswer = 4 << 30
 
 // ask sends a request to the node and returns the whole answer. A request with a body is a
@@ -60,8 +60,8 @@ func (p *program) decode(text []byte, v any) error {
 }
 
 // open sends a request, and returns the response, whose body the caller must close. The error wraps
-// errRefused if the node refused, and errNoAnswer if there was no usable answer. The error for an
-// invalid address or key file wraps neither.
+// errRefused if the node refused, and errNoAnswer if there was no usable answer. If the address or the
+// key file is invalid, the error wraps neither.
 func (p *program) open(ctx context.Context, path string, query url.Values, body any) (*http.Response, error) {
 	to, err := p.route()
 	if err != nil {

@@ -23,12 +23,13 @@ const (
 	// grace is the time between SIGTERM and SIGKILL when lockctl ends the command because the freeze
 	// has ended too early.
 	grace = 10 * time.Second
-	// signalLag is how long lockctl waits for a signal after the command's process has ended before
-	// the freeze. Ctrl-C goes to both processes, but may reach the command's process first.
+	// signalLag covers a race with Ctrl-C. The terminal signals both lockctl and the process that waits
+	// to run the command, and that process may die before lockctl gets its own signal. When the process
+	// dies, lockctl therefore waits for signalLag to see whether a signal follows.
 	signalLag = 100 * time.Millisecond
 )
 
-// freezeFor runs a command while everything is frozen. Its order is attached: the order ends when
+// freezeFor runs a command while everything is frozen. It sends an attached order, which ends when
 // lockctl's connection to the node closes. freezeFor writes nothing while the freeze lasts, because
 // the terminal may be frozen too.
 func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.OrderRequest, argv []string) error {
@@ -152,8 +153,9 @@ func (p *program) printFrozen(o *order) {
 	}
 }
 
-// interrupts has the two events that can interrupt the wait for a lock or a freeze: a signal, and
-// the end of the process that will run the command.
+// interrupts contains the sources of the two events that can interrupt the wait for a lock or a
+// freeze. One is a signal. The other is the death of the process that will run the command, which
+// [job.Prepare] starts in advance.
 type interrupts struct {
 	signals <-chan os.Signal
 	job     *job.Job // nil without a command
@@ -218,9 +220,8 @@ func (s *orderStream) awaitFrozen(ctx context.Context, stop *interrupts) (o orde
 // errOrderMayExist warns of an order that lockctl cannot end, because it lacks the order's number.
 var errOrderMayExist = errors.New("the order may exist, and then lasts until its timeout: see lockctl orders")
 
-// freezeAndLeave freezes, prints the order's number, and leaves everything frozen. It thaws again
-// if any step fails. That includes printing the number, and the final check that the freeze still
-// lasts.
+// freezeAndLeave freezes, prints the order's number, and leaves everything frozen. If any step fails,
+// even printing the number, it thaws again.
 func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.OrderRequest) error {
 	if p.out.IsClosed() {
 		return fmt.Errorf("%w: the standard output is closed, so the order's number would be lost; nothing was frozen", getopt.ErrOutput)
@@ -266,7 +267,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 		}
 	}
 	if err == nil {
-		// Printing may have blocked until the thaw, so check that the freeze still lasts.
+		// Printing can block, and the freeze may have ended meanwhile.
 		err = p.stillFrozen(ctx, o.ID)
 	}
 	if err != nil {
@@ -319,8 +320,8 @@ func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order)
 	return nil
 }
 
-// dryRun prints what each node would freeze. A dry run has its own action name, so a node that
-// does not know dry runs refuses the order and freezes nothing.
+// dryRun prints what each node would freeze. A dry run is a separate action and not a flag of the
+// freeze. An older node without dry runs therefore refuses the order, instead of really freezing.
 func (p *program) dryRun(ctx context.Context, req api.OrderRequest) error {
 	req.Action, req.Attached = req.Action+freezer.ActionDryRun, true
 	return p.runOrder(ctx, req, func(ctx context.Context, s *orderStream, id uint64) error {

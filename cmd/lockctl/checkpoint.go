@@ -67,11 +67,11 @@ lockersh, start that lockersh with --checkpointable.`,
 	f.StringVar(&s.Lock, "lock", "", "save the process that holds the lock of this `name`")
 	f.StringVar(&s.File, "file", "", "absolute path of the `file` on the node; an existing file is replaced, but with --suspend it is an error")
 	f.BoolVar(&s.Suspend, "suspend", false, "kill the job, and keep its lock for it")
-	f.BoolVar(&run, "run", false, "let the job run on (default)")
+	f.BoolVar(&run, "run", false, "keep the job running (default)")
 	f.BoolVar(&stop, "stop", false, "leave the job stopped")
 	f.BoolVar(&kill, "kill", false, "kill the job")
 	f.BoolVar(&s.Zstd, "zstd", false, "compress the file")
-	f.Var(&within, "timeout", "give up if it takes longer: the job runs on, and there is no file (with --suspend, the job may already be suspended: see lockctl locks)")
+	f.Var(&within, "timeout", "give up if it takes longer: the job keeps running, and there is no file (with --suspend, the job may already be suspended: see lockctl locks)")
 	return c
 }
 

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxColumn is the maximum width of a column, in characters, in a table whose cells are not
-	// shortened. A longer cell does not widen the column: it shifts only the rest of its own line.
+	// maxColumn limits the width of a column, in characters, when cells are printed in full. A longer
+	// cell overflows its column, and shifts only the rest of its own line.
 	maxColumn = 60
 
 	// A table for a terminal is shortened to the terminal's width, but not below minScreen. No
@@ -20,13 +20,13 @@ const (
 	minScreen = 80
 	minColumn = 5
 
-	gap = 2 // between columns
+	gap = 2 // spaces between columns
 )
 
 // columns is a table. Write collects lines of tab-separated cells, and Flush prints them aligned.
 type columns struct {
 	out   io.Writer
-	width int // of the whole table; 0 means that no cell is shortened
+	width int // maximum width of the whole table; 0 means that no cell is shortened
 	text  strings.Builder
 }
 
@@ -81,8 +81,8 @@ func (c *columns) Flush() error {
 	return err
 }
 
-// measure returns the width of each column's widest cell. It ignores a cell if the function counts
-// returns false for the cell's width.
+// measure returns the width of each column's widest cell. It ignores cells for which counts(width) is
+// false.
 func measure(rows [][]string, counts func(width int) bool) (widths []int) {
 	for _, row := range rows {
 		for i, cell := range row {

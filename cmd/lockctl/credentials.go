@@ -39,7 +39,7 @@ func (c credentials) roleChosen() bool {
 	return c.keyFile != "" || c.tokenFile != "" || getopt.Unquote(os.Getenv("LOCKERD_TOKEN")) != ""
 }
 
-// token returns the user's token. Without one, its Text is empty.
+// token returns the user's token. If the user has given none, t.Text() is empty.
 func (c credentials) token() (t keys.Token, err error) {
 	if c.tokenFile != "" {
 		return keys.ReadToken(c.tokenFile)
@@ -118,7 +118,7 @@ func (p *program) statusAt(ctx context.Context, socket string) (s api.Status, er
 	return s, err
 }
 
-// A scope says which nodes can carry out a command in place of the node at --addr.
+// A scope says whether a command must reach the node at --addr itself, or any node of its cluster.
 type scope bool
 
 const (

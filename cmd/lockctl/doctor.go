@@ -34,13 +34,13 @@ const (
 	checkMissing = "missing"
 )
 
-// check is the result for one thing that a purpose needs.
+// check is one requirement, such as root or CRIU, together with the result of checking it.
 type check struct {
 	Name  string   `json:"check"`
 	For   []string `json:"for"`
 	State string   `json:"state"`
 	Found string   `json:"found,omitempty"`
-	Do    string   `json:"do,omitempty"` // what to do, if it is not fine
+	Do    string   `json:"do,omitempty"` // advice for the user, unless State is checkFine
 
 	look func(context.Context, *check) // does the check, and sets State, Found and Do
 }
@@ -115,7 +115,7 @@ func (p *program) doctor(ctx context.Context, wanted []string) error {
 		}
 		c.look(ctx, &c)
 		if ctx.Err() != nil {
-			return context.Cause(ctx) // the signal may have ended the check, so the result says nothing
+			return context.Cause(ctx) // a signal may have cut the check short, so discard its result
 		}
 		if c.State == checkMissing {
 			missing++

@@ -17,8 +17,8 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 )
 
-// fakeFreezer answers the requests of lockctl's commands for orders, but freezes nothing. The
-// names of an order's nodes say what happens to the order:
+// fakeFreezer is a fake node that accepts orders, but freezes nothing. The names of an order's nodes
+// say what happens to the order:
 //
 //	refuses   the request for the order is refused
 //	fails     the node cannot prepare the order

@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 )
 
-// freezeOptions are what freeze and fsfreeze have in common.
+// freezeOptions contains the options that freeze and fsfreeze share.
 type freezeOptions struct {
 	nodes   []string
 	all     bool
@@ -143,8 +143,8 @@ are frozen at the same time, so copies of their devices are consistent with each
 	return c
 }
 
-// processSpec and mountSpec are the Spec of an order to freeze processes and file systems,
-// respectively. The nodes' executors decode them.
+// processSpec and mountSpec are the values of [api.OrderRequest].Spec for freeze and fsfreeze. The
+// nodes' executors decode them.
 type processSpec struct {
 	Targets []freezer.Target `json:"targets"`
 	Partial bool             `json:"partial,omitempty"`
@@ -163,8 +163,8 @@ func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, action string,
 	case slices.Contains(f.nodes, ""):
 		return errors.New("--node: the name of a node is empty")
 	case strings.Contains(f.lock, ":"):
-		// In lockersh, a:b means either of these locks. A freeze needs one specific lock, to keep
-		// out the other users of that lock.
+		// In lockersh, a:b means "lock a or lock b". That is useless for a freeze, which must keep out the
+		// users of one specific lock.
 		return fmt.Errorf("--lock %s: must name exactly one lock, without colons", plain(f.lock))
 	case f.dryRun && len(command) > 0:
 		return errors.New("--dry-run runs no command")

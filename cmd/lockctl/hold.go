@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// releaseTime bounds the release of a lock, and its handover to an order. If the release fails and
-// the hold has autounlock, the cluster ends the hold when this process has ended.
+// releaseTime is the timeout for releasing a lock, and for handing it over to an order. If releasing a
+// hold with autounlock fails, the cluster still ends the hold when lockctl exits.
 const releaseTime = 10 * time.Second
 
 // heldLock is the lock of --lock, which stays held while a freeze lasts. Without --lock, the
@@ -38,8 +38,8 @@ func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (
 	if name == "" {
 		return nil, nil
 	}
-	// The owner name is unique. If two lockctls used the same name, the second one would be
-	// told that it already has the lock.
+	// Use a unique owner name. The cluster would treat two lockctls with the same name as one owner, and
+	// would report success to both.
 	o := client.Options{
 		Locks: []string{name}, User: fmt.Sprintf("order-%08x@%s", rand.Uint32(), client.FQDN()),
 		Autounlock: true, HoldLimit: client.NoLimit, NeedFence: true, KeepOnClose: true, KeyFile: p.keyFile,
@@ -72,9 +72,9 @@ func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (
 	return h, nil
 }
 
-// lockServers returns the address of the client port of the node that gets the order. It returns nil
-// if $IPCLOCKER_HOST is set, or if the node reports no client port. Package client then takes the
-// servers from the environment.
+// lockServers says where to request the lock of --lock: at the client port of the node that gets the
+// order. It returns nil if $IPCLOCKER_HOST is set, or if the node reports no client port. Package
+// client then takes the servers from the environment.
 func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if os.Getenv("IPCLOCKER_HOST") != "" {
 		return nil, nil
@@ -118,13 +118,13 @@ func (h *heldLock) handOver(ctx context.Context) error {
 		return fmt.Errorf("%w: hand the lock over to the order: %w", errNoAnswer, err)
 	}
 	if again.Fence() != h.locker.Fence() {
-		// The old hold has ended, and the request has got a new one. Keep the new hold in h: the
-		// caller releases it after the thaw.
+		// The old hold had ended, so the request was granted a new hold. Store the new hold in h, so that
+		// the caller releases it after the thaw.
 		_ = h.locker.Close()
 		h.locker, h.options = again, o
 		return fmt.Errorf("%w: the lock was lost", errRefused)
 	}
-	_, _ = again.Close(), h.locker.Close() // the hold stays
+	_, _ = again.Close(), h.locker.Close() // with KeepOnClose, Close does not end the hold
 	h.locker = nil
 	return nil
 }
@@ -149,8 +149,8 @@ func (h *heldLock) release(p *program) {
 	h.locker = nil
 }
 
-// unlock ends the hold, and also succeeds if the hold had ended before. If the hold has no
-// autounlock, nothing else would end it, so unlock retries until ctx ends.
+// unlock ends the hold, and also succeeds if the hold had ended before. For a hold without autounlock,
+// unlock retries until ctx ends, because that hold would outlive lockctl.
 func (h *heldLock) unlock(ctx context.Context) error {
 	var failed error
 	for {

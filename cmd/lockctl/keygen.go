@@ -90,8 +90,8 @@ func authorities(k keys.Key) (string, error) {
 	return string(text), err
 }
 
-// makeOutputPrivate sets the mode of the standard output to 0600 if that is an empty file. Call it
-// before printing a key or a token: a shell usually creates files that all users can read.
+// makeOutputPrivate sets the mode to 0600 if the standard output is redirected to an empty file. Call
+// it before printing a key or a token: a shell usually creates files that all users can read.
 func (p *program) makeOutputPrivate() {
 	if f, ok := p.out.Writer.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {

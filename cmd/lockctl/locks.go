@@ -59,7 +59,7 @@ func (p *program) locksCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&lock, "lock", "", "show only the lock with exactly this `name`")
-	c.Flags().BoolVar(&stale, "stale", false, "show what this node knows, even if that is old because there is no leader")
+	c.Flags().BoolVar(&stale, "stale", false, "show this node's copy of the table, even if it is out of date because there is no leader")
 	return c
 }
 
@@ -79,7 +79,7 @@ func (p *program) suggestLock(ctx context.Context, typed string) {
 	}
 }
 
-// printTable lists the holds. The waiters of a lock follow its last hold.
+// printTable lists the holds. It prints the waiters of a lock below the last hold of that lock.
 func (p *program) printTable(t api.Locks) {
 	if len(t.Holds) == 0 && len(t.Waiters) == 0 {
 		fmt.Fprintln(p.out, "Nothing is held.")

@@ -44,8 +44,8 @@ var (
 	errThawed = errors.New("thawed too early")
 )
 
-// exitStatus is an exit status that needs no message, such as that of the command that lockctl
-// has run.
+// exitStatus is an error that makes lockctl exit with this status and print no message. For example,
+// it passes on the status of the command that lockctl has run.
 type exitStatus int
 
 func (s exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
@@ -111,7 +111,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return getopt.ExitUsage // all other errors are wrong options or arguments
 }
 
-// program is what the commands share.
+// program contains the state and the options that all commands share.
 type program struct {
 	out     *getopt.Output
 	errs    io.Writer // standard error, for warnings and notes
@@ -131,8 +131,8 @@ const (
 	defaultAddr = "127.0.0.1:" + defaultPort
 )
 
-// withDefaultPort adds the port to an address that has only a host. It also accepts the URL of
-// the console.
+// withDefaultPort adds defaultPort to an address without a port. It also accepts a URL such as
+// http://host:1755/, which users may copy from the web console.
 func withDefaultPort(addr string) string {
 	addr = strings.TrimSpace(addr)
 	for _, scheme := range []string{"http://", "https://"} {
@@ -218,7 +218,7 @@ signal n ended the command. Otherwise:
 		if given("admin") {
 			p.socket = p.admin
 		}
-		filters := cmd.Name() == "locks" || cmd.Name() == "watch" // there, an empty --lock selects all locks
+		filters := cmd.Name() == "locks" || cmd.Name() == "watch" // for these commands, an empty --lock selects all locks
 		if given("lock") && !filters && cmd.Flags().Lookup("lock").Value.String() == "" {
 			return errors.New("--lock: the name of the lock is empty")
 		}

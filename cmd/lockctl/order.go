@@ -19,8 +19,8 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 )
 
-// An order that has ended has one reason, and each of its nodes has a cause for its own thaw. See
-// [api.OrderReasons] and [api.OrderNode]. reasonThawed means that a user has asked for the thaw.
+// A reason says why a whole order has ended: see [api.OrderReasons]. A cause says why one of its nodes
+// has thawed: see [api.OrderNode]. reasonThawed means that a user has asked for the thaw.
 const (
 	causeAsked   = "asked"
 	causeGuard   = "guard"
@@ -34,8 +34,8 @@ type order struct {
 	raw json.RawMessage
 }
 
-// UnmarshalJSON also keeps the original JSON, so that every command can print all that the
-// node sent.
+// UnmarshalJSON also keeps the original JSON, so that --json also prints fields that this version of
+// lockctl does not know.
 func (o *order) UnmarshalJSON(b []byte) error {
 	type fields order
 	if err := json.Unmarshal(b, (*fields)(o)); err != nil {
@@ -118,9 +118,9 @@ func (o *order) frozenUntilThaw() error {
 // frozenUntilRequest checks an order after a request to thaw it. It returns nil if everything
 // was frozen until that request.
 //
-// The parameter "before" is the state that the order had just before the request. It is empty if the
-// order was closed then, or did not exist yet. byID says whether the user named the order by its
-// number. If so, the order must have existed, and an empty state means that it was closed.
+// before is the order's state just before the request. It is empty in two cases: the order was already
+// closed, or it did not exist yet. byID reports whether the user gave the order's number, which rules
+// out the second case.
 func (o *order) frozenUntilRequest(before string, byID bool) error {
 	switch {
 	case o.Reason != reasonThawed, before == api.OrderThawing, before == api.OrderClosed, before == "" && byID:
@@ -153,8 +153,8 @@ func adminSocket(uid int, getenv func(string) string) string {
 
 // orderStream delivers the states of an order, one for each line that the node sends.
 type orderStream struct {
-	orders chan order // closed at the end
-	err    error      // why the channel orders was closed
+	orders chan order // closed when the stream ends
+	err    error      // why the stream ended; valid once orders is closed
 	cancel context.CancelCauseFunc
 }
 
@@ -169,8 +169,8 @@ func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *int
 	defer timer.Stop()
 	var resp *http.Response
 	err := stop.do(ctx, func(wait context.Context) (err error) {
-		// The request uses ctx and not wait, because the stream must outlive this function. But an
-		// interrupt must cancel the request as long as the function runs.
+		// stop.do cancels wait when it returns, but the stream must stay open after that. So the request
+		// uses ctx, and AfterFunc cancels ctx only if an interrupt comes during p.open.
 		defer context.AfterFunc(wait, func() { s.cancel(context.Cause(wait)) })()
 		resp, err = p.open(ctx, "/v1/orders", nil, req)
 		return err

@@ -37,7 +37,7 @@ func (p *program) drainCommand() *cobra.Command {
 		Short: "Stop new grants to the jobs of a host, while its running jobs finish",
 		Long: `drain stops new grants to all processes on a host. NODE is the name of a node, or of a host. The
 waiters of that host keep their places, but the waiters of other hosts pass them. The node itself
-goes on serving. The host stays drained until lockctl resume --node NODE.`,
+keeps serving. The host stays drained until lockctl resume --node NODE.`,
 		Example: `  lockctl drain n7 --wait && ssh n7 reboot
   lockctl resume --node n7`,
 	})
@@ -79,7 +79,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 	}
-	c.Flags().BoolVar(&wait, "wait", false, "return only when the present holds have ended")
+	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended")
 	return c
 }
 
@@ -109,8 +109,9 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// If a member's host is just "n7", Covering accepts the name "n7.DOMAIN" with any domain,
-		// even a mistyped one. To rule that out, name must not be longer than m.Host.
+		// Covering tests whether a drain of name would affect m.Host. That is too generous if m.Host is a
+		// short name such as "n7": even "n7.mistyped.example" would match. Comparing the lengths rules
+		// this out.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil
@@ -137,8 +138,8 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		case i < 0:
 			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
 		case all.Pauses[i].Holds == 0 && all.SettleMS == 0:
-			// Holds == 0 alone is not enough. While a restored or recovered cluster settles
-			// (SettleMS > 0), jobs whose holds it does not know may still run.
+			// Holds == 0 alone is not enough. A restored or recovered cluster may have lost some holds, and
+			// their jobs may still run while the cluster settles (SettleMS > 0).
 			return nil
 		}
 		select {

@@ -17,7 +17,8 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 )
 
-// newCluster has the options of the commands that prepare a data directory for a new cluster.
+// newCluster contains the options of restore and recover, which both prepare a data directory for a
+// new cluster.
 type newCluster struct {
 	dir    string
 	settle getopt.Seconds
@@ -155,8 +156,8 @@ Log     term %d, entry %d, made %s
 Table   %d holds
 Others  %s
 
-The other servers may have gone on after that entry. Locks that they granted then are
-lost, and locks that they released then are held again. Waiters must ask again.
+The other servers may have later entries. Locks that those entries granted are lost,
+and locks that they released are held again. Waiters must ask again.
 None of the other servers may ever start with its old data: two clusters would grant
 the same locks.
 
@@ -166,7 +167,7 @@ the same locks.
 func (p *program) confirm(ctx context.Context, in io.Reader) error {
 	fmt.Fprint(p.errs, "Continue with this server alone? Type yes: ")
 	answer := make(chan string, 1)
-	go func() { // if a signal comes before the answer, this goroutine stays until the program ends
+	go func() { // if a signal comes first, this goroutine stays blocked until lockctl exits
 		line, _ := bufio.NewReader(io.LimitReader(in, 1024)).ReadString('\n')
 		answer <- line
 	}()

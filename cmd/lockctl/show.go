@@ -166,8 +166,8 @@ func (p *program) printRotation(list []api.Member) {
 	}
 }
 
-// plain makes text from a node's JSON safe for a terminal. Any user may have written that
-// text.
+// plain makes text from a node's JSON safe for a terminal. The text may come from any client, and may
+// contain control characters.
 func plain(s string) string { return explain.Name(s) }
 
 func names(list []string) string {

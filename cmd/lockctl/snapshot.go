@@ -63,7 +63,7 @@ output. The cluster keeps serving meanwhile. Only administrators can save.`,
 			return p.printBackup(h, table)
 		},
 	}
-	c.Flags().BoolVar(&stale, "stale", false, "save what this server knows, even if that is old because there is no leader")
+	c.Flags().BoolVar(&stale, "stale", false, "save this server's copy of the table, even if it is out of date because there is no leader")
 	return c
 }
 
@@ -118,8 +118,8 @@ func (p *program) inspectCommand() *cobra.Command {
 	var holds bool
 	c := &cobra.Command{
 		Use:   "inspect FILE",
-		Short: "Check a backup, and show what it has",
-		Long: `inspect checks the checksum of a backup and the table in it, and shows what it has. It needs
+		Short: "Check a backup, and show its contents",
+		Long: `inspect checks the checksum of a backup and the table in it, and shows its contents. It needs
 no node. The exit status is 1 if the backup cannot be restored.`,
 		Args: oneFile,
 		RunE: func(_ *cobra.Command, args []string) error {

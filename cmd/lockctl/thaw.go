@@ -37,9 +37,9 @@ func (p *program) newThawCommand(name, action, short, example string) *cobra.Com
 		Long: name + ` ends orders of ` + action + `: those with the given numbers, all orders for a node, or
 all orders. It thaws on all nodes of these orders, and returns when that is done.
 
-Exit status 0 means that everything stayed frozen on all nodes until now. So a copy that was
-made during the freeze is good. The status is 76 if a freeze had ended before, even on one node
-only, and 1 if there is no such order. --node and --all ignore orders that have already ended.`,
+Exit status 0 means that everything stayed frozen on all nodes until now. A copy made during
+the freeze is then consistent. The status is 76 if a freeze had already ended, even on just one
+node, and 1 if there is no such order. --node and --all ignore orders that have already ended.`,
 		Example: example,
 		RunE: func(cmd *cobra.Command, ids []string) error {
 			given := 0
@@ -73,9 +73,9 @@ only, and 1 if there is no such order. --node and --all ignore orders that have 
 	return c
 }
 
-// thaw ends the given orders. If one of them cannot be ended, thaw continues with the others.
-// It succeeds only if every order stayed frozen until now. A user who copies data between a
-// freeze and its thaw learns only here whether the copy is good.
+// thaw ends the given orders. If one of them cannot be ended, thaw continues with the others. It
+// succeeds only if every order stayed frozen until now. For a user who copies data between freeze and
+// thaw, this result is the only evidence that the copy is consistent.
 func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 	before, statesErr := p.openStates(cmd.Context())
 	ended := []order{}
@@ -153,7 +153,7 @@ itself, from its own freeze. So a node that froze early may thaw a little before
 			return err
 		},
 	}
-	c.Flags().BoolVar(&all, "all", false, "list also the latest orders that have ended")
+	c.Flags().BoolVar(&all, "all", false, "also list the latest orders that have ended")
 	return c
 }
 

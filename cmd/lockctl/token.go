@@ -49,8 +49,8 @@ func (p *program) tokenCommand() *cobra.Command {
 		Use:   "token --role admin|operator|reader",
 		Short: "Print a token for the HTTP port, or revoke one",
 		Long: `token prints a token that is signed with the server key. It needs no node. The key comes from
---key-file or $IPCLOCKER_KEY_FILE; of several keys, the first one signs. The token's id goes to
-standard error: keep it, to revoke the token later.
+--key-file or $IPCLOCKER_KEY_FILE; if the file has several keys, the first one signs. The token's
+id goes to standard error: keep it, to revoke the token later.
 
 The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and needs no key.
 

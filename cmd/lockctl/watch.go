@@ -74,9 +74,10 @@ func (p *program) watch(ctx context.Context, lock string) error {
 func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc, stream io.Reader, f func(line []byte) error) error {
 	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxEvent)
-	// Delays of lockctl itself must not count as silence of the node. So silence is counted in ticks,
-	// not by the clock: if this process is stopped for a while, the ticker drops all ticks but one.
-	// And while f runs, the counter is set to busy, from where it cannot reach the limit.
+	// Two kinds of delay in lockctl itself must not count as silence of the node. First, lockctl may be
+	// stopped for a while. Silence is therefore counted in ticks and not by the clock, because the
+	// ticker drops all missed ticks but one. Second, f may block. While f runs, checks is therefore set
+	// to busy, which is too negative to ever reach silenceChecks.
 	const busy = math.MinInt32
 	var checks atomic.Int32 // ticks since the wait for the next line began
 	done := make(chan struct{})

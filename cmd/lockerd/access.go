@@ -88,7 +88,7 @@ func (o *options) reload(node *cluster.Node, log hclog.Logger) {
 	log.Info("SIGHUP: keys, certificates and lock rules were read again; other options change only with a restart", "rules", len(o.access.Rules))
 }
 
-// ruleKey is the name of the tables with lock rules in the configuration file.
+// ruleKey is the TOML key of the lock rules in the configuration file: [[rule]].
 const ruleKey = "rule"
 
 // readRules converts the decoded [[rule]] tables of the configuration file to lock rules.

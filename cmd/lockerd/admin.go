@@ -32,8 +32,9 @@ func newAdminPort(ln net.Listener) *adminPort {
 	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}
 }
 
-// listenAdmin opens the admin socket. It returns nil for --admin off. If o.admin is off only because
-// there is no default path, it opens an abstract socket instead.
+// listenAdmin opens the admin socket, or returns nil if the user has given --admin off. o.admin is
+// also off if the user has given nothing and there is no default path. In that case, listenAdmin opens
+// an abstract socket.
 func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	given := o.set["admin"]
 	if o.admin == off && given != "" {

@@ -91,9 +91,9 @@ func kindOf(f *pflag.Flag) string {
 	return f.Value.Type()
 }
 
-// tomlValue converts a value to the form that it has on the command line. It returns an error
-// if the value has the wrong type. The parameter "kind" is the expected type, from kindOf. An
-// empty list counts as "" for every kind, because released versions accept that.
+// tomlValue converts a value to the form that it has on the command line. It returns an error unless
+// the value has the type kind, which comes from kindOf. For compatibility with released versions, an
+// empty list is valid for every kind, and gives "".
 func tomlValue(v any, kind string) (string, error) {
 	switch v := v.(type) {
 	case string:
@@ -249,9 +249,9 @@ func (o *options) validateExecutors(uid int) error {
 // order, and running the hooks is only one step of that preparation.
 const maxHookTimeout = 30 * time.Second
 
-// validateReach checks the addresses for other nodes. It returns an error if other nodes would
-// only learn an address like 0.0.0.0, to which they cannot connect. It also returns an error
-// if other hosts could connect and the node has neither a key nor --insecure.
+// validateReach checks --peer, --gossip and --advertise. It returns an error if the node would
+// advertise an address like 0.0.0.0, to which other nodes cannot connect. It also returns an error if
+// other hosts could connect and the node has neither a key nor --insecure.
 func (o *options) validateReach(ctx context.Context) error {
 	mayOpen := o.secured() || o.access.Insecure
 	ports := []struct{ flag, addr string }{{"peer", o.peer}, {"gossip", o.gossip}}

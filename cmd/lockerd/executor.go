@@ -46,8 +46,8 @@ func (x executors) Prepare(ctx context.Context, t cluster.Task) (cluster.Prepare
 	return p, nil
 }
 
-// Recover finishes or cleans up the checkpoints and restarts that were under way when the last
-// lockerd ended.
+// Recover finishes or cleans up the checkpoints and restarts that were in progress when the previous
+// lockerd on this host exited.
 func (x executors) Recover(ctx context.Context, locks *cluster.TaskLocks) {
 	if x.checkpoints != nil {
 		x.checkpoints.Recover(ctx, taskLocks{locks})

@@ -51,15 +51,14 @@ type options struct {
 const off = "off"
 
 // flags declares every option. An option that is not in flagOnly can also be set by a LOCKERD_*
-// variable, or by a key of the configuration file. The exception is --config, which has a
-// variable but no key.
+// variable, or in the configuration file. Only --config cannot be set in the file.
 func flags(o *options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("lockerd", pflag.ContinueOnError)
 	fs.SortFlags = false
 	fs.StringVar(&o.host, "host", "localhost", "`address` of this host at which clients connect; 0.0.0.0 means all addresses")
 	fs.StringVar(&o.port, "port", "", "`port` for clients, a number or a service name (default $IPCLOCKER_PORT, the service lockerd, or 1751)")
 	fs.StringVar(&o.path, "path", "", "UNIX `socket` for clients, instead of a port")
-	fs.StringVar(&o.pidstat, "pidstat-port", "", "UDP `port` of pidstat, a number or a service name. The node answers there which processes of this host are alive, and asks other hosts at the same port. 0 turns both off (default the service pidstatd, or 1752)")
+	fs.StringVar(&o.pidstat, "pidstat-port", "", "UDP `port` of pidstat, a number or a service name. On this port, the node answers whether processes of this host are alive, and asks other hosts about theirs. 0 turns both off (default the service pidstatd, or 1752)")
 	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only its machine id, its boot ids and records of checkpoints there. For an agent, the default path ends in -agent")
 	fs.StringVar(&o.logStore, "log-store", cluster.LogStoreWAL, "`format` of the log on disk: wal or bolt. bolt is slower, but the first release can open it. lockerd converts the log when this option changes")
 	fs.StringVar(&o.name, "name", "", "`name` of the node, unique in the cluster (default the host's name)")
@@ -153,8 +152,9 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	return o, fs, o.checkEmpty()
 }
 
-// preferPort marks --path as set if --port has a value, so that later sources cannot set a path. A
-// path wins over a port: without the mark, a path in the file would override --port.
+// preferPort keeps a path from a later source, such as the file, from overriding a port from an
+// earlier source. lockerd ignores the port if it has a path. So once a port is given, preferPort marks
+// --path as set, which makes later sources skip that option.
 func (o *options) preferPort() {
 	if o.set["path"] == "" && o.port != "" {
 		o.set["path"] = o.set["port"]
@@ -162,8 +162,8 @@ func (o *options) preferPort() {
 }
 
 // mayBeEmpty lists the options that may have an empty value on the command line, because existing
-// systemd units may pass one. An empty value selects the default. That is harmless except for
-// --port, --path and --join, which checkEmpty checks later.
+// systemd units may pass an unset variable, as in --join=${JOIN}. An empty value selects the default.
+// That is harmless except for --port, --path and --join, which checkEmpty checks later.
 func (o *options) mayBeEmpty() []string {
 	names := []string{"admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect"}
 	if !o.local {
@@ -242,10 +242,10 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 	return list
 }
 
-// otherVariables has the LOCKERD_* variables that are not options of lockerd, without the
-// prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU.
-// lockctl reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. The others are set for hooks, for
-// the command of lockctl freeze, or for the command of lockersh --checkpoint.
+// otherVariables lists the LOCKERD_* variables that are not options of lockerd. Its keys omit the
+// prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU. lockctl
+// reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. The others are set for hooks, for the command
+// of lockctl freeze, or for the command of lockersh --checkpoint.
 var otherVariables = map[string]bool{
 	"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
 	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
@@ -299,9 +299,9 @@ func expandHome(path *string, getenv func(string) string) error {
 	return nil
 }
 
-// adminSocket returns the default path of the admin socket, or off if there is no runtime
-// directory. lockctl's function of this name ignores $RUNTIME_DIRECTORY. So the two defaults may
-// differ if that variable names a directory other than /run/lockerd.
+// adminSocket returns the default path of the admin socket, or off if there is no runtime directory.
+// lockctl computes its default in a similar way, but ignores $RUNTIME_DIRECTORY. If that variable is
+// not /run/lockerd, the two programs may disagree.
 func adminSocket(uid int, getenv func(string) string) string {
 	dir, _, _ := strings.Cut(getenv("RUNTIME_DIRECTORY"), ":") // systemd.exec(5)
 	switch {

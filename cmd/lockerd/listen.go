@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// listeners has the open ports of a node. They are opened first, so that lockerd fails at once
-// if a port is in use.
+// listeners contains the open ports of a node. They are opened first, so that lockerd fails at once if
+// a port is in use.
 type listeners struct {
 	client, peer, http net.Listener // peer is nil on an agent; http is nil if turned off
 	pidstat            *net.UDPConn // nil if the node does not answer: see listenPidstat

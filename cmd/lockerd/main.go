@@ -1,5 +1,5 @@
-// Command lockerd runs one node of a lock cluster. It reads its options, opens its ports, and
-// starts a node with them. On a signal it stops the node. Package cluster has the node itself.
+// Command lockerd runs one node of a lock cluster. It reads its options, opens its ports, and starts a
+// node with them. On a signal it stops the node. Package cluster implements the node itself.
 package main
 
 import (
@@ -145,7 +145,8 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		cfg.PidstatPort = -1 // in Config, 0 means the default port
 	}
 	if o.local {
-		// Advertise a fixed address, because the socket's path may differ at the next start.
+		// Advertise a made-up address that never changes, because the path of the peer socket may differ
+		// at the next start. dialPeerSocket ignores the address.
 		cfg.Advertise, cfg.Dial = "local:1", o.dialPeerSocket
 	}
 	if o.gossip != off {
@@ -203,10 +204,10 @@ func (o *options) serve(ports listeners, node *cluster.Node, orderExecutor clust
 	return code
 }
 
-// webLimit keeps unused connections from using up the limit maxWeb, which would make new clients
-// wait. It closes idle connections while the HTTP port and the admin socket together have more than
-// maxWeb/2 connections. At the limit, it also closes the oldest connection to the HTTP port that
-// has not yet sent a request.
+// webLimit closes unused connections, so that they cannot take all maxWeb slots and make new clients
+// wait. It counts the connections of the HTTP port and the admin socket together. Above maxWeb/2, it
+// turns keep-alives off, which closes idle connections. At maxWeb, it also closes the oldest silent
+// connection to the HTTP port. A connection is silent until it sends its first request.
 type webLimit struct {
 	setKeepAlives func(bool) // http.Server.SetKeepAlivesEnabled
 
@@ -216,8 +217,8 @@ type webLimit struct {
 	silent  []net.Conn // connections to the HTTP port before their first request, oldest first
 }
 
-// webLimit never closes the keptSilent newest silent connections, because their requests may be on
-// the way.
+// keptSilent is how many of the newest silent connections webLimit always leaves open, because their
+// requests may be on the way.
 const keptSilent = 32
 
 func (l *webLimit) note(c net.Conn, s http.ConnState) {

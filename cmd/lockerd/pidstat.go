@@ -28,8 +28,8 @@ func (o *options) pidstatPort(ctx context.Context) (uint16, error) {
 	return port, nil
 }
 
-// Outside a container, the result of pidprobe.Here ends with hostNamespace. This is the inode
-// number of the first pid namespace, which is the same on every host (PROC_PID_INIT_INO in
+// hostNamespace is the suffix of pidprobe.Here's result outside a container. It is the inode number of
+// the initial pid namespace, which is the same on every host (PROC_PID_INIT_INO in
 // include/linux/proc_ns.h).
 const hostNamespace = "/4026531836"
 
@@ -37,8 +37,8 @@ const hostNamespace = "/4026531836"
 // is not given and the port cannot be opened, most likely a pidstatd uses the port. listenPidstat
 // then only warns, and returns nil. The parameter here is the result of pidprobe.Here.
 //
-// In a container, listenPidstat opens the port only if the option is given. A container may
-// have the address of its host, but other process ids. If the node answered there, it would
+// In a container, listenPidstat opens the port only if the option is given. A container may share the
+// IP address of its host while it has its own pid namespace. If the node answered there, it would
 // report live processes of the host as dead.
 func (o *options) listenPidstat(ctx context.Context, port uint16, here string, log hclog.Logger) (*net.UDPConn, error) {
 	given := o.set["pidstat-port"]
@@ -59,7 +59,8 @@ func (o *options) listenPidstat(ctx context.Context, port uint16, here string, l
 	case errors.Is(err, syscall.EADDRINUSE):
 		advice := fmt.Sprintf("leave %s out, or give another port", given)
 		if usual, _ := pidprobe.Port(ctx, ""); port != usual {
-			// Leaving the option out is not enough: the node would ask other hosts on the usual port.
+			// This site uses an unusual port. Just leaving the option out would make the node ask other
+			// hosts on the default port, so the default must change too.
 			advice = fmt.Sprintf("make %d/udp the port of pidstatd in /etc/services, and leave %s out", port, given)
 		}
 		return nil, fmt.Errorf("%w (does a pidstatd or another lockerd run here? It already answers for this host: %s)", err, advice)

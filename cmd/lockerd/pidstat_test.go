@@ -205,8 +205,8 @@ func TestBadPidstatPortsAreExplained(t *testing.T) {
 	}
 }
 
-// A container may have the address of its host, but other pids. So a node in a container answers
-// pidstat only with --pidstat-port.
+// A container may share the IP address of its host while it has its own pid namespace. So a node in a
+// container answers pidstat only with --pidstat-port.
 func TestContainerAnswersPidstatOnlyIfAsked(t *testing.T) {
 	free := freeUDP(t)
 	for _, c := range []struct {

@@ -21,19 +21,19 @@ const (
 	extendStop  = "EXTEND_TIMEOUT_USEC=10000000\n"
 )
 
-// stopping has what is needed to stop the node.
+// stopping contains the parameters of a node's shutdown.
 type stopping struct {
 	limit   time.Duration    // how long the node may take to stop, not counting hooks
-	closing <-chan struct{}  // closed when the node has stopped and begins to close its executor; nil without one
+	closing <-chan struct{}  // closed when only the executor is left to stop; nil without an executor
 	signals <-chan os.Signal // a second signal ends the wait for hooks
 	extend  func()           // tells systemd that stopping takes longer
 	log     hclog.Logger
 }
 
-// stop calls node and then web, which close the node and its HTTP server. The node has s.limit to
-// thaw this host and to stop. Once s.closing is closed, that limit no longer applies, and stop waits
-// for the hooks that run after the thaw. The hooks have a timeout of their own, because a hook that
-// restarts a service may need longer than s.limit.
+// stop calls the function node to close the node, and then web to close its HTTP server. The node has
+// s.limit to thaw this host and to stop. Once s.closing is closed, that limit no longer applies, and
+// stop waits for the hooks that run after the thaw. The hooks have a timeout of their own, because a
+// hook that restarts a service may need longer than s.limit.
 func (s stopping) stop(node func(context.Context) error, web func() error) error {
 	// End ctx a little before the limit, so that the node has time to return its own error.
 	ctx, cancel := context.WithTimeout(context.Background(), s.limit-s.limit/25)
