@@ -69,7 +69,7 @@ func (e *etcd) mutex(_ context.Context, _ int, lock string) (locker, error) {
 	return concurrency.NewMutex(s, lock), nil
 }
 
-// waiting counts the clients that wait for the shared lock. The lock has a key for each waiter, and
+// waiting counts the clients that wait for the shared lock. etcd stores one key for each waiter, and
 // one for the holder.
 func (e *etcd) waiting(ctx context.Context) (int, error) {
 	r, err := e.Get(ctx, sharedLock+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())

@@ -25,7 +25,7 @@ import (
 type options struct {
 	servers int
 	rounds  int
-	length  time.Duration // of one measurement
+	length  time.Duration // duration of one measurement
 	clients []int
 	waiters int
 	line    bool
@@ -37,7 +37,7 @@ type options struct {
 }
 
 func main() {
-	// Signals after the first one are ignored, so that they cannot interrupt the removal of the servers.
+	// Signals after the first one are ignored, so that they cannot interrupt the cleanup.
 	ctx, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	o, err := parse(os.Args[1:])
 	if errors.Is(err, pflag.ErrHelp) {
@@ -121,8 +121,8 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
 		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
 	}
-	// If these variables stayed set, package client would use the user's own key. None of the
-	// clusters that we start has that key.
+	// Keep package client from using the user's own key, which the clusters that we start would not
+	// accept.
 	for _, name := range []string{"KEY_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"} {
 		_ = os.Unsetenv("IPCLOCKER_" + name) // it cannot fail on Linux
 	}
@@ -147,7 +147,7 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 	}
 	r, err := o.measure(clusters, d)
 	if d.ctx.Err() != nil {
-		return context.Cause(d.ctx) // a signal, or the end of a server
+		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
 	}
 	for _, l := range clusters {
 		if err == nil && len(l.Running()) < o.servers {

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	firstWarmUp = 2 * time.Second        // once for each system: a server in Java is slow until its code is compiled
+	firstWarmUp = 2 * time.Second        // runs once per system, so that ZooKeeper's JIT compiler can warm up
 	warmUp      = 200 * time.Millisecond // clients work this long before they are measured
 	timeout     = 30 * time.Second       // a measurement fails if it takes this much longer than planned
 )
@@ -28,12 +28,12 @@ type locker interface {
 type system struct {
 	name    string
 	ours    bool // lockerd, not a peer
-	keys    bool // lockerd with keys; it is also compared with the first system, which has none
+	keys    bool // lockerd with keys; the report also compares it with lockerd without keys
 	connect func(ctx context.Context, i int, lock string) (locker, error)
 	waiting func(ctx context.Context) (int, error) // counts the waiting clients; nil if the system has no queue
 
-	own    []locker // each has a lock of its own
-	shared []locker // all have the same lock
+	own    []locker // clients for pairs: each uses its own lock
+	shared []locker // clients for handoffs: all use sharedLock
 }
 
 const sharedLock = "shared"

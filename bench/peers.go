@@ -23,7 +23,7 @@ const startTime = 30 * time.Second
 type peer struct {
 	name     string
 	programs []string // where its server program may be; the first one found is used
-	install  string   // says how to get it
+	install  string   // the packages that provide it, for an error message
 	single   bool     // its servers do not share their locks, so it is measured only as one server
 	start    func(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error)
 }
@@ -46,10 +46,10 @@ func (p *peer) find() (path string, err error) {
 
 // daemons are the running servers of all peers.
 type daemons struct {
-	ctx     context.Context // ends when any server ends, and at a signal
+	ctx     context.Context // canceled when any server exits, or when versus gets a signal
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
-	dir     string // for their data
+	dir     string // temporary directory for the servers' data
 }
 
 func newDaemons(ctx context.Context) (*daemons, error) {

@@ -37,8 +37,8 @@ func startRedis(d *daemons, program string, addrs []farm.Address) (version strin
 	return version, []*system{{name: "Redis", connect: connect}}, err
 }
 
-// redisLock is a key that exists while the lock is held, and has its owner as the value. This
-// lock has no queue.
+// redisLock is a key that exists while the lock is held. Its value is the owner's name. This lock has
+// no queue.
 type redisLock struct {
 	client     *redis.Client
 	key, owner string

@@ -55,7 +55,7 @@ func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version s
 	return version, []*system{{name: "ZooKeeper", connect: z.lock, waiting: z.waiting}}, err
 }
 
-// serves asks a server for its version. It fails until the server serves clients.
+// serves returns the version of a server, or an error if the server is not ready for clients yet.
 func serves(ctx context.Context, at string) (version string, err error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", at)
 	if err != nil {
