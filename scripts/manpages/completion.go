@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// shells lists the shells that get completions. The field file is the path of the completion
-// script, relative to the argument SHARE; %s stands for the program's name. The function script
-// makes the script for a program without subcommands. Programs with subcommands print their own.
+// shells lists the shells that get completions. The field file is the path of the completion script,
+// relative to the argument SHARE; %s stands for the program's name. The field script generates that
+// file for a program without subcommands. A program with subcommands prints its own completion script.
 var shells = []struct {
 	name, file string
 	script     func(*help) string

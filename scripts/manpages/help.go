@@ -10,8 +10,8 @@ import (
 // help is the parsed output of --help.
 type help struct {
 	name, summary string
-	titles        []string            // of the sections, in the order of the page
-	lines         map[string][]string // by title
+	titles        []string            // section titles, in the order of the page
+	lines         map[string][]string // the lines of each section, by title
 }
 
 // item is an option or a command, with its description.

@@ -6,7 +6,7 @@
 // SHARE is a directory such as /usr/share. Each PROGRAM is the path of a program that runs on this
 // machine.
 //
-// Invariant: a page has the whole output of --help, except cobra's hint to run --help.
+// Invariant: a page contains the whole output of --help, except cobra's hint to run --help.
 package main
 
 import (
@@ -49,7 +49,7 @@ func describe(share, path string) error {
 	for _, s := range shells {
 		script := s.script(h)
 		if len(h.commands()) > 0 {
-			// Cobra's own scripts ask the program, so they know the options of each command.
+			// Use cobra's script. It queries the program, so it can complete the options of subcommands.
 			if script, err = output(path, "completion", s.name); err != nil {
 				return err
 			}

@@ -9,8 +9,8 @@ import (
 // can copy commands from the page.
 var escapes = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", `\(ga`, "~", `\(ti`, "^", `\(ha`)
 
-// escape returns a line of text for roff. The line gets the prefix \&, because roff reads a line
-// that starts with a dot as a request.
+// escape returns a line of text for roff. It adds the zero-width prefix \&, because roff would take a
+// leading dot for a formatting command.
 func escape(line string) string { return `\&` + escapes.Replace(line) }
 
 // roff returns the page in the format of man(7).
