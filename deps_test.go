@@ -26,8 +26,8 @@ type layer struct {
 	why     string
 }
 
-// layers has the rule for each directory. The key "dir/..." gives the rule for all directories
-// below dir that have no entry of their own. In such a key, dir must be a top-level directory.
+// layers maps each directory to its rule. The key "dir/..." gives the rule for all directories below
+// dir that have no entry of their own. In such a key, dir must be a top-level directory.
 var layers = map[string]layer{
 	"fsm": {
 		std: []string{
@@ -433,8 +433,8 @@ type violation struct {
 	what string
 }
 
-// orderFree lists the functions of fsm that may range over a map, with the reason why the order
-// does not matter.
+// orderFree lists the functions of fsm that may range over a map, with the reason why the iteration
+// order does not matter.
 var orderFree = map[string]string{
 	"checkIndexes": "it only adds up numbers",
 	"OnHost":       "its result is sorted by age",

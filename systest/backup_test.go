@@ -22,7 +22,7 @@ const (
 	backupKillsEnv = "SYSTEST_BACKUP_KILLS"
 )
 
-// contents is what lockctl says about a backup.
+// contents is lockctl's summary of a backup.
 type contents struct {
 	Cluster string
 	Holds   int
@@ -30,7 +30,8 @@ type contents struct {
 	Digest  string `json:"holds_digest"`
 }
 
-// vault is a cluster, and a directory for its backups. Commands talk to node, the first server.
+// vault is a cluster, and a directory for its backups. Commands go to the first server, which is the
+// field node.
 type vault struct {
 	*desk
 	farm *farm.Farm
@@ -159,8 +160,8 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 	t.Parallel()
 	kills := number(backupKillsEnv, 2)
 	// killed runs a command of lockctl, and kills it after a random delay. The first call for each
-	// command is an exception: it lets the command finish, and measures how long it takes. That
-	// time plus a quarter is the longest delay for later calls.
+	// command is an exception: it lets the command finish, and measures how long it takes. Later calls
+	// choose a delay of up to 1.25 times that duration.
 	usual := make(map[string]time.Duration)
 	killed := func(v *vault, args ...string) {
 		c := exec.Command(lockctl, args...)

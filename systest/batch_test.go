@@ -147,8 +147,8 @@ func (s *batchSite) awaitRunning(fence int) (r record, on *farm.Node) {
 		contexts, err := filepath.Glob(s.path(fmt.Sprintf("contexts/steps.%d.*.ckpt", r.fence)))
 		must(s.t, err)
 		for _, c := range contexts {
-			// A restored job takes over two checkpoints from the previous hold. So the first
-			// checkpoint of this hold has a number above 2.
+			// A restored job inherits two checkpoints from the previous hold, so only a number above 2 means
+			// a new checkpoint.
 			if n, _ := strconv.Atoi(strings.Split(filepath.Base(c), ".")[2]); n > 2 || fence == 0 {
 				return nil
 			}

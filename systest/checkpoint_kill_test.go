@@ -149,8 +149,8 @@ func (j *jobs) awaitExecutor(n, by *farm.Node) {
 	})
 }
 
-// killDuring gives an order to the node n, and kills n at a random moment, at most maxDelay
-// later. The parameter by is the node on whose host lockctl runs.
+// killDuring gives an order to the node n, and kills n at a random moment, at most maxDelay later.
+// lockctl runs on the host of the node called by.
 func (j *jobs) killDuring(n, by *farm.Node, maxDelay time.Duration, argv ...string) {
 	j.t.Helper()
 	j.awaitExecutor(n, by)
@@ -169,9 +169,9 @@ func (j *jobs) killDuring(n, by *farm.Node, maxDelay time.Duration, argv ...stri
 	ready(j.t, j.farm)
 }
 
-// TestCheckpointsKilled kills nodes while they save a job or restart it. Afterwards there are
-// two allowed results. Either the job runs once and has its lock, or it is on disk with its
-// lock suspended, and can be restarted.
+// TestCheckpointsKilled kills nodes while they save a job or restart it. Afterwards there are two
+// allowed results. Either exactly one copy of the job runs and holds its lock, or it is on disk with
+// its lock suspended, and can be restarted.
 func TestCheckpointsKilled(t *testing.T) {
 	needCRIU(t)
 	rounds := number(checkpointKillsEnv, 3)
@@ -224,8 +224,8 @@ func TestCheckpointsKilled(t *testing.T) {
 			_, err := os.Stat(file)
 			outcome[fmt.Sprintf("job runs on, file exists: %v", err == nil)]++
 			if err == nil {
-				// The file must be complete. The refusal shows this: it names the job's lock,
-				// and the node can know this lock only from the file.
+				// Check that the file is complete by trying to restart it. The refusal must name the job's
+				// lock, which the node can only have read from the file.
 				j.wantRefused(by, "is already running: it holds job1", start(by, file)...)
 			}
 			continue

@@ -40,8 +40,7 @@ while :; do
 done
 `
 
-// jobs has nodes that save and restart jobs. All of them see the same directory, where the jobs
-// run.
+// jobs is a cluster whose nodes save and restart jobs. All nodes share the jobs' working directory.
 type jobs struct {
 	t    *testing.T
 	farm *farm.Farm
@@ -348,7 +347,7 @@ func waitEnded(job *exec.Cmd) {
 	}
 }
 
-// wantNoGaps fails unless the file has the numbers from 1 on, each exactly once.
+// wantNoGaps fails unless the file contains the numbers 1, 2, 3 and so on, each exactly once.
 func wantNoGaps(t *testing.T, file string) {
 	t.Helper()
 	text, err := os.ReadFile(file)

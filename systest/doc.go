@@ -2,8 +2,8 @@
 // and sockets. It kills, stops and restarts them while clients of both protocols use them. Real
 // processes hold locks for as long as they live.
 //
-// It checks what a user would notice: the owner of a lock, the order in which waiters get it,
-// how long clients get no answer, and what a program prints when it refuses a request. The
-// tests wait for conditions. They let time pass mainly to check that nothing happens in that
-// time, or to cause a fault at a random moment. [farm] runs the processes.
+// It checks what a user would notice: the owner of a lock, the order in which waiters get it, how long
+// clients get no answer, and what a program prints when it refuses a request. The tests wait for
+// conditions. They sleep mainly to check that nothing happens in that time, or to cause a fault at a
+// random moment. [farm] runs the processes.
 package systest

@@ -12,10 +12,10 @@ import (
 )
 
 // TestExamplesInDocsPrintWhatTheyShow types the examples of some pages into a shell, one shell for
-// each page. An example is an indented line that begins with "$ ". The indented lines after it are
-// its whole output, in which "..." stands for any text, and the number of blanks does not count. A
-// lockctl command is repeated until its output matches, because that output may depend on how far
-// background jobs have come.
+// each page. An example is an indented line that begins with "$ ". The indented lines after it are its
+// whole output, in which "..." stands for any text, and the number of blanks does not count. A lockctl
+// command is repeated until its output matches, because that output may depend on the progress of
+// background jobs.
 func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})

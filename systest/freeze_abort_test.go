@@ -279,7 +279,7 @@ type delayed struct {
 	on      *farm.Node
 	from    time.Time
 	to      time.Time
-	certain bool // counts as delayed by the freeze, however short, if everything was frozen at the fault
+	certain bool // if all was frozen at the fault, blame the freeze even for a short delay
 }
 
 func (s *site) watch(f *freezeCommands, e ending, processes []frozenTarget) *watcher {

@@ -17,17 +17,18 @@ import (
 type ending struct {
 	name string
 	do   func(s *site, freeze *freezeCommands) (struck *farm.Node, heal func(), err error)
-	// kills lists the processes that the fault kills. The fault counts from the moment when
-	// they have ended. On a busy machine, that may be some time after the signal, and until
-	// then their descriptors stay open.
+	// kills lists the processes that the fault kills. The time limits start when these processes have
+	// exited, not at the signal. On a busy machine, they may keep their descriptors open for some time
+	// after the signal.
 	kills func(freeze *freezeCommands) (pids []int)
-	// struck and others are the limits, counted from the fault. A node without a connection to
-	// the leader thaws after orderGrace. The other nodes hear of the fault from the leader. If
-	// a process has ended, the leader notices this at once.
+	// struck is the time limit for the node that the fault hits, and others is the limit for the other
+	// nodes. Both count from the fault. A node without a connection to the leader thaws after
+	// orderGrace. The other nodes thaw when the leader notices the fault, which it does at once if a
+	// process has exited.
 	struck, others time.Duration
 }
 
-// series is a number of freezes. Its endings abort them in turn.
+// series is a sequence of freezes, which the test aborts by cycling through endings.
 type series struct {
 	env       string
 	byDefault int // number of rounds if the environment asks for no series; see byHand
@@ -93,9 +94,9 @@ const (
 	// spare is the extra time in the few default rounds, since the machine may be busy with
 	// other tests. It is less than the time after which a freeze ends by itself.
 	spare = 10 * time.Second
-	// watchOn is how long the test goes on watching the targets after the limit for the thaw. It
-	// watches because a freeze that was on its way at the fault may still take effect. The default
-	// rounds are an exception: they watch for 2*watchOn, counted from the fault.
+	// watchOn is how long the test keeps watching the targets after the limit for the thaw. A freeze
+	// that was in flight at the fault may still take effect late. The default rounds are an exception:
+	// they watch for 2*watchOn, counted from the fault.
 	watchOn = 500 * time.Millisecond
 )
 

@@ -34,9 +34,9 @@ func number(name string, usual int) int {
 	return usual
 }
 
-// site has three servers with executors, and an agent without. As far as a node can tell, it has
-// its own host, with its own network and host name. Each server also has its own file system,
-// and all servers see theirs at the same path.
+// site has three servers with executors, and an agent without. Each node runs on a simulated host,
+// with its own network and host name. Each server also has its own file system, which every server
+// mounts at the same path.
 type site struct {
 	t         *testing.T
 	farm      *farm.Farm
@@ -44,7 +44,7 @@ type site struct {
 	data      string    // where each node sees its own volume
 	volumes   []*volume // of n1, n2 and n3
 	protected *volume   // all nodes see it, and --protect names it
-	disks     *volume   // has the nodes' own data
+	disks     *volume   // contains the nodes' data directories
 	partial   string    // mounted on n1 and n3 only
 	cgroups   bool      // each node sees its own cgroup at dir/cg
 }
@@ -230,8 +230,8 @@ func (s *site) with(f func(*site)) func(*testing.T) {
 
 const recordsFile = "records"
 
-// writers append numbered records, one at a time, each to the volume of its node. One lock for
-// all of them keeps the order.
+// writers append numbered records, one at a time, each to the volume of its node. They share one lock,
+// so the records are written in the order of their numbers.
 type writers struct {
 	last atomic.Int64 // last record that was written
 	stop context.CancelFunc
@@ -273,8 +273,8 @@ func (w *writers) end() {
 	w.done.Wait()
 }
 
-// snapshots copies three devices several times. Each time, the copies must be of the same
-// moment: if a record is in them, all earlier records are, too.
+// snapshots copies three devices several times. Each time, the three copies must be consistent: if
+// they contain a record, they must also contain all earlier records.
 func (s *site) snapshots() {
 	w := s.startWriters()
 	defer w.end()

@@ -21,8 +21,9 @@ const (
 	// transport.ClientSilence.
 	gapTime = 31 * time.Second
 
-	// turnTime limits the wait for a grant after a gap. A client that has found no server for
-	// transport.PlaceKept pauses for up to twice client.DefaultConnectDelay.
+	// turnTime limits the wait for a grant after a gap. It allows for the client's pause between tries.
+	// Once a client has found no server for transport.PlaceKept, that pause is up to twice
+	// client.DefaultConnectDelay.
 	turnTime = 2*client.DefaultConnectDelay + grantTime
 )
 
@@ -44,7 +45,8 @@ func TestWaitersSurviveANetworkGap(t *testing.T) {
 	sh := newUser(t, f).start(nil, "exec lockersh --dhost "+n.Client()+" --lock one echo has-run")
 	awaitWaiterList(t, n, "lockersh to wait", func(list []api.Waiter) bool { return len(list) == 2 })
 	third := startGoWaiter(t, "third", n)
-	// The old client is last, and keeps the lock. So a waiter that loses its place gets no grant.
+	// The old client queues last, and never releases the lock. A waiter that loses its place would queue
+	// behind it, and would never get a grant.
 	old := connect(t, n.Client())
 	must(t, old.send("user old\nlocks one\nblock 1\ntimeout 0\nLOCK\n\n"))
 	_, _, err := old.waiting(1, grantTime)

@@ -23,7 +23,8 @@ const (
 	insideTries = 5
 )
 
-// insideTime limits the run inside the namespaces. The environment can ask for long runs.
+// insideTime limits the run inside the namespaces. The limit is longer if environment variables ask
+// for more rounds.
 func insideTime() time.Duration {
 	if number(killsEnv, 0) > 2 || number(checkpointKillsEnv, 0) > 3 || number(cutsEnv, 0)+number(firingsEnv, 0)+byHand() > 0 {
 		return 3 * time.Hour

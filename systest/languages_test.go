@@ -449,7 +449,7 @@ func TestScriptsKeepHoldAndPlaceWhenTheirServerEnds(t *testing.T) {
 					awaitRepeat()
 					heldBy(t, n.Client(), lock, owner)
 					holder.do("held", "yes")
-					// If the holder hears that its lock was broken, it has reached another server.
+					// Check that the holder has reconnected to another server: it must notice a broken lock.
 					breakWithLockctl(t, n, lock)
 					holder.do("await-loss", "lost")
 					waiter.granted(fence)

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// lease is the tests' lease. The guard has a tenth of it to kill everything. On a busy
+	// lease is the tests' lease. The guard must kill everything within a tenth of the lease. On a busy
 	// machine, 0.2 s has been too short for that.
 	lease = 5 * time.Second
 	// maxTakeover is the longest time from the end of the lease until the next client has the
@@ -32,7 +32,7 @@ const (
 	electionTime = 5 * time.Second
 )
 
-// family has the processes that run under a lock. The command is a shell that starts them. They
+// family lists the processes that run under a lock. The command is a shell that starts them. They
 // ignore SIGTERM, SIGHUP and SIGINT, and each is hard to find in its own way.
 var family = members{
 	"session":    `setsid -f "$B" alive "$D/session" 60s`,         // also an orphan
@@ -43,14 +43,14 @@ var family = members{
 	"child":      `"$B" alive "$D/child" 60s &`,
 }
 
-// untraceable has processes that have closed all inherited descriptors. So the cluster cannot
-// see that they belong to the lock.
+// untraceable lists processes that close all inherited descriptors, so that the cluster cannot see
+// that they belong to the lock.
 var untraceable = members{
 	"closed": `setsid -f "$B" alive "$D/closed" 60s bare`,
 	"second": `"$B" alive "$D/second" 60s bare &`,
 }
 
-// members has shell lines by name. Each line starts one process.
+// members maps the name of a process to the shell line that starts it.
 type members map[string]string
 
 func (m members) script() string {
@@ -227,7 +227,7 @@ type holder struct {
 	*command
 	lock string
 	dir  string // where these processes record their signs of life
-	pid  int    // of lockersh itself, which may run below unshare
+	pid  int    // lockersh's pid; lockersh may be a descendant of unshare
 }
 
 func startFamily(t *testing.T, c leaseTest, lock string) *holder {

@@ -128,8 +128,8 @@ func TestPartitionedHostsKeepTheirLocks(t *testing.T) {
 	}
 }
 
-// cutHost has three holders on a host that is cut off, each with a lock of its own. The holders
-// "living" and "dying" use the name of their lock as their owner name.
+// cutHost is a host that the test cuts off. Three holders run there, each with its own lock. The
+// holders "living" and "dying" use the name of their lock as their owner name.
 type cutHost struct {
 	node          *farm.Node
 	living, dying *process

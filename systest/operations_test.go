@@ -91,7 +91,7 @@ func (o *operator) do(task, pattern string) {
 	o.awaitOutput("(?s)"+pattern+".*status 0\n$", o.next(task)+" || exit; echo status 0")
 }
 
-// service applies the next command of a task to nodes, in place of systemd.
+// service stands in for systemd: it applies the next command of a task to the given nodes.
 func (o *operator) service(task string, nodes ...*farm.Node) {
 	o.t.Helper()
 	command := o.next(task)
@@ -253,7 +253,8 @@ func (o *operator) changeServers() {
 	o.awaitServers()
 }
 
-// replaceCluster loses the majority, and then all servers. A client keeps asking for one lock.
+// replaceCluster replaces the cluster twice: after losing the majority, and after losing all servers.
+// A client keeps asking for one lock.
 func (o *operator) replaceCluster() {
 	n1, n2, n3, agent := o.farm.Nodes[0], o.farm.Nodes[1], o.farm.Nodes[2], o.farm.Nodes[3]
 	load := &contenders{}

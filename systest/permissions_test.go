@@ -148,7 +148,7 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 				t.Errorf("%q: got %q, %v; want a refusal", request, got, err)
 			}
 		}
-		// A client can claim any owner's name, but that does not help against the rule.
+		// A client can claim any owner's name, but that must not let it bypass the rule.
 		for _, request := range []string{"locks a/x\nUNLOCK", "fence %d\nUNLOCK", "locks b\nfence %d\nUNLOCK", "fence %d\nRENEW"} {
 			request = strings.Replace(request, "%d", fmt.Sprint(held.Fence()), 1)
 			if got, err := ask(n.Client(), "proto 2\nuser host_7_ann\n"+request, grantTime); err != nil || !strings.Contains(got, "error refused") {

@@ -27,7 +27,7 @@ var (
 
 // transcriptStep is one line of a transcript.
 type transcriptStep struct {
-	line int // of the page
+	line int // line number in the page
 	conn string
 	sent bool
 	text string

@@ -85,7 +85,7 @@ func TestPowerFailureLosesNoAcknowledgedLock(t *testing.T) {
 	for i := queue - 1; i >= 0; i-- {
 		w := hello(t, f.Nodes[(i+1)%3].Client())
 		must(t, w.send("%s", lockRequest(i)))
-		// Read the answer as in proto 1, without a place: only a new waiter is told its place.
+		// The answer to a returning waiter does not include its place, so parse it as in proto 1.
 		if owner, _, err := w.waiting(1, grantTime); err != nil || owner != "holder" {
 			t.Errorf("waiter %d is back, behind %q, %v; want behind holder", i, owner, err)
 		}

@@ -38,12 +38,12 @@ type scenario struct {
 	act    func(t *testing.T, p *subject)
 
 	status int
-	out    string // of the job and its caller, without lines of lockersh itself
+	out    string // expected output of the job and its caller, without lockersh's own lines
 	alive  string // names of the programs that are still running afterwards
 	held   bool   // these programs still have the lock
 
-	// If flock or lockersh behaves differently, the field with its name has the reason. The
-	// scenario is then not tested with that program.
+	// If one of these fields is set, the test skips the scenario for that program. The text says why the
+	// program behaves differently.
 	flock, lockersh string
 }
 

@@ -29,10 +29,10 @@ const (
 	mostWatched = 10_000
 	filesFor    = mostWatched/3*4 + 100
 
-	watchMemory = 50 << 20         // in bytes, for all watched processes
+	watchMemory = 50 << 20         // memory limit for watching all processes, in bytes
 	idleTime    = 3 * time.Second  // how long the node's processor time is measured
-	idleShare   = 0.05             // of one processor
-	takeTime    = 60 * time.Second // until all have their locks, or have lost them
+	idleShare   = 0.05             // limit on the idle node's share of one processor
+	takeTime    = 60 * time.Second // timeout until all processes have got, or lost, their locks
 )
 
 // TestTenThousandHolders: watching ten thousand holders costs their node almost no processor

@@ -29,11 +29,11 @@ type Options struct {
 	Key, AgentKey string
 	// Files is the limit on open files of each node. 0 means the limit of this process.
 	Files uint64
-	// Run is a directory in memory where nodes with executors record what they freeze, each in
-	// a subdirectory of its own. If it is empty, all nodes share the host's directory.
+	// Run is a directory on a tmpfs. Each node with executors records its freezes in its own
+	// subdirectory of Run. If Run is empty, all nodes use the host's default directory.
 	Run string
-	// Wrap, if not nil, returns a command that starts the node of that name. The node's own
-	// command line is appended to it.
+	// Wrap, if not nil, returns a wrapper command for the named node. The node's own command line is
+	// appended to the wrapper.
 	Wrap func(name string) []string
 }
 
@@ -187,8 +187,8 @@ func (f *Farm) Running() []*Node {
 	return slices.DeleteFunc(slices.Clone(f.Nodes), func(n *Node) bool { return !n.Running() })
 }
 
-// AwaitReady waits until all running nodes can serve, and know the same leader. Each server
-// then has the newest table.
+// AwaitReady waits until all running nodes can serve, and agree on the leader. Each server's table is
+// then up to date.
 func (f *Farm) AwaitReady(ctx context.Context) error { return f.awaitReady(ctx, f.Running()) }
 
 func (f *Farm) awaitReady(ctx context.Context, nodes []*Node) error {
@@ -239,8 +239,8 @@ func (f *Farm) Followers(lead *Node) []*Node {
 	return slices.DeleteFunc(f.Running(), func(n *Node) bool { return n == lead })
 }
 
-// Await calls check until it returns nil. The parameter what names the condition. If ctx ends
-// first, the error has this name and the last error of check.
+// Await calls check until it returns nil. If ctx ends first, Await returns an error that contains the
+// description what and the last error of check.
 func Await(ctx context.Context, what string, check func() error) error {
 	tick := time.NewTicker(poll)
 	defer tick.Stop()

@@ -21,7 +21,7 @@ type bridge []*host
 // host is a network namespace with one interface.
 type host struct {
 	ip    string
-	port  string   // the bridge's end of the host's cable (veth(4))
+	port  string   // name of the bridge's end of the host's veth(4) pair
 	netns *os.File // the open namespace
 }
 
@@ -84,8 +84,8 @@ func (b bridge) close() error {
 	return errors.Join(errs...)
 }
 
-// cut makes the bridge drop all packets from and to the host. Both ends of the cable stay up,
-// as they do when a switch or a host dies.
+// cut makes the bridge drop all packets from and to the host. Both ends of the veth pair stay up, as
+// they do when a switch or a host dies.
 func (h *host) cut() error { return command("bridge", "link set dev "+h.port+" state 0") }
 
 func (h *host) heal() error { return command("bridge", "link set dev "+h.port+" state 3") }
@@ -131,8 +131,8 @@ func CanName() bool {
 }
 
 // onOwnThread calls f on a locked thread, and then restores the thread's network and host name.
-// The thread must live on, because the kernel kills the nodes that a thread has started when that
-// thread ends (Pdeathsig).
+// Letting the thread exit would be simpler, but f may start a node, and Pdeathsig kills that node when
+// the thread exits.
 func onOwnThread(f func() error) error {
 	runtime.LockOSThread()
 	var homes []*os.File

@@ -21,9 +21,9 @@ type Node struct {
 	Name string
 	Address
 
-	command []string // the command of Options.Wrap, if there is one, and then the program
+	command []string // the wrapper from Options.Wrap, if any, followed by the path of lockerd
 	args    []string
-	access  []string // the options for keys
+	access  []string // --key-file or --insecure: see SetAccess
 	env     []string // added to our own environment
 	dir     string
 	log     string
@@ -41,7 +41,7 @@ func (n *Node) DataDir() string { return n.dir }
 // Admin is the node's admin socket.
 func (n *Node) Admin() string { return n.dir + ".admin" }
 
-// SetBinary makes the next Start run another lockerd.
+// SetBinary makes the next Start run the lockerd binary at path.
 func (n *Node) SetBinary(path string) { n.command[len(n.command)-1] = path }
 
 // SetAccess replaces the node's options --key-file and --insecure for the next Start.
@@ -101,8 +101,8 @@ func (n *Node) Within(f func() error) error {
 	})
 }
 
-// Hostname returns the name of the node's host. With [Options].Named, each node has a different
-// name, for which lockerd asks no name server.
+// Hostname returns the name of the node's host. With [Options].Named, each node has a different name,
+// which lockerd uses without a DNS lookup.
 func (n *Node) Hostname() string {
 	if n.named {
 		return n.Name + ".test" // RFC 6761; lockerd does not look up a name with a dot
@@ -124,7 +124,7 @@ func Environ() []string {
 	})
 }
 
-// Running says whether the process has not ended yet.
+// Running reports whether the node's process is running.
 func (n *Node) Running() bool {
 	if n.cmd == nil {
 		return false
@@ -231,7 +231,7 @@ func (n *Node) Heal() error { return n.host.heal() }
 // exitWait is how long a node may take to end after SIGTERM.
 const exitWait = 30 * time.Second
 
-// Terminate sends SIGTERM and waits for the end.
+// Terminate sends SIGTERM, waits for the process to exit, and returns its exit code.
 func (n *Node) Terminate(ctx context.Context) (code int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, exitWait)
 	defer cancel()

@@ -59,7 +59,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// AwaitReady waits until the node can serve. A node that ends instead is an error.
+// AwaitReady waits until the node can serve. It returns an error if the node exits first.
 func (n *Node) AwaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

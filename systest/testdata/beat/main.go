@@ -1,5 +1,5 @@
-// Beat has two commands. The command "alive" shows regularly that its process is alive. The
-// command "next" checks which of these processes are still alive.
+// Beat has two commands. "alive" writes a heartbeat to a file. "next" reports which of the "alive"
+// processes are still running.
 //
 //	beat alive FILE LIFE [bare]   lives for the time LIFE, or until it is killed. It writes
 //	                              the time to FILE every millisecond, and keeps FILE locked.
@@ -112,8 +112,8 @@ func next(dir string, began int64) error {
 	for _, path := range files {
 		f, err := os.Open(path)
 		if err != nil {
-			// The file's process has just renamed it. The test still notices this process,
-			// because it later reads the last time in the file.
+			// An "alive" process has just renamed FILE.new to FILE. The test still notices that process,
+			// because it later reads the last heartbeat in FILE.
 			continue
 		}
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == unix.EWOULDBLOCK {
