@@ -211,7 +211,7 @@ func (w *direction) add(b []byte) {
 		return
 	}
 	due := time.Now()
-	if !isOfObserver(b[frameHeader:]) {
+	if !involvesObserver(b[frameHeader:]) {
 		due = due.Add(w.least + time.Duration(rand.Int64N(int64(w.most-w.least)+1)))
 		if !w.overtake && due.Before(w.last) {
 			due = w.last
@@ -266,9 +266,9 @@ func (w *direction) next() ([]byte, time.Duration) {
 
 var observerIP = netip.MustParseAddr(Observer).As4()
 
-// isOfObserver says whether an Ethernet frame has an IPv4 packet from or to the observer. The
+// involvesObserver says whether an Ethernet frame has an IPv4 packet from or to the observer. The
 // type is at byte 12, the addresses are at bytes 26 and 30.
-func isOfObserver(b []byte) bool {
+func involvesObserver(b []byte) bool {
 	return len(b) >= 34 && binary.BigEndian.Uint16(b[12:]) == unix.ETH_P_IP &&
 		([4]byte(b[26:]) == observerIP || [4]byte(b[30:]) == observerIP)
 }

@@ -84,10 +84,10 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
 
-	guarded := make(chan struct{})
+	thawed := make(chan struct{})
 	go func() {
-		defer close(guarded)
-		guard(reports, cmd.Process.Pid)
+		defer close(thawed)
+		thawOnExit(reports, cmd.Process.Pid)
 	}()
 	waited := make(chan error, 1)
 	go func() { waited <- cmd.Wait() }()
@@ -101,7 +101,7 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 		}
 		break
 	}
-	<-guarded
+	<-thawed
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		return 0, err
@@ -112,14 +112,14 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// guard thaws the file systems that the sandbox leaves frozen. Without guard they would stay
+// thawOnExit thaws the file systems that the sandbox leaves frozen. Without thawOnExit they would stay
 // frozen for ever, and keep their loop devices.
 //
-// The sandbox reports each freeze and thaw through a pipe, the parameter reports. guard holds a
+// The sandbox reports each freeze and thaw through a pipe, the parameter reports. thawOnExit holds a
 // descriptor of each frozen file system, and thaws them all when the pipe closes. The pipe closes
-// when the sandbox's first process exits. guard must not wait for the whole sandbox to end, because
+// when the sandbox's first process exits. thawOnExit must not wait for the whole sandbox to end, because
 // a node that is blocked on a frozen disk cannot die before the thaw.
-func guard(reports io.Reader, pid int) {
+func thawOnExit(reports io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(reports)
 	for lines.Scan() {

@@ -65,19 +65,19 @@ func (s *session) cleanTable(ctx context.Context, n *db.Node, t db.Table) (kept 
 		if !s.env.Abandoned(h.Owner) {
 			continue
 		}
-		note := history.Op{
+		op := history.Op{
 			Process: janitorProcess, Type: history.Invoke, F: history.Break,
 			Locks: h.Locks, Owner: h.Owner, Fence: h.Fence, Value: "janitor", Node: n.Name,
 		}
-		s.rec.Add(note)
-		note.Type = history.OK
+		s.rec.Add(op)
+		op.Type = history.OK
 		if e := n.Break(ctx, h, "janitor"); errors.Is(e, db.ErrRefused) {
-			note.Type, note.Error = history.Fail, e.Error()
+			op.Type, op.Error = history.Fail, e.Error()
 		} else if e != nil {
-			note.Type, note.Error = history.Info, e.Error()
+			op.Type, op.Error = history.Info, e.Error()
 			err = e
 		}
-		s.rec.Add(note)
+		s.rec.Add(op)
 	}
 	for _, w := range t.Waiters {
 		kept = append(kept, fmt.Sprintf("%s waits for %v", w.Owner, w.Locks))

@@ -69,22 +69,22 @@ func (c *Client) options(locks []string) client.Options {
 
 // acquire takes locks. It returns nil and no error if it did not get them.
 func (c *Client) acquire(o client.Options) (*Hold, error) {
-	note := history.Op{
+	call := history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User,
 		Try: o.Try, All: o.All, Slots: int(o.Slots), Node: o.Hosts[0],
 		Window: o.Once, Retry: o.Retry, Firing: c.firing,
 	}
 	switch {
 	case o.Shared:
-		note.Mode = "shared"
+		call.Mode = "shared"
 	case o.Slots > 0:
-		note.Mode = "slots"
+		call.Mode = "slots"
 	}
 	if o.HoldLimit > 0 {
-		note.Limit = o.HoldLimit
+		call.Limit = o.HoldLimit
 	}
 	if c.env.Raw {
-		return c.wireLock(o, note, 2)
+		return c.wireLock(o, call, 2)
 	}
 	process := c.process
 	o.Hooks.Waiting = func(string) {
@@ -96,10 +96,10 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)
 	defer cancel()
-	note.Type = history.Invoke
-	c.env.Rec.Add(note)
+	call.Type = history.Invoke
+	c.env.Rec.Add(call)
 	err = l.Lock(ctx)
-	done := note
+	done := call
 	switch {
 	case err == nil:
 		done.Type, done.Locks, done.Fence = history.OK, l.LockNames(), l.Fence()
@@ -129,7 +129,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		c.abandon()
 		return nil, nil
 	}
-	h := &Hold{Fence: done.Fence, locker: l, locks: done.Locks, limit: note.Limit}
+	h := &Hold{Fence: done.Fence, locker: l, locks: done.Locks, limit: call.Limit}
 	lost := l.Lost()
 	h.lossWatch.Go(func() {
 		if loss, ok := <-lost; ok {
@@ -154,30 +154,30 @@ func (c *Client) release(h *Hold) {
 // end calls unlock to release a hold that was taken with the Go client library. status is only
 // recorded in the history. For the run of a job, it is the exit status that unlock reports.
 func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) {
-	note := history.Op{
+	op := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
 		Locks: h.locks, Owner: c.user, Fence: h.Fence, Limit: h.limit, Status: status,
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)
 	defer cancel()
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	err := unlock(ctx)
 	switch {
 	case err == nil:
-		note.Type = history.OK
+		op.Type = history.OK
 	case errors.Is(err, client.ErrLost):
-		note.Type, note.Error = history.Fail, "lost"
+		op.Type, op.Error = history.Fail, "lost"
 	default:
-		note.Type, note.Error = history.Info, err.Error()
+		op.Type, op.Error = history.Info, err.Error()
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	h.lossWatch.Wait()
-	if note.Type == history.Info {
+	if op.Type == history.Info {
 		c.abandon()
 		return // skip Close, which would try to release the hold again
 	}
 	_ = h.locker.Close() // nothing is held any more
-	if note.Type == history.Fail {
+	if op.Type == history.Fail {
 		// The client counts a hold as lost at its hold limit. The servers measure that limit with a
 		// clock that stops during an election. So the servers may keep the hold a while longer, and
 		// it would block the next request of this user.
@@ -198,14 +198,14 @@ func (c *Client) read(lock string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)
 	defer cancel()
-	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Read, Locks: o.Locks, Node: o.Hosts[0]}
-	c.env.Rec.Add(note)
-	note.Owner, err = l.Owner(ctx)
-	note.Type = history.OK
+	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Read, Locks: o.Locks, Node: o.Hosts[0]}
+	c.env.Rec.Add(op)
+	op.Owner, err = l.Owner(ctx)
+	op.Type = history.OK
 	if err != nil {
-		note.Type, note.Error = history.Info, err.Error()
+		op.Type, op.Error = history.Info, err.Error()
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	if err != nil {
 		c.newIdentity() // a read takes no lock, so there is nothing to abandon
 	}

@@ -87,7 +87,7 @@ func (c *Client) freeze(ctx context.Context, a gen.Action) error {
 	}
 	f := &freezeOrder{
 		c: c, site: c.env.Sites[c.rng.IntN(len(c.env.Sites))],
-		note: history.Op{Process: c.process, F: history.Freeze, Locks: targets, Owner: c.user, Limit: timeout, Value: action},
+		template: history.Op{Process: c.process, F: history.Freeze, Locks: targets, Owner: c.user, Limit: timeout, Value: action},
 	}
 	f.add(history.Invoke, history.Freeze)
 	f.run(ctx, request, attached, end, duration)
@@ -115,20 +115,20 @@ func (c *Client) target(roll float64) (action string, spec any, nodes, targets [
 
 // freezeOrder is an order that a client has sent.
 type freezeOrder struct {
-	c    *Client
-	site *Site
-	note history.Op
+	c        *Client
+	site     *Site
+	template history.Op
 }
 
 func (f *freezeOrder) add(t history.Type, kind string) {
-	op := f.note
+	op := f.template
 	op.Type, op.F = t, kind
 	f.c.env.Rec.Add(op)
 }
 
 // finish records how an order ended.
 func (f *freezeOrder) finish(t history.Type, value, text string) {
-	f.note.Value, f.note.Error = value, text
+	f.template.Value, f.template.Error = value, text
 	f.add(t, history.Freeze)
 }
 
@@ -148,7 +148,7 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 		return
 	}
 	r, ok := await(context.Background(), lines, opTime, "frozen")
-	f.note.Order = r.ID
+	f.template.Order = r.ID
 	switch {
 	case !ok:
 		vanish()
@@ -160,7 +160,7 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 	}
 	f.add(history.Info, history.Frozen)
 	if end == endDeadline {
-		duration = f.note.Limit + opTime // long enough for the order's deadline to come first
+		duration = f.template.Limit + opTime // long enough for the order's deadline to come first
 	}
 	closed := false
 	if attached {
@@ -181,7 +181,7 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 		killGuard(f.c)
 	}
 	f.add(history.Info, history.Thaw)
-	answer, err := f.site.thaw(life, f.note.Order)
+	answer, err := f.site.thaw(life, f.template.Order)
 	switch {
 	case attached:
 		r, _ = await(context.Background(), lines, opTime, "closed")

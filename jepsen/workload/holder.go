@@ -137,21 +137,21 @@ func (c *Client) addByHolder(ctx context.Context, a gen.Action) error {
 		return err
 	}
 	defer h.close()
-	note := history.Op{
+	acquire := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Acquire, Locks: []string{lock}, Owner: c.user, Lease: holderLease,
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(acquire)
 	word, fence, ok := h.next()
 	if !ok || word != "held" {
-		note.Type, note.Error = history.Info, "the holder ended"
-		c.env.Rec.Add(note)
+		acquire.Type, acquire.Error = history.Info, "the holder ended"
+		c.env.Rec.Add(acquire)
 		c.abandon()
 		return nil
 	}
-	note.Type, note.Fence = history.OK, fence
-	c.env.Rec.Add(note)
+	acquire.Type, acquire.Fence = history.OK, fence
+	c.env.Rec.Add(acquire)
 	release := history.Op{
-		Process: c.process, Type: history.Invoke, F: history.Release, Locks: []string{lock}, Owner: c.user, Fence: note.Fence, Lease: holderLease,
+		Process: c.process, Type: history.Invoke, F: history.Release, Locks: []string{lock}, Owner: c.user, Fence: acquire.Fence, Lease: holderLease,
 	}
 	var set []int
 	for {
@@ -162,7 +162,7 @@ func (c *Client) addByHolder(ctx context.Context, a gen.Action) error {
 		}
 		switch word {
 		case "read":
-			set = c.env.Register.Read(note.Fence)
+			set = c.env.Register.Read(acquire.Fence)
 			if a.Roll < 0.3 {
 				duration := holderPause
 				if a.Roll < 0.03 {

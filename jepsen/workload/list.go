@@ -193,19 +193,19 @@ func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Opti
 func (c *Client) breakLock(lock string) {
 	// The name is unique, so that the checks can match this break with its events.
 	by := c.user + "-" + time.Duration(c.rng.Int64N(1<<40)).String()
-	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Break, Locks: []string{lock}, Value: by}
+	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Break, Locks: []string{lock}, Value: by}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)
 	defer cancel()
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	owners, err := c.env.Break(ctx, c.number%len(c.env.Hosts), lock, by)
-	note.Type = history.OK
+	op.Type = history.OK
 	if len(owners) > 0 {
-		note.Owner = owners[0]
+		op.Owner = owners[0]
 	}
 	if err != nil {
-		note.Type, note.Error = history.Info, err.Error()
+		op.Type, op.Error = history.Info, err.Error()
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	if err != nil {
 		c.newIdentity()
 	}

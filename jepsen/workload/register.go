@@ -76,11 +76,11 @@ func (c *Client) add(ctx context.Context, a gen.Action) error {
 func (c *Client) write(set []int, fence uint64) {
 	r := &c.env.Register
 	v := r.newElement()
-	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Write, Fence: fence, Owner: c.user, Value: strconv.Itoa(v)}
-	c.env.Rec.Add(note)
-	note.Type = history.Fail
+	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Write, Fence: fence, Owner: c.user, Value: strconv.Itoa(v)}
+	c.env.Rec.Add(op)
+	op.Type = history.Fail
 	if r.Write(append(set, v), fence, c.env.Guard) {
-		note.Type = history.OK
+		op.Type = history.OK
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 }

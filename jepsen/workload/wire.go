@@ -170,17 +170,17 @@ func settingsOf(o client.Options, host string) []string {
 }
 
 // wireLock sends one LOCK request, with protocol version proto.
-func (c *Client) wireLock(o client.Options, note history.Op, proto int) (*Hold, error) {
-	note.Proto = proto
+func (c *Client) wireLock(o client.Options, call history.Op, proto int) (*Hold, error) {
+	call.Proto = proto
 	w := c.wire(proto)
 	process := c.process
 	w.waiting = func() {
 		c.env.Rec.Add(history.Op{Process: process, Type: history.Info, F: history.Queued, Locks: o.Locks, Owner: o.User})
 	}
-	note.Type = history.Invoke
-	c.env.Rec.Add(note)
+	call.Type = history.Invoke
+	c.env.Rec.Add(call)
 	r, err := w.request(context.Background(), settingsOf(o, c.env.HostName), "LOCK")
-	done := note
+	done := call
 	word, _, _ := strings.Cut(r.fault, " ")
 	switch {
 	case errors.Is(err, errUnsent):
@@ -214,7 +214,7 @@ func (c *Client) wireLock(o client.Options, note history.Op, proto int) (*Hold, 
 
 // wireUnlock sends one UNLOCK request.
 func (c *Client) wireUnlock(h *Hold) {
-	note := history.Op{
+	op := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
 		Locks: h.locks, Owner: c.user, Fence: h.Fence, Proto: h.proto,
 	}
@@ -222,40 +222,40 @@ func (c *Client) wireUnlock(h *Hold) {
 	if h.proto > 1 {
 		settings = append(settings, fmt.Sprint("fence ", h.Fence))
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	r, err := c.wire(h.proto).request(context.Background(), settings, "UNLOCK")
 	word, _, _ := strings.Cut(r.fault, " ")
 	switch {
 	case err != nil:
 		// The hold may still exist: the outcome of the request is unknown, or the request was
 		// not sent. This client does not retry.
-		note.Type, note.Error = history.Info, err.Error()
+		op.Type, op.Error = history.Info, err.Error()
 	case word == "lost":
-		note.Type, note.Error = history.Fail, "lost"
+		op.Type, op.Error = history.Fail, "lost"
 	case r.fault != "":
-		note.Type, note.Error = history.Info, r.fault
+		op.Type, op.Error = history.Info, r.fault
 	default:
-		note.Type = history.OK
+		op.Type = history.OK
 	}
-	c.env.Rec.Add(note)
-	if note.Type == history.Info {
+	c.env.Rec.Add(op)
+	if op.Type == history.Info {
 		c.abandon()
 	}
 }
 
 // wireRead sends one STATUS request, and returns the owner of a lock.
 func (c *Client) wireRead(lock string, proto int) (owner string, err error) {
-	note := history.Op{Process: c.process, Type: history.Invoke, F: history.Read, Locks: []string{lock}, Proto: proto}
-	c.env.Rec.Add(note)
+	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Read, Locks: []string{lock}, Proto: proto}
+	c.env.Rec.Add(op)
 	r, err := c.wire(proto).request(context.Background(), []string{"user " + c.user + "-looks", "locks " + lock}, "STATUS")
 	if err == nil && r.fault != "" {
 		err = errors.New(r.fault)
 	}
-	note.Type, note.Owner = history.OK, r.owner
+	op.Type, op.Owner = history.OK, r.owner
 	if err != nil {
-		note.Type, note.Error = history.Info, err.Error()
+		op.Type, op.Error = history.Info, err.Error()
 	}
-	c.env.Rec.Add(note)
+	c.env.Rec.Add(op)
 	if err != nil {
 		// A read takes no lock, so there is nothing to abandon.
 		c.process = c.env.process()
