@@ -1,10 +1,9 @@
 // Package jepsen breaks real lockerd clusters on purpose, and checks what their clients were
 // told. Its command is jepsen/cmd/jx.
 //
-// A run starts lockerd processes. Each has its own virtual host: a network namespace, and a
-// file system on a loop device. Clients work on locks, while the run injects faults. A seed
-// fixes the schedule of the faults. At the end, the run heals all faults and checks the
-// history.
+// A run starts lockerd processes. Each has its own virtual host: a network namespace, and a file
+// system on a loop device. Clients work on locks, while the run injects faults. A seed determines
+// the schedule of the faults. At the end, the run heals all faults and checks the history.
 //
 // # What a verdict is based on
 //
@@ -20,9 +19,9 @@
 // event streams (/v1/events). If the streams have gaps and do not show the fence, the operation
 // counts as info.
 //
-// The streams also show what became of info operations. The streams are checked, too: against what
-// clients were told, against each other, and for gaps in the fences. A stream with gaps cannot
-// prove that something did not happen.
+// The streams also show what became of info operations. The checks also compare the streams with
+// each other and with what clients were told, and look for missing fences. A stream with gaps
+// cannot prove that something did not happen.
 //
 // A verdict is pass, fail or undecided. Undecided is not a pass, and has its own exit status.
 //

@@ -12,12 +12,12 @@ import (
 type audit struct {
 	grants     map[uint64]history.Event   // by fence: the earliest "granted" event
 	ends       map[uint64]history.Event   // by fence: the earliest "released" event
-	passedOver map[waiterKey][]fenceRange // fences that may overtake each waiter
+	passedOver map[waiterKey][]fenceRange // by waiter: the grants that were allowed to overtake it
 
 	byLock  map[string][]uint64        // fences in rising order
 	byOwner map[string][]history.Event // grants in rising order of fences
-	// complete says that the streams contain every fence ever granted. Then a fence that is
-	// missing here was not granted.
+	// complete says that the streams contain every fence ever granted. If it is set, a fence that
+	// is not in the map grants was never granted.
 	complete  bool
 	missing   int // number of fences that no stream reported
 	segments  []segment
@@ -26,8 +26,8 @@ type audit struct {
 
 // segment is a stretch of one node's event stream that has no gap.
 type segment struct {
-	fences map[uint64]bool
-	final  bool // the node's last segment
+	fences map[uint64]bool // the fences of its "granted" events
+	final  bool            // the node's last segment
 }
 
 // splitAtGaps splits each node's stream wherever events may be missing: where the stream was
@@ -54,8 +54,8 @@ func splitAtGaps(events []history.Event) (all []segment) {
 }
 
 // sawAllBetween says whether some node's stream has no gap between the grants of fence and next.
-// That stream has reported every release in between. If next is 0, the stream must have no gap from
-// the grant of fence to the end of the run.
+// Such a stream has reported every release between the two grants. If next is 0, the stream must
+// have no gap from the grant of fence to the end of the run.
 func (a *audit) sawAllBetween(fence, next uint64) bool {
 	return slices.ContainsFunc(a.segments, func(s segment) bool {
 		switch {
@@ -140,8 +140,8 @@ func newAudit(events []history.Event, last uint64) *audit {
 	return a
 }
 
-// streams checks that the servers report the same events. In each stream the fences rise, and
-// all streams say the same about a fence.
+// streams checks that the servers report the same events. The fences must rise within each stream,
+// and all streams must agree on the grant and the release of each fence.
 func streams(events []history.Event, a *audit) Result {
 	r := Result{Verdict: Pass}
 	last := map[string]uint64{}
@@ -203,8 +203,9 @@ type waiterKey struct{ owner, lock string }
 type fenceRange struct{ first, last uint64 }
 
 // passedOverRanges finds the fences that were granted while a waiter's node was disconnected. These
-// grants may overtake the waiter. A stream contributes a range only if it has no gap from the last
-// grant before the disconnection until the disconnection ends.
+// grants are allowed to overtake the waiter. The event "away" opens a range, and the range closes
+// when the node is back or the waiter leaves the queue. The range is dropped if the stream has a
+// gap between the last grant before "away" and the end of the range.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string
@@ -292,14 +293,16 @@ func queue(events []history.Event) Result {
 				waiting[s] = slices.Insert(q, at, e.Ticket)
 			}
 		case "withdrawn", "superseded":
+			// If "superseded" has no cause, a newer request took over the waiter, which keeps its place.
 			if i >= 0 && (e.Kind == "withdrawn" || e.Cause != "") {
 				waiting[s] = slices.Delete(q, i, i+1)
 			}
 		case "granted":
 			r.Looked++
-			// A request for any of several locks was skipped above when it was queued, so it is
-			// not in q. But its grant names only one lock, and arrives here. That grant is legal
-			// if its ticket is lower than the first ticket in q.
+			// The granted ticket need not be in q. Suppose that a request waits for any of several
+			// locks. Its "queued" event names several locks, so the loop ignored it. Its "granted"
+			// event names only one lock, and gets here. That grant is legal if the request was
+			// queued before all waiters in q.
 			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0]) {
 				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0])
 			}
@@ -311,8 +314,8 @@ func queue(events []history.Event) Result {
 	return r
 }
 
-// skips says whether n differs from last[node]+1, and then stores n in last. The first number of a
-// node is no skip.
+// skips stores n in last[node], and reports whether n breaks the node's sequence of consecutive
+// numbers. It returns false for a node's first number.
 func skips(last map[string]uint64, node string, n uint64) bool {
 	was := last[node]
 	last[node] = n

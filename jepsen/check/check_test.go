@@ -209,8 +209,7 @@ func TestHoldIsCertainUntilItMayEnd(t *testing.T) {
 	}
 }
 
-// A waiter may be passed between the events "away" and "back" of its node, and at no other
-// time.
+// A waiter may be overtaken between the events "away" and "back" of its node, and at no other time.
 func TestOnlyDisconnectedWaitersArePassed(t *testing.T) {
 	events := func(list ...history.Event) func(*script) {
 		return func(s *script) {
@@ -244,7 +243,7 @@ func TestOnlyDisconnectedWaitersArePassed(t *testing.T) {
 	}
 }
 
-// Grants that pass a waiter while its node is disconnected do not count as starvation.
+// Grants that overtake a waiter while its node is disconnected do not count as starvation.
 func TestWaiterMayBePassedWhileDisconnected(t *testing.T) {
 	for name, c := range map[string]struct {
 		// The events "away" and "back" come before the grants with these numbers. A negative

@@ -126,7 +126,8 @@ func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
 			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Limit))
 		}
 		if p.Call.Lease > 0 {
-			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Lease)) // a fault may block the renewals
+			// Assume that the lease was never renewed, because a fault may have blocked all renewals.
+			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Lease))
 		}
 		if t, ok := died[p.Call.Owner]; ok {
 			to = min(to, t)
@@ -282,7 +283,8 @@ func deaths(ops []history.Op) map[string]time.Duration {
 	return died
 }
 
-// faults checks that at least one fault was injected, if faults were requested.
+// faults counts the faults that were injected and healed. If faults were requested and there is
+// none, the run is undecided.
 func faults(in Input) Result {
 	r := Result{Verdict: Pass}
 	if !in.End.Nemesis {

@@ -10,23 +10,24 @@ import (
 )
 
 const (
-	// freezeSlack is how long after a deadline a target may stay frozen. The checks add
-	// slowestControl to it.
+	// freezeSlack is how long after a deadline a target may stay frozen. To allow for a slow
+	// machine, the checks add the result of slowestControl.
 	freezeSlack = time.Second
 	// prepareWithin limits the time from the acceptance of an order until all its targets are
 	// frozen.
 	prepareWithin = 90 * time.Second
 )
 
-// probe is a question to a target (a process or a file system) and its answer. If there is an
-// answer, the target was not frozen at some moment between from and to.
+// probe is one test of whether a target (a process or a file system) is frozen. The harness asks a
+// helper process that cannot answer while the target is frozen; see workload.Prober. So an answer
+// proves that the target was thawed at some moment between from and to.
 type probe struct {
 	index    int
 	from, to time.Duration
 	answered bool
 }
 
-// freezeOrder is what the requester knows of its order.
+// freezeOrder is a freeze order as seen by its requester, the client that sent it.
 type freezeOrder struct {
 	index      int
 	targets    []string
@@ -93,9 +94,9 @@ func (o *freezeOrder) mayCover(target string, from, to time.Duration) bool {
 }
 
 // thawedBy returns the time by which all targets of the order must have thawed. Normally that is
-// when the order was closed. The order's timeout counts instead if the requester never heard that
-// the order was closed, or if the leader gave up on a node. That node may hang, and thaw only at
-// the timeout.
+// when the requester saw the order closed. If the requester never saw that, the bound is the
+// order's timeout. The same holds if the leader gave up on a node (cause "gone"), because that node
+// may hang and thaw only at the timeout.
 func (o *freezeOrder) thawedBy() time.Duration {
 	switch {
 	case o.end < history.Forever && !strings.Contains(o.selfThawed, "gone"):
@@ -210,7 +211,7 @@ func (f *freezes) earliestThaw(o freezeOrder) (until time.Duration, why string) 
 	case o.ended == history.OK && o.reason == "deadline" && !faulty:
 		return min(o.thaw, deadline), ""
 	case faulty:
-		return 0, "" // a node may have thawed by itself
+		return 0, "" // no bound: after a fault or the kill of a guard, a node may thaw at any time
 	case o.ended == history.OK:
 		return 0, cmp.Or(o.reason, "no reason") + " " + o.selfThawed
 	}

@@ -1,6 +1,6 @@
 package check
 
-// Growth has a node's numbers of goroutines and file descriptors: at index 0 before the clients
+// Growth records a node's numbers of goroutines and file descriptors: at index 0 before the clients
 // started, at index 1 after they stopped. A number is 0 if the node did not report it.
 type Growth struct {
 	Node       string `json:"node"`

@@ -24,9 +24,10 @@ const (
 	// takes two.
 	settleTime = 9 * time.Second
 
-	// maxExcuse limits the total delay that a series of faults can excuse. Between two faults the
-	// cluster has a leader for some time, and that leader can end the hold. A fault that lasts
-	// longer than longFault raises the limit by its length minus longFault.
+	// maxExcuse limits the total delay that a series of faults can excuse. Without a limit,
+	// frequent faults would excuse any delay, although the cluster has a leader between two faults
+	// and can end the hold then. A fault that lasts longer than longFault raises the limit by the
+	// excess.
 	maxExcuse = 30 * time.Second
 	longFault = 5 * time.Second
 )
@@ -104,17 +105,17 @@ func longFaults(ops []history.Op) (all []interval) {
 // deadline is when a hold must end, and why.
 type deadline struct {
 	at    time.Duration
-	grace time.Duration
+	grace time.Duration // how late the end may be without any fault
 	why   string
 
-	// For the lease of a stopped owner, until is when the owner got SIGCONT. An owner that
-	// continues before the hold has to end may renew its lease, so the check then ignores this
-	// deadline. For all other deadlines, until is Forever.
+	// until is when the deadline stops applying. For the lease of a stopped owner, that is when the
+	// owner got SIGCONT, because it may then renew the lease. For all other deadlines, until is
+	// Forever.
 	until time.Duration
 }
 
-// deadlines lists the deadlines of the hold that the acquire p got. The hold began at the time
-// began or earlier.
+// deadlines lists the deadlines of the hold that the acquire p got. began is the latest time at
+// which the hold can have started.
 func deadlines(s *runData, p history.Pair, began time.Duration, died map[string]time.Duration, stops map[string][]interval) []deadline {
 	slowest := func(d time.Duration) time.Duration { return time.Duration(float64(d) * max(s.End.Hasten, 1)) }
 	var all []deadline

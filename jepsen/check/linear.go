@@ -59,8 +59,9 @@ func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok 
 // If a server's event shows what became of an operation with an unknown outcome, Operations uses
 // that outcome. The operation took effect no later than the earliest such event.
 //
-// If loses is true, a hold may end without a release. Such an end may be missing from the events,
-// if all streams have a gap at that time.
+// If loses is true, a hold may end without a release. If all streams have a gap at that time, no
+// event shows the end. For each hold that may have ended unseen, Operations adds an Expire with an
+// unknown outcome.
 func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
 	var ops []porcupine.Operation
 	add := func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration) {
@@ -69,8 +70,8 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 	}
 	told := map[uint64]bool{}           // fences of grants that clients were told of
 	asked := map[uint64]time.Duration{} // by fence: when its acquire was called
-	ended := map[uint64]bool{}          // fences whose end is already an operation
-	breakers := map[string]bool{}       // names of breakers whose break is already an operation
+	ended := map[uint64]bool{}          // fences of holds whose end is already in ops
+	breakers := map[string]bool{}       // names of breakers whose break is already in ops
 	unknown := map[string]history.Op{}  // by user: the acquire with an unknown outcome
 	broken := map[uint64]bool{}         // fences of holds whose break was confirmed to a client
 	for _, p := range pairs {
@@ -97,8 +98,9 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 				ended[p.Call.Fence] = ended[p.Call.Fence] || e.Cause == "owner"
 			case history.Fail:
 				if p.Call.Lease > 0 || p.Call.Limit > 0 {
-					// This failure does not prove that the hold had ended. The holder's clock may
-					// reach the limit before the servers' clocks do.
+					// This failure does not prove that the hold had ended. The client gives a hold
+					// up as lost when the limit or lease runs out on its own clock, but the servers
+					// may keep the hold longer.
 					continue
 				}
 				out.Status = model.NotHeld
@@ -108,7 +110,7 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 					out.Status, end = model.OK, max(e.Time, p.Call.Time)
 					ended[p.Call.Fence] = true
 				} else if seen {
-					continue // the hold ended in another way; the loop over a.ends adds that
+					continue // the hold ended in another way; the last loop adds an Expire for it
 				}
 			}
 			add(p, p.Call.Locks, in, out, end)
@@ -140,10 +142,9 @@ func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operatio
 		if _, seen := a.ends[p.Return.Fence]; !granted(p) || seen || !loses {
 			continue
 		}
-		// No stream reported the end of this hold, so it may have ended in a gap. That is
-		// impossible if some stream has no gap from this grant to the lock's next grant. A shared
-		// hold or a slot may outlast the next grant, so for these the stream must have no gap until
-		// the end of the run.
+		// No stream reported the end of this hold. It may have ended unseen, unless some stream has
+		// no gap for as long as the hold can have lasted. An exclusive hold lasts at most until the
+		// lock's next grant. A shared hold or a slot can last until the end of the run.
 		reported := !slices.ContainsFunc(p.Return.Locks, func(l string) bool {
 			next := uint64(0)
 			if p.Call.Mode == "" {
@@ -208,7 +209,7 @@ func mayHaveQueue(p history.Pair, queues map[string][]queueWait) bool {
 }
 
 // addAcquire adds the acquire p. If its outcome is unknown, addAcquire also records its call in the
-// map unknown. The maps are those of Operations.
+// map unknown. See Operations for the meaning of the maps.
 func addAcquire(p history.Pair, a *audit, told map[uint64]bool, unknown map[string]history.Op, queues map[string][]queueWait, add adder) {
 	in := model.Input{
 		Kind: model.Acquire, Client: p.Call.Owner, Mode: p.Call.Mode, Slots: p.Call.Slots,
@@ -238,8 +239,8 @@ func addAcquire(p history.Pair, a *audit, told map[uint64]bool, unknown map[stri
 }
 
 // addBreak adds the break p. A break with a fence comes from the janitor (see package workload),
-// and ends only that hold. A break without a fence ends any hold of its lock. The maps are those of
-// Operations.
+// and ends only that hold. A break without a fence ends any hold of its lock. See Operations for
+// the meaning of the maps.
 func addBreak(p history.Pair, a *audit, broken, ended map[uint64]bool, breakers map[string]bool, add adder) {
 	if f := p.Call.Fence; f != 0 {
 		in := model.Input{Kind: model.Expire, Client: "janitor", Token: f, Owner: p.Call.Owner}
@@ -267,6 +268,6 @@ func addBreak(p history.Pair, a *audit, broken, ended map[uint64]bool, breakers 
 		breakers[p.Call.Value] = true
 		add(p, p.Call.Locks[:1], in, model.Output{Owner: p.Return.Owner}, p.End())
 	}
-	// If the outcome is unknown, but the break took effect, the servers' events report the
-	// ends of the holds.
+	// A break with an unknown outcome is left out. If it took effect, the servers' events report
+	// the ends of the holds, and Operations adds those.
 }

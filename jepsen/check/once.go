@@ -13,15 +13,16 @@ const (
 	// wall clock and the clock of the history.
 	clockError = 50 * time.Millisecond
 
-	// transitTime is how long a request may travel to the leader on a busy machine. The client
-	// and the node report how long they have kept a request, but neither can measure its time
-	// in transit. So the leader underestimates the request's age by that time.
+	// transitTime is how long a request may travel to the leader on a busy machine. The leader
+	// infers when a request was made from the request's age, which is the time that it has spent in
+	// the client and in the node. Neither of them can measure the time in transit, so the leader's
+	// estimate is late by that time.
 	transitTime = time.Second
 )
 
-// promptFaults are the faults that delay no request in transit. Under them, a request arrives at
-// once, or is lost and sent again with its new age. A slow disk delays a request inside a server,
-// and the server can measure that delay.
+// promptFaults are the faults that delay no request in transit. Under these faults, a request
+// either arrives at once, or is lost and then retried with an updated age. A slow disk does delay a
+// request, but inside a server, which can measure the delay.
 var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "slowdisk"}
 
 // onceRequest is an acquire with a window, and the time bounds that the clients know for it. If
@@ -34,8 +35,8 @@ type onceRequest struct {
 	// A run "counts" if it makes the cluster skip other requests. With Retry, a run counts only
 	// after the cluster has learned that the job's exit status is 0.
 	//
-	// If the field counts is true, this request's run certainly counts. If mayCount is true, it
-	// possibly does.
+	// The two fields say whether this request's run certainly counts, and whether it possibly
+	// counts.
 	counts, mayCount bool
 }
 
@@ -43,7 +44,7 @@ func (q onceRequest) skipped() bool {
 	return q.Type() == history.Fail && q.Return.Error == history.Skipped
 }
 
-// schedule has the requests with a window for one lock, in the order of their calls.
+// schedule lists the onceRequests of one lock, in the order of their calls.
 type schedule []onceRequest
 
 func isOnceRun(s *runData) bool { return s.End.Workload == "once" }
@@ -134,7 +135,7 @@ func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 func repeatedRuns(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
-		var last *onceRequest // has the highest began.from among the earlier runs that count
+		var last *onceRequest // the latest run so far that counts, ordered by began.from
 		for _, q := range s.runs() {
 			r.Looked++
 			if last != nil && last.began.from > q.madeBy-q.Call.Window+clockError {
@@ -152,14 +153,15 @@ func repeatedRuns(all []schedule) Result {
 // baselessSkips checks that a request is skipped only if a run may have begun between the start
 // of the request's window and the answer.
 //
-// There is an exception under faults, for requests without Retry: the run that justifies a skip
-// may begin after the answer. Suppose that the cluster grants request A, and therefore skips
-// request B. A fault keeps the grant from reaching A's client, so the cluster takes the grant
-// back. A's client asks again, and is skipped because of a later run. The history shows only
-// this later run, which may have begun after B's answer.
+// There is an exception under faults, for requests without Retry: the run that justifies a skip may
+// begin after the answer. Suppose that the cluster grants request A, and therefore skips request B.
+// A fault keeps the grant from reaching A's client, so the cluster takes the grant back. Then
+// request C runs the job. A's client retries, and is skipped because of C. The history now shows
+// only C's run, which may have begun after B's answer.
 //
-// So the check looks at all skipped requests that were still open when B got its answer. It
-// accepts a run that may have begun before the last of them was answered.
+// To accept B's skip, the check looks at all skipped requests that were still open when B got its
+// answer, such as A. A run justifies B's skip if it may have begun before the last of these
+// requests was answered.
 func baselessSkips(all []schedule, faults bool) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {

@@ -121,8 +121,8 @@ func joint(group []porcupine.Operation, locks []string) []porcupine.Operation {
 	return linkGrants(ops)
 }
 
-// single returns the part for one lock of a group. It has the group's operations that concern this
-// lock.
+// single returns the part for one lock of a group. The part consists of the group's operations on
+// this lock.
 func single(group []porcupine.Operation, lock string) part {
 	p := part{name: lock, model: model.Lock}
 	modes := map[string]bool{}
@@ -185,17 +185,17 @@ type prefix struct {
 	count int
 	until time.Duration
 	last  string
-	index int // of the last operation
+	index int // the last operation's index in the history
 }
 
-// shortestIllegal finds the earliest moment at which an illegal history is already illegal. It
-// returns the prefix up to that moment.
+// shortestIllegal returns the shortest prefix of p that is not linearizable, found by binary
+// search. p itself must not be linearizable.
 //
-// A prefix has the operations that had returned by some moment. Operations that were still open
-// at that moment get an unknown outcome. If an open acquire was granted later, it may already have
-// taken effect, but only with the fence and the locks of that grant. Open reads are left out, and
-// so are open requests that were refused later: they change nothing. So every prefix of a legal
-// history is legal.
+// A prefix consists of the operations that had returned by some moment; see knownAt. Operations
+// that were still open at that moment get an unknown outcome. If an open acquire was granted later,
+// it may already have taken effect, but only with the fence and the locks of that grant. Open reads
+// are left out, and so are open requests that were refused later: they change nothing. So every
+// prefix of a legal history is legal.
 func (p part) shortestIllegal() prefix {
 	ops := p.ops
 	var moments []int64 // when operations returned

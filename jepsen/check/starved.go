@@ -10,8 +10,8 @@ import (
 
 const (
 	// A waiter is starved if it waited for at least starvedAfter, while at least starvedGrants
-	// later requests got the lock. The time allows for a partition, which a client notices within
-	// nine seconds, and for a fault, which is scheduled for five seconds at most.
+	// later requests got the lock. starvedAfter leaves room for a fault, which is scheduled for
+	// five seconds at most, plus the nine seconds that a client may need to notice a partition.
 	starvedAfter  = 15 * time.Second
 	starvedGrants = 20
 )
@@ -91,7 +91,7 @@ func (w waiter) outcome() string {
 }
 
 // passed counts the grants of a lock that overtook w: they were requested after w was queued, and
-// granted before w. Fences in the ranges lawful do not count.
+// granted before w. lawful lists the fences that were allowed to overtake w, which do not count.
 func (w waiter) passed(grants []history.Pair, lawful []fenceRange) (n int) {
 	i, _ := slices.BinarySearchFunc(grants, w.since, func(q history.Pair, t time.Duration) int {
 		if q.Call.Time <= t {

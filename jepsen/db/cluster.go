@@ -59,7 +59,7 @@ type Cluster struct {
 	data string
 }
 
-// Far is a host that runs pidstatd but no node, like the hosts of old clients.
+// Far is a host that runs pidstatd but no node, like a client host of IPC::Locker.
 type Far struct {
 	*proc.Proc
 	Host *netns.Host
@@ -126,8 +126,8 @@ type Clock struct {
 // Offset returns how far the node's wall clock is ahead.
 func (c Clock) Offset() time.Duration { return c.OwnW - c.MachineW }
 
-// Rate returns the rate of the node's monotonic clock since an earlier Clock of
-// the same process.
+// Rate returns how fast the node's monotonic clock ran between since and c, relative to the
+// machine's clock. Both readings must come from the same process.
 func (c Clock) Rate(since Clock) float64 {
 	return float64(c.Own-since.Own) / float64(c.Machine-since.Machine)
 }
@@ -284,8 +284,8 @@ func (n *Node) AwaitReady(ctx context.Context) error {
 	})
 }
 
-// Await calls check until it returns nil, or until ctx ends. The error then says "wait for",
-// followed by what.
+// Await calls check until it returns nil, or until ctx ends. The parameter what names the awaited
+// condition, for the error message.
 func Await(ctx context.Context, what string, check func() error) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()

@@ -36,9 +36,9 @@ type Status struct {
 	Servers []Server `json:"servers"`
 }
 
-// Server is a server that a node knows, with or without a vote. After its disk is wiped, a
-// server has a new id, and other nodes may not know its name yet. Its address never changes,
-// and all nodes know it.
+// Server is a voter or learner in a node's status. Identify it by Addr, which never changes and is
+// always reported. After a wipe of its disk, a server has a new ID, and other nodes may not have
+// learned its Name yet.
 type Server struct {
 	Name  string `json:"name"`
 	ID    string `json:"id"`
@@ -173,7 +173,7 @@ type Tail struct {
 	mu     sync.Mutex
 	events []history.Event
 	live   map[string]bool
-	fence  uint64 // the highest granted
+	fence  uint64 // the highest fence in any event
 	err    error  // the first error in reading an event
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// adminTime limits a change of the leader or of the servers.
+// adminTime is the timeout of a request to transfer the leadership or to remove a server.
 const adminTime = 10 * time.Second
 
 // adminSocket returns the endpoint for requests that only an administrator may send. Each

@@ -21,8 +21,8 @@ func (n *Node) Admin() string { return n.admin }
 // addVolume gives a node a volume: a second file system, which orders can freeze. It also enables
 // the node's executors, which carry out these orders.
 //
-// All nodes see their volumes at the same path. For that, each node runs in a mount namespace
-// of its own. Later mounts and unmounts in the sandbox also take effect in this namespace.
+// All nodes see their volumes at the same path. For that, each node runs in a mount namespace of
+// its own. Later mounts and unmounts of the harness propagate into this namespace.
 func (n *Node) addVolume(o Options) error {
 	v, err := disk.New(o.Disks, n.Name+"v")
 	if err != nil {

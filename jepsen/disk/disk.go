@@ -56,8 +56,8 @@ func newImage(name string) (*os.File, error) {
 
 // format makes a file system in the image and mounts it.
 func (d *Disk) format() error {
-	// Reserve no blocks for root, because the nodes run as root. Write all inode tables and the
-	// journal now, not later in a kernel thread.
+	// Reserve no blocks for root: the nodes run as root, so they could still write after Fill.
+	// Write all inode tables and the journal now, not later in a kernel thread.
 	cmd := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0", "/proc/self/fd/3")
 	cmd.ExtraFiles = []*os.File{d.image}
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -193,9 +193,9 @@ func (d *Disk) seal() error {
 
 // unplug unmounts the file system, and replaces the image by a copy.
 //
-// The copy is needed because the old file system may stay mounted elsewhere: each new mount
-// namespace gets a copy of all mounts (mount_namespaces(7)). The old loop device then writes its
-// cached blocks much later. If the old and the new file system shared an image, these blocks would
+// Suppose that another process has created a mount namespace, which inherits all mounts
+// (mount_namespaces(7)). The old file system stays mounted there, and its loop device writes its
+// cached blocks much later. If the new file system used the same image, these blocks would
 // overwrite newer data.
 func (d *Disk) unplug() error {
 	if err := d.unmount(); err != nil {
@@ -305,7 +305,7 @@ func (d *Disk) Slow(pause time.Duration) (end func() (pauses int, err error), er
 	}, nil
 }
 
-// Fill fills the disk until only left bytes are free.
+// Fill fills the disk. The parameter left is the number of bytes that stay free.
 func (d *Disk) Fill(left int64) error {
 	var s unix.Statfs_t
 	if err := unix.Statfs(d.Dir, &s); err != nil {

@@ -11,7 +11,7 @@ type Action struct {
 	Try   bool          // do not wait for the lock
 	Read  bool          // only ask for the owner
 	Hold  time.Duration // how long to hold the lock
-	Pause time.Duration // before the action
+	Pause time.Duration // how long to wait before the action
 	Roll  float64       // in [0, 1), for random choices of the workload
 }
 
@@ -21,8 +21,8 @@ type Mix struct {
 	Names int           // maximum number of locks in one action
 	Try   float64       // share of actions that do not wait
 	Read  float64       // share of actions that only ask for the owner
-	Hold  time.Duration // mean
-	Pause time.Duration // mean
+	Hold  time.Duration // mean of Action.Hold
+	Pause time.Duration // mean of Action.Pause
 }
 
 // Stream generates the actions of one client.

@@ -26,8 +26,8 @@ type Rhythm struct {
 	Whole bool `json:"whole,omitempty"`
 }
 
-// within returns r, scaled down if Whole is set and n faults with their pauses might not fit into
-// total.
+// within scales r down so that n faults with their pauses certainly fit into total. It returns r
+// unchanged if they fit anyway, or if Whole is not set.
 func (r Rhythm) within(total time.Duration, n int) Rhythm {
 	need := time.Duration(n)*(r.Longest+r.LongestPause) + r.LongestPause
 	if !r.Whole || need <= total {

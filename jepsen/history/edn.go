@@ -13,9 +13,9 @@ import (
 //	{:index 4, :time 1200, :process 3, :type :ok, :f :acquire, :value ["l1" 42], :owner "u3"}
 //	{:index 7, :time 1500, :process 4, :type :ok, :f :read, :value ["l1" "u3"]}
 //
-// A value is a pair, as in jepsen.independent. Its first element is the lock, or a vector of
-// several locks. A write is the exception: its first element is the number that it adds to the
-// set. The second element is:
+// Each :value is a pair, as in Jepsen's namespace jepsen.independent. Its first element is the
+// lock, or a vector of several locks. A write is the exception: its first element is the number
+// that it adds to the set. The second element is:
 //   - the fence, for an acquire, a release, a break or a write;
 //   - the name under which the client broke the lock, for a break without a fence;
 //   - the owner, for a read;

@@ -7,7 +7,8 @@ import "time"
 type Event struct {
 	Time time.Duration `json:"time"`
 	Node string        `json:"node"`
-	// Gap marks the beginning of a stream. Earlier events of this node may be missing.
+	// Gap is set in a marker that the harness inserts each time it opens the node's stream. Events
+	// may be missing just before the marker.
 	Gap bool `json:"gap,omitempty"`
 
 	Kind   string   `json:"kind,omitempty"` // such as granted, queued, released, withdrawn, superseded, away or back

@@ -27,15 +27,15 @@ const (
 	Continued = "continued" // note: the stopped process runs again
 )
 
-// Values of Op.Error for an Acquire; for Skipped, see Op.Window.
+// Values of Op.Error for an Acquire that failed.
 const (
-	Busy    = "busy"    // it did not wait, and the lock was not available
-	Unsent  = "unsent"  // it certainly reached no server
-	Skipped = "skipped" // another run of the job makes it needless
+	Busy    = "busy"    // the lock was not available, and the request did not want to wait
+	Unsent  = "unsent"  // the request certainly reached no server
+	Skipped = "skipped" // the job has run recently, or is running; see Op.Window
 )
 
-// Values of Op.F for clients that order freezes. In these operations, Op.Locks has the targets
-// to freeze, such as fs:n1.
+// Values of Op.F for clients that order freezes. In these operations, Op.Locks lists the targets to
+// freeze, such as "fs:n1" for the file system of node n1.
 const (
 	Freeze = "freeze" // lasts until the order ends; Limit is the order's timeout, and Value says why it ended
 	Frozen = "frozen" // note: all targets are frozen
@@ -48,7 +48,7 @@ const (
 // Control names a target that is probed but never frozen. Its probes show how slow the machine is.
 const Control = "control"
 
-// Reuse is the Op.F of a note of the nemesis: a new process got the pid of a dead one.
+// Reuse is the Op.F with which the nemesis notes that a new process got the pid of a dead one.
 const Reuse = "pidreuse"
 
 // Nemesis is the process number of the fault injector.
@@ -78,9 +78,10 @@ type Op struct {
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
 
-	// An Acquire with a Window asks to run the lock's job. Its window starts that long before the
-	// call. The Acquire is skipped if another run of the job began after the start of the window.
-	// In a firing, every client asks to run the job, as cron does on every host.
+	// An Acquire with a Window asks to run the lock's job, like lockersh --once. Its window starts
+	// at the time of the call minus Window. The Acquire is skipped if another run of the job began
+	// after that. A "firing" is one round of such requests, in which every client asks once, as
+	// cron does on every host.
 	Window time.Duration `json:"window,omitempty"`
 	Retry  bool          `json:"retry,omitempty"`  // with Window: only a run that ends with Status 0 counts
 	Firing int           `json:"firing,omitempty"` // with Window: the number of the firing, counted from 1 for each lock

@@ -31,16 +31,16 @@ const (
 // Input is a request.
 type Input struct {
 	Kind   Kind
-	Lock   string
+	Lock   string // the model Lock partitions a history by this field
 	Client string
-	Token  uint64 // Release, Expire; 0 if the client does not know it
+	Token  uint64 // Release, Expire: the token of the hold; 0 if the client does not know it
 	Owner  string // Expire: the owner of the hold, if known
 	Mode   string // Acquire: Shared, Slots, or exclusive if empty
-	Slots  int    // with mode Slots
+	Slots  int    // Acquire with mode Slots: the maximum number of holders
 
 	// Locks are all the locks that the operation names. For an Acquire, they are in the order of
-	// the request. If several locks are checked together, At has the index in Joint.Locks of each
-	// named lock. If All is set, an Acquire wants all the named locks.
+	// the request. If several locks are checked together, At[i] is the index of Locks[i] in
+	// Joint.Locks. If All is set, an Acquire wants all the named locks.
 	Locks []string
 	At    []int
 	All   bool
@@ -56,11 +56,11 @@ type Input struct {
 	// from trying other sequences. Step ignores Prev.
 	Prev uint64
 
-	Index int // of the operation in the history
+	Index int // the operation's index in the history
 
-	// If Repeated is set, a Release may get the answer OK even if the hold ended in another way. If
-	// the client had to send the release again, it cannot know whether its first attempt ended the
-	// hold.
+	// If Repeated is set, a Release may get the answer OK even if the hold ended in another way.
+	// Suppose that a client gets no answer, sends its release again, and finds the hold gone. Its
+	// first attempt may have ended the hold, so the client may report success.
 	Repeated bool
 }
 
@@ -68,10 +68,10 @@ type Input struct {
 type Output struct {
 	Status Status
 	Owner  string // Read, Break: the owner; empty if the lock was free
-	Token  uint64 // of an Acquire or a Read; 0 if the answer to a Read has none
-	// Locks are the locks that an Acquire got. At has their indexes in a joint state. An
-	// Acquire with the status Unknown may have a Token and At, too. They describe the grant that
-	// the Acquire gets if it takes effect.
+	Token  uint64 // Acquire, Read: the token of the hold; 0 if a Read was not told the token
+	// Locks are the locks that an Acquire got, and At lists their indexes in Joint.Locks. Token and
+	// At may be set even if the status is Unknown. They then describe the grant that the Acquire
+	// gets if it takes effect.
 	Locks []string
 	At    []int
 }
@@ -84,7 +84,8 @@ type State struct {
 	Last  uint64 // greatest token granted so far
 }
 
-// Step is the complete specification of a mutex with owners and fencing tokens.
+// Step is the complete specification of a mutex with owners and fencing tokens. It reports whether
+// out is a legal answer to the request in state s, and returns the next state.
 func Step(s State, in Input, out Output) (bool, State) {
 	free := State{Last: s.Last}
 	switch in.Kind {

@@ -37,7 +37,8 @@ func StepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
 	return in.Token < s.MaxToken, s
 }
 
-// Register checks the history of one register.
+// Register is the model of one register. Package check does not use it: the check "no element is
+// lost" compares the final set with the writes instead.
 var Register = porcupine.Model{
 	Init: func() any { return Cell{} },
 	Step: func(st, in, out any) (bool, any) {

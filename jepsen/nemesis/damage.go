@@ -105,7 +105,7 @@ func (e *Env) damageSnapshots(ctx context.Context, rng *rand.Rand, how damageFun
 		return "", nil, err
 	}
 	n.Kill()
-	dirs, err := snapshots(n) // the running node may have deleted one
+	dirs, err := snapshots(n) // list them again, since the node may have deleted one before the kill
 	if err != nil {
 		return "", startAll([]*db.Node{n}), err
 	}
@@ -170,7 +170,8 @@ func awaitOutcome(ctx context.Context, n *db.Node) bool {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	serves := false
-	_ = db.Await(ctx, n.Name+" to serve", func() error { // after a timeout, the checks find the problem
+	// A timeout is not an error of the harness. If the node never serves, the check "it recovers" fails.
+	_ = db.Await(ctx, n.Name+" to serve", func() error {
 		err := n.Ready(ctx)
 		serves = err == nil
 		if !n.Running() {

@@ -266,8 +266,8 @@ func (w *direction) next() ([]byte, time.Duration) {
 
 var observerIP = netip.MustParseAddr(Observer).As4()
 
-// involvesObserver says whether an Ethernet frame has an IPv4 packet from or to the observer. The
-// type is at byte 12, the addresses are at bytes 26 and 30.
+// involvesObserver says whether an Ethernet frame carries an IPv4 packet from or to the observer.
+// The EtherType is at byte 12, and the source and destination addresses are at bytes 26 and 30.
 func involvesObserver(b []byte) bool {
 	return len(b) >= 34 && binary.BigEndian.Uint16(b[12:]) == unix.ETH_P_IP &&
 		([4]byte(b[26:]) == observerIP || [4]byte(b[30:]) == observerIP)

@@ -85,9 +85,9 @@ func (w *Network) Close() error {
 }
 
 // rules are the nftables rules of a host. If a packet's source address is in the set "cut", the
-// host drops the packet. If the address is in the set "refused", the host answers TCP with a
-// reset. The chain "losing" can have further rules that drop packets, except those from the
-// observer. At first the sets and that chain are empty.
+// host drops the packet. If the address is in the set "refused", the host answers TCP with a reset.
+// Lose and Deafen add their rules to the chain "losing", which packets from the observer bypass. At
+// first the sets and that chain are empty.
 const rules = `table inet jx {
   set cut {
     type ipv4_addr
@@ -204,8 +204,8 @@ func (h *Host) Within(f func() error) error {
 }
 
 // onOwnThread calls f on a locked thread, and then returns the thread to our network namespace.
-// It keeps the thread alive, because f may start a process with a Pdeathsig. The kernel sends
-// that signal when the thread that started the process ends.
+// Letting the thread exit instead would be wrong: f may start a process with a Pdeathsig, and the
+// kernel sends that signal when the thread that started the process exits.
 func onOwnThread(f func() error) error {
 	runtime.LockOSThread()
 	home, err := os.Open("/proc/thread-self/ns/net")

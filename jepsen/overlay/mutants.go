@@ -6,7 +6,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/gen"
 )
 
-// Mutant is a server with one deliberate fault, and the run that shows it.
+// Mutant describes a server with one deliberate fault, and the settings of a run that exposes the
+// fault.
 type Mutant struct {
 	Name     string
 	About    string
@@ -15,7 +16,7 @@ type Mutant struct {
 	Workload string
 	Nemesis  []string
 	Nodes    int
-	Rate     float64    // of actions per second; 0 means the default
+	Rate     float64    // actions per second; 0 means the default
 	Clients  int        // 0 means the default
 	Rhythm   gen.Rhythm // zero means the default
 	NoGuard  bool       // the workload's set accepts writes with old fences; refusing them would hide the fault

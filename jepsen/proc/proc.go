@@ -24,7 +24,7 @@ type Proc struct {
 	cmd        *exec.Cmd
 	done       chan struct{} // closed when the process has been reaped
 	excused    bool          // the end of the current process is expected; see Excuse
-	unexpected []string      // how processes ended without Excuse
+	unexpected []string      // descriptions of the unexpected ends; see EndedAlone
 }
 
 // Start starts the program by calling enter(start), and enter must call start. This lets enter
@@ -33,7 +33,7 @@ func (p *Proc) Start(enter func(func() error) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.running() {
-		return fmt.Errorf("start %s: it already runs", p.Name)
+		return fmt.Errorf("start %s: it is already running", p.Name)
 	}
 	p.noteUnexpectedEnd()
 	log, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -89,7 +89,7 @@ func (p *Proc) Running() bool {
 	return p.running()
 }
 
-// Pid returns the pid of the last process, or 0 if there was none.
+// Pid returns the pid of the most recent process, or 0 if there was none.
 func (p *Proc) Pid() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,15 +99,15 @@ func (p *Proc) Pid() int {
 	return p.cmd.Process.Pid
 }
 
-// Ended returns a channel that is closed when the last process has ended.
+// Ended returns a channel that is closed when the most recent process has ended.
 func (p *Proc) Ended() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.done
 }
 
-// Exit describes how the last process ended. It is empty if the process runs, or if there was
-// none.
+// Exit describes how the most recent process ended. It is empty if the process runs, or if there
+// was none.
 func (p *Proc) Exit() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +117,7 @@ func (p *Proc) Exit() string {
 	return p.cmd.ProcessState.String()
 }
 
-// noteUnexpectedEnd records how the last process ended, unless it was excused.
+// noteUnexpectedEnd records how the most recent process ended, unless it was excused.
 func (p *Proc) noteUnexpectedEnd() {
 	if p.cmd == nil || p.running() || p.excused {
 		return
@@ -147,7 +147,7 @@ func (p *Proc) Signal(s syscall.Signal) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.running() {
-		return fmt.Errorf("send %v to %s: it does not run", s, p.Name)
+		return fmt.Errorf("send %v to %s: it is not running", s, p.Name)
 	}
 	return p.cmd.Process.Signal(s)
 }

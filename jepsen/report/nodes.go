@@ -42,8 +42,8 @@ func (v *view) leaders(b *bytes.Buffer) {
 
 // Limits of the clock picture.
 const (
-	maxOffset = 366 * 24 * time.Hour // of a wall clock's offset
-	maxRate   = 8.0                  // of a monotonic clock's rate
+	maxOffset = 366 * 24 * time.Hour // the largest offset of a wall clock that is drawn
+	maxRate   = 8.0                  // the highest rate of a monotonic clock that is drawn
 )
 
 // clocks draws two charts, one above the other. The upper one shows how far the wall clock of

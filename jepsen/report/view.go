@@ -56,7 +56,7 @@ func newView(in check.Input) *view {
 	return v
 }
 
-// latency has the number and the latencies of the operations of one kind.
+// latency summarizes the operations of one kind: their number, and percentiles of their latency.
 type latency struct {
 	F                   string
 	N                   int
@@ -86,7 +86,7 @@ const (
 	left, bottom  = 60, 40
 )
 
-// colour has the colours of operations, by outcome.
+// colour maps the outcome of an operation to its colour.
 var colour = map[history.Type]string{history.OK: "#2a7ab9", history.Fail: "#e08a1e", history.Info: "#c0392b"}
 
 const (

@@ -19,8 +19,8 @@ const clockFile = "clocks.jsonl"
 type ClockSample struct {
 	Time   time.Duration `json:"time"` // since the start of the history
 	Node   string        `json:"node"`
-	Offset time.Duration `json:"offset"` // of the wall clock
-	Rate   float64       `json:"rate"`   // of the monotonic clock, since the last sample
+	Offset time.Duration `json:"offset"` // how far the wall clock is ahead
+	Rate   float64       `json:"rate"`   // the monotonic clock's rate since the previous sample
 }
 
 // watchClocks samples the clocks of all nodes, if they can be set.

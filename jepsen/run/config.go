@@ -21,7 +21,7 @@ type Config struct {
 	Rate     float64       `json:"rate"`
 	Time     time.Duration `json:"time"`
 	Seed     uint64        `json:"seed"`
-	Rhythm   gen.Rhythm    `json:"rhythm"`             // of the faults; zero means the default
+	Rhythm   gen.Rhythm    `json:"rhythm"`             // the pace of the faults; zero means gen.DefaultRhythm
 	Clocks   bool          `json:"clocks,omitempty"`   // the binary's clock can be set
 	NoGuard  bool          `json:"no_guard,omitempty"` // the protected set accepts old fences
 	Raw      bool          `json:"raw,omitempty"`      // clients speak the line protocol and never retry

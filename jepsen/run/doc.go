@@ -1,3 +1,4 @@
-// Package run does one run: it starts a sandbox, a cluster, clients, faults (the nemesis) and
-// observers. It also stores and loads the history and the verdicts of a run.
+// Package run carries out one test run. It creates a sandbox (new network, mount and pid
+// namespaces), and starts a cluster, clients, faults (the nemesis) and observers in it. It also
+// stores and loads the history and the verdicts of a run.
 package run

@@ -292,7 +292,7 @@ func (s *session) ended() []string {
 	return all
 }
 
-// installed is Raft's log message after it received a snapshot.
+// installed is the message that Raft logs when a server has installed a snapshot from the leader.
 const installed = "Installed remote snapshot"
 
 // readLogs returns all panics, fatal errors and data races in the servers' logs, and counts the

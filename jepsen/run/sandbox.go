@@ -112,13 +112,14 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// thawOnExit thaws the file systems that the sandbox leaves frozen. Without thawOnExit they would stay
+// thawOnExit thaws the file systems that the sandbox leaves frozen. Otherwise they would stay
 // frozen for ever, and keep their loop devices.
 //
-// The sandbox reports each freeze and thaw through a pipe, the parameter reports. thawOnExit holds a
-// descriptor of each frozen file system, and thaws them all when the pipe closes. The pipe closes
-// when the sandbox's first process exits. thawOnExit must not wait for the whole sandbox to end, because
-// a node that is blocked on a frozen disk cannot die before the thaw.
+// The sandbox announces each freeze and thaw through a pipe, which thawOnExit reads from the
+// parameter reports. thawOnExit holds a descriptor of each frozen file system, and thaws them all
+// when the pipe closes. The pipe closes when the sandbox's first process exits. thawOnExit must not
+// wait for the whole sandbox to end, because a node that is blocked on a frozen disk cannot die
+// before the thaw.
 func thawOnExit(reports io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(reports)

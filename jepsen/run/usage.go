@@ -34,7 +34,7 @@ func (s *session) usage(ctx context.Context) map[string]db.Usage {
 const settleTime = 12 * time.Second
 
 // growth compares each node's goroutines and open files with the numbers from before the clients
-// started. While a node has too many, growth counts again, for up to settleTime.
+// started. It repeats the count until no node has too many, or until settleTime has passed.
 func (s *session) growth(ctx context.Context, before map[string]db.Usage) (list []check.Growth) {
 	for until := time.Now().Add(settleTime); ; {
 		after := s.usage(ctx)

@@ -95,8 +95,8 @@ func (s *session) breaker(ctx context.Context, node int, lock, by string) ([]str
 type Summary struct {
 	Runs     int            `json:"runs"`
 	Passed   int            `json:"passed"`
-	Time     time.Duration  `json:"time"` // during which faults were injected
-	Ops      int            `json:"ops"`  // started by clients, and by the janitor
+	Time     time.Duration  `json:"time"` // length of the phase with faults
+	Ops      int            `json:"ops"`  // number of operations of the clients and the janitor
 	Outcomes map[string]int `json:"outcomes"`
 	Faults   map[string]int `json:"faults"`
 	Leaders  int            `json:"leader_changes"`

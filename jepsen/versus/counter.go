@@ -16,7 +16,7 @@ type Counter struct {
 	Times     int           `json:"times"`     // how often each process adds 1, each time with a new lock client
 	Pauses    int           `json:"pauses"`    // number of holders to stop
 	Pause     time.Duration `json:"pause_ns"`  // how long each is stopped
-	TTL       time.Duration `json:"ttl_ns"`    // of the leases, for lockers that have them
+	TTL       time.Duration `json:"ttl_ns"`    // lease time, for lockers that use leases
 }
 
 const (
@@ -69,7 +69,7 @@ func pauseAbove(pause, ttl time.Duration) error {
 // Count is the result of one run of Counter with one locker.
 type Count struct {
 	Increments int     `json:"increments"` // commands that reported their write
-	Number     int     `json:"number"`     // in the file at the end; it starts at 0
+	Number     int     `json:"number"`     // the final number in the file, which starts at 0
 	Lost       int     `json:"lost"`       // Increments minus Number
 	Pauses     int     `json:"pauses"`     // holders that were stopped
 	Failed     int     `json:"failed"`     // commands that never ran, or did not finish
@@ -99,7 +99,7 @@ type counting struct {
 	dir   string
 	file  string
 	at    map[int]bool  // reads after which the holder is stopped; see stopPoints
-	limit time.Duration // until a command must have started
+	limit time.Duration // how long a lock client may take to start its command
 
 	mu    sync.Mutex
 	reads int

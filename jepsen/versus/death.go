@@ -12,7 +12,7 @@ import (
 // Death is a test in which holders are killed.
 type Death struct {
 	Runs int             `json:"runs"`
-	TTLs []time.Duration `json:"ttls_ns"` // of the leases, for lockers that have them
+	TTLs []time.Duration `json:"ttls_ns"` // lease times, for lockers that use leases
 }
 
 const maxRuns = 10_000

@@ -16,8 +16,8 @@ import (
 // installed says whether etcd and etcdctl are there to compare with.
 func (p Programs) installed() bool { return p.Etcd != "" && p.Etcdctl != "" }
 
-// etcd is a cluster of etcd servers. Only their names, addresses and data directories differ
-// from the defaults.
+// etcd returns a locker that uses etcdctl and a cluster of etcd servers. Only the servers' names,
+// addresses and data directories differ from the defaults.
 func etcd(p Programs, dir string, ttl time.Duration) *locker {
 	l := &locker{title: etcdTitle(ttl)}
 	l.about = fmt.Sprintf("%s: %d servers with default options; etcdctl keeps its lease alive as long as etcdctl itself runs", version(p.Etcd, "--version"), nodes)
@@ -65,7 +65,7 @@ func seconds(d time.Duration) int { return int(d / time.Second) }
 // etcdRange is the request for the number of keys under a lock's name.
 func etcdRange(lock string) string {
 	b64 := base64.StdEncoding.EncodeToString
-	// "0" comes right after "/". So the range ends after the last "lock/...".
+	// "0" follows "/" in ASCII, so the range covers exactly the keys with the prefix lock+"/".
 	return fmt.Sprintf(`{"key":%q,"range_end":%q,"count_only":true}`, b64([]byte(lock+"/")), b64([]byte(lock+"0")))
 }
 

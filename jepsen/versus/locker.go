@@ -35,7 +35,7 @@ const (
 	maxAnswer = 1 << 20 // size limit for an HTTP answer, in bytes
 )
 
-// Programs has the paths of the programs to run. If etcd or etcdctl is not installed, its path
+// Programs contains the paths of the programs to run. If etcd or etcdctl is not installed, its path
 // is empty.
 type Programs struct {
 	Self     string // this program; it must accept IncrementCommand, HoldCommand and StampCommand
@@ -70,12 +70,12 @@ func unlocked() *locker {
 	}
 }
 
-// ourTitle is the title of lockersh with its default options. The verdict is only about the
-// results with this title.
+// ourTitle is the title of lockersh with its default options. Only the results with this title
+// affect the verdict.
 const ourTitle = "lockersh"
 
-// leased is lockersh with a lease. With a lease, a hold ends even if the holder's host does not
-// answer.
+// leased returns a locker that uses lockersh --lease. With a lease, a hold ends even if the
+// holder's host does not answer.
 func leased(p Programs, dir string, lease time.Duration) *locker {
 	l := lockersh(p, dir, "--lease", lease.String())
 	l.title += " --lease " + lease.String()
@@ -84,7 +84,7 @@ func leased(p Programs, dir string, lease time.Duration) *locker {
 	return l
 }
 
-// lockersh is a cluster of lockerd servers, with lockersh as the client.
+// lockersh returns a locker that uses lockersh and a cluster of lockerd servers.
 func lockersh(p Programs, dir string, options ...string) *locker {
 	l := &locker{title: ourTitle, about: fmt.Sprintf("%s: %d servers with default options; lockersh with default options, so the lock has no lease and lasts as long as the command's process", version(p.Lockerd, "--version"), nodes)}
 	var join []string

@@ -37,7 +37,8 @@ const (
 )
 
 // Verdict judges lockersh alone. Pass also requires that the run without a lock lost updates, which
-// proves that the test can detect a loss. All other results are only shown.
+// proves that the test can detect a loss. The results of the other lockers do not affect the
+// verdict.
 func (r CounterReport) Verdict() (Verdict, string) {
 	lost := func(c CounterColumn) (n int) {
 		n = c.Control.Lost

@@ -151,8 +151,9 @@ func (c *Client) release(h *Hold) {
 	c.end(h, 0, h.locker.Unlock)
 }
 
-// end calls unlock to release a hold that was taken with the Go client library. status is only
-// recorded in the history. For the run of a job, it is the exit status that unlock reports.
+// end calls unlock to release a hold that was taken with the Go client library. If the hold is the
+// run of a job, status is the job's exit status. end only records status in the history; unlock has
+// to send it to the servers.
 func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) {
 	op := history.Op{
 		Process: c.process, Type: history.Invoke, F: history.Release,
@@ -178,9 +179,9 @@ func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) 
 	}
 	_ = h.locker.Close() // nothing is held any more
 	if op.Type == history.Fail {
-		// The client counts a hold as lost at its hold limit. The servers measure that limit with a
-		// clock that stops during an election. So the servers may keep the hold a while longer, and
-		// it would block the next request of this user.
+		// Continue as a new user, because the hold may still exist and would block this user's next
+		// request. The client counts a hold as lost as soon as the hold limit has passed. But the
+		// servers' clock stops during an election, so they may reach the limit later.
 		c.newIdentity()
 	}
 }

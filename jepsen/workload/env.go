@@ -47,9 +47,9 @@ type Env struct {
 	pidMu sync.Mutex // held while a process with a chosen pid is started
 }
 
-// rawUses keeps the history of each lock short if Env.Raw is set: after that many uses, a lock
-// with a new name takes its place. Without retries many outcomes are unknown, and each unknown
-// outcome may double the work of the linearizability check.
+// rawUses is the number of requests after which a lock is replaced by one with a new name, if
+// Env.Raw is set. This keeps the history of each lock short. Without retries many outcomes are
+// unknown, and each unknown outcome may double the work of the linearizability check.
 const rawUses = 200
 
 // lockNames returns the names of locks for the next request.
@@ -130,7 +130,8 @@ type Workload struct {
 	// If Loses is true, a hold may end without a release: its limit or lease expires, it is
 	// broken, or its process dies.
 	Loses bool
-	// If Freezes is true, each node gets executors, and a volume that they can freeze.
+	// If Freezes is true, each node gets executors, and a volume: a second file system, which they
+	// can freeze.
 	Freezes bool
 	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
 	TrueClocks bool

@@ -20,13 +20,14 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// Site is a node whose volume or process may be frozen.
+// Site is a node as the workload "freeze" sees it. Each site has two targets that orders can
+// freeze: the node's volume, and a prober process.
 type Site struct {
 	Node   string
 	Admin  string // the admin socket
-	Volume string // directory of a file system, as the harness sees it
+	Volume string // the volume's mount point in the harness's mount namespace
 
-	pid int // of the process to freeze
+	pid int // pid of the prober that orders can freeze
 }
 
 // freezeClients is the number of clients that send freeze orders. The others take locks.
@@ -117,7 +118,7 @@ func (c *Client) target(roll float64) (action string, spec any, nodes, targets [
 type freezeOrder struct {
 	c        *Client
 	site     *Site
-	template history.Op
+	template history.Op // the fields that all history lines of this order share
 }
 
 func (f *freezeOrder) add(t history.Type, kind string) {
@@ -133,8 +134,8 @@ func (f *freezeOrder) finish(t history.Type, value, text string) {
 }
 
 // run sends the order, and records its progress. When the targets are frozen, run waits for
-// duration, and then ends the freeze as the parameter end says. An attached order ends when its
-// connection closes.
+// duration, and then ends the freeze as the parameter end says. If attached is set, the order also
+// ends when its connection closes.
 func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end ending, duration time.Duration) {
 	life, vanish := context.WithCancel(context.Background())
 	defer vanish()
@@ -263,7 +264,7 @@ func (s *Site) order(ctx context.Context, request any) (<-chan freezeRecord, err
 		cancel()
 		return nil, err
 	}
-	lines := make(chan freezeRecord, 64) // more room than an order has states
+	lines := make(chan freezeRecord, 64) // an order goes through fewer than 64 states
 	go func() {
 		defer cancel()
 		defer close(lines)

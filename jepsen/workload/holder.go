@@ -24,8 +24,9 @@ const (
 	// holderPause is how long a holder is stopped. That is long enough for its lease to end, and
 	// for another client to get the lock.
 	holderPause = 4 * time.Second
-	// longPause replaces one in ten of these pauses. The check "nothing outlasts its end" lets a
-	// hold end up to five seconds after its lease, so only a pause this long can show a late end.
+	// longPause is used instead of holderPause for one stop in ten. The check "nothing outlasts its
+	// end" allows a hold to last five seconds beyond its lease. It can find a late end only if the
+	// holder stays stopped for longer than the lease plus these five seconds.
 	longPause = 9 * time.Second
 	// holderWork is the time between a holder's read and its write.
 	holderWork = 30 * time.Millisecond

@@ -20,7 +20,7 @@ const (
 	failShare = 0.5
 )
 
-// jobTimes are the durations of a lock's jobs, firing after firing. A short job ends before most
+// jobTimes are the durations of a lock's job in successive firings. A short job ends before most
 // clients have asked. The longest job lasts into the next firing, and delays the next run. The
 // delayed run still begins more than onceWindow before the following firing, so it does not make
 // the cluster skip that firing.

@@ -22,8 +22,9 @@ type Register struct {
 // Read returns the set, and records the reader's fence. From then on, Write refuses lower fences
 // if its parameter guard is set.
 //
-// If only Write recorded fences, an old holder could still add an element after the new holder
-// has read the set. The new holder would then write the set back without that element.
+// Suppose that only Write recorded fences. The new holder reads the set. Then the old holder adds
+// an element, and its write is accepted. Finally the new holder writes the set back without that
+// element.
 func (r *Register) Read(fence uint64) []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -22,8 +22,8 @@ const connected = '+'
 // Relay connects its input and output to a UNIX socket, until either side ends.
 //
 // A node never freezes a process that is connected to its admin socket, or any descendant of that
-// process. All processes of a run are descendants of the harness, so the harness connects through a
-// Relay process.
+// process. All processes of a run are descendants of the harness. If the harness connected
+// directly, no process could be frozen, so it connects through a Relay process.
 func Relay(args []string, in io.Reader, out io.Writer) error {
 	if len(args) != 1 {
 		return fmt.Errorf("want the path of a socket as the only argument, got %q", args)

@@ -29,7 +29,7 @@ type job struct {
 	seed     uint64 // 0 means --seed plus the job's index
 }
 
-// selection has the runs for continuous integration. Together they cover most kinds of faults,
+// selection lists the runs for continuous integration. Together they cover most kinds of faults,
 // and the workloads that find the most bugs.
 var selection = []job{
 	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}, keys: true},
@@ -43,7 +43,7 @@ var selection = []job{
 	{workload: "once", nemesis: []string{"kill", "isolate"}},
 }
 
-// sets has the sets of faults under which the command "jx all" runs each workload.
+// sets lists the sets of faults under which the command "jx all" runs each workload.
 var sets = [][]string{
 	nil,
 	{"partition", "isolate", "ring"},
@@ -100,7 +100,7 @@ func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
 	o := defaults()
 	o.flags(fs)
 	budget := fs.Duration("budget", 0, "start no more runs after this `long`; 0 for no limit")
-	skip := fs.Int("skip", 0, "skip the first `number` of runs; use it with the same --seed to continue after the runs that are already done")
+	skip := fs.Int("skip", 0, "skip this `many` runs at the start; with the same --seed, this resumes an earlier jx all")
 	part := fs.String("part", "1/1", "do only part `I/N` of the runs; other machines can do the rest with the same seed")
 	only := fs.StringSlice("workload", nil, "only these workloads, separated by commas")
 	with := fs.StringSlice("nemesis", nil, "only sets with one of these faults, separated by commas")
@@ -261,8 +261,8 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 func (j job) needsClock() bool { return slices.ContainsFunc(j.nemesis, nemesis.NeedsClock) }
 
 // programs builds the servers for all runs in advance, so that no build disturbs a run. It returns
-// up to two paths, by job.needsClock: lockerd with and without an adjustable clock. If a run has
-// keys, programs also builds lockctl.
+// the paths of lockerd with an adjustable clock (key true) and without one (key false), each only
+// if a job needs it. If a run has keys, programs also builds lockctl.
 func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, error) {
 	programs := map[bool]string{}
 	for _, j := range jobs {
@@ -299,7 +299,7 @@ type manyRuns struct {
 	out   io.Writer
 	sum   run.Summary
 	worst int
-	err   error // of the test harness
+	err   error // the first error of the harness itself
 }
 
 // run does one run. If together is true, other runs go on at the same time, so the output of this

@@ -45,8 +45,8 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	o.commonFlags(fs)
 }
 
-// commonFlags defines the options that jx selftest has too. They leave the choice of the cluster to
-// the caller.
+// commonFlags defines the options that jx selftest shares with the other commands. The options that
+// choose the cluster are in flags.
 func (o *options) commonFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Clients, "clients", o.Clients, "`number` of clients")
 	fs.IntVar(&o.Locks, "locks", o.Locks, "`number` of locks")

@@ -76,7 +76,7 @@ func versusCounter(ctx context.Context, args []string, out io.Writer) (int, erro
 	fs.IntVar(&t.Times, "times", 20, "`number` of times that each process adds 1")
 	fs.IntVar(&t.Pauses, "pauses", 5, "stop this `many` holders, spread over the test")
 	fs.DurationVar(&t.Pause, "pause", 0, "stop each of them for this `long`; default: twice the --ttl plus two seconds")
-	fs.DurationVar(&t.TTL, "ttl", 2*time.Second, "`time` of etcdctl's lease, its --ttl")
+	fs.DurationVar(&t.TTL, "ttl", 2*time.Second, "`time` to live of etcdctl's lease")
 	return versusRun(ctx, fs, args, out, func(c *versusConfig) error {
 		t = t.WithDefaults()
 		c.Counter = &t
@@ -88,7 +88,7 @@ func versusDeath(ctx context.Context, args []string, out io.Writer) (int, error)
 	fs := newFlags("versus death", "[OPTION]...", out)
 	var t versus.Death
 	fs.IntVar(&t.Runs, "runs", 20, "kill this `many` holders of each kind")
-	fs.DurationSliceVar(&t.TTLs, "ttl", []time.Duration{2 * time.Second}, "`time` of etcdctl's lease, its --ttl; several, separated by commas, are tested one after the other")
+	fs.DurationSliceVar(&t.TTLs, "ttl", []time.Duration{2 * time.Second}, "`time` to live of etcdctl's lease; give several, separated by commas, to test each in turn")
 	return versusRun(ctx, fs, args, out, func(c *versusConfig) error {
 		c.Death = &t
 		return t.Validate()
@@ -221,8 +221,8 @@ func versusReport(r interface {
 	return map[versus.Verdict]int{versus.Pass: exitPass, versus.Fail: exitFail, versus.Undecided: exitUndecided}[verdict], nil
 }
 
-// versusCommand turns a function of package versus into a subcommand of jx. In the tests, lockersh
-// and etcdctl run these subcommands while they hold a lock.
+// versusCommand turns a function of package versus into a subcommand of jx. During jx versus,
+// lockersh and etcdctl run these subcommands while they hold a lock.
 func versusCommand(f func(args []string) error) command {
 	return func(_ context.Context, args []string, _ io.Writer) (int, error) {
 		if err := f(args); err != nil {
