@@ -70,7 +70,7 @@ func tryDir(b batch.Job) error {
 		err = checkpoint.Trust(probe.Name()) // on NFS, files that root makes may get another owner (exports(5))
 	}
 	if errors.Is(err, checkpoint.ErrUntrusted) {
-		err = fmt.Errorf("%w, or say --checkpoint-trust", err)
+		err = fmt.Errorf("%w, or use --checkpoint-trust", err)
 	}
 	return err
 }

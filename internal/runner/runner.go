@@ -224,7 +224,7 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 		}
 	}
 	if errors.Is(first, checkpoint.ErrUntrusted) {
-		first = fmt.Errorf("%w, or say --checkpoint-trust", first)
+		first = fmt.Errorf("%w, or use --checkpoint-trust", first)
 	}
 	if first != nil {
 		return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w", first)
