@@ -46,7 +46,7 @@ func (p *peer) find() (path string, err error) {
 
 // daemons are the running servers of all peers.
 type daemons struct {
-	ctx     context.Context // canceled when any server exits, or when versus gets a signal
+	ctx     context.Context // canceled when any server exits, or when this program gets a signal
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 	dir     string // temporary directory for the servers' data

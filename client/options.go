@@ -114,9 +114,10 @@ type Options struct {
 	Priority int32
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
-	// If Once is not 0, Lock returns ErrSkipped if another run with Once began at most that long
-	// before the call, or begins while Lock waits. With Retry, only a run that has finished with
-	// status 0 counts. The option Once needs one exclusive lock, and implies Record.
+	// Once is the window of a job that must run only once; 0 turns this off. Lock returns ErrSkipped
+	// if another run with Once began within the window before the call, or begins while Lock waits.
+	// With Retry, only a run that has finished with status 0 counts. The option Once needs one
+	// exclusive lock, and implies Record.
 	Once  time.Duration
 	Retry bool
 	// Inside names the holds under which the caller already runs, at most 16. The cluster uses them
@@ -132,8 +133,8 @@ type Options struct {
 
 	Hooks Hooks
 	// If Verbose is not nil, the client writes to it the lines that IPC::Locker prints when
-	// its option verbose is set. The events Waiting, Obtained, Broke and Retry print one line
-	// each. An event prints nothing if its hook is set.
+	// its option verbose is set. These lines are the default for the fields Waiting, Obtained,
+	// Broke and Retry of Hooks: a hook that is set replaces its line.
 	Verbose io.Writer
 
 	creds *keys.Credentials // nil without a key or a certificate

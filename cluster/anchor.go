@@ -70,8 +70,8 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 
 // anchored answers another node's question: which of the fences have an anchor? The result includes the
 // fences with an anchor at this node. If several agents watch a hold's process, a server also asks
-// those agents. A single agent need not be asked: either it sent the question itself, or a server on
-// its host did, and that server asks the agent directly.
+// those agents. If only one agent watches the process, its anchors are already known to the sender:
+// the sender is that agent, or a server on the same host, which asks the agent itself (see unanchored).
 func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	anchored := n.liveness.Anchored(fences)
 	if n.replica == nil {

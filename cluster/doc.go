@@ -117,17 +117,17 @@
 //     client when the grant arrives.
 //   - Nothing is granted to a waiter whose node is disconnected from the leader, because the
 //     client could not be told of the grant.
-//   - If a client has gone, its node withdraws the grant by naming the request's number. Such a
-//     withdrawal cannot end a later request of the same owner.
+//   - If a client disconnects before it is told of its grant, its node gives the grant back. The
+//     node names the request's number, so this cannot end a later request of the same owner.
 //   - A linearizable read asks the leader for a log index, and waits until that entry is applied. The
 //     leader answers only after it has applied the first entry of its term, and a quorum has confirmed
-//     that it still leads. The answer is the index of the last committed command. The leader's applied
-//     index could be too low: a follower may already have applied later entries, and shown their
-//     results to a client.
+//     that it still leads. The answer is the index of the last committed command, and not the leader's
+//     applied index, because a follower may have applied an entry before the leader, and shown its
+//     result to a client.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
-//     anchor open. The exception is a host without a node: Node.Dead then believes a client's
-//     report.
+//     anchor open. On a host without a node, the cluster cannot check this. It then believes that
+//     host's pidstatd, or a client that reports the death with DEAD_PID (Node.Dead).
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server is told of

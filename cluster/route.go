@@ -308,7 +308,8 @@ func (n *Node) servers() map[string]string {
 	for _, s := range n.raftServers() {
 		m[string(s.ID)] = string(s.Address)
 	}
-	// An agent must not follow a leader before learnCluster has chosen a cluster.
+	// Until learnCluster has chosen an agent's cluster, leave out the servers that belong to any
+	// cluster. The agent would connect to them, and might follow the wrong leader.
 	undecided := n.cfg.Agent && n.identity != nil && n.clusterID() == ""
 	for _, s := range n.liveServers() {
 		if s.Cluster == "" || !undecided {

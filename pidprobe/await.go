@@ -42,10 +42,10 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 		case again:
 			continue
 		case v == Unknown:
-			// No answer. Either the server is unreachable, or it has made no subscription and
-			// stays silent because the process is alive (the question has IfDead). Send the next
-			// question from a new socket, for which the kernel looks up the route again. A
-			// subscription of the old socket, if any, is lost.
+			// No answer. The server may be unreachable. Or the process is alive: a server that
+			// sends no death notices does not answer an IfDead question then. Send the next
+			// question from a new socket, for which the kernel looks up the route again. Any
+			// notice that was promised to the old socket is lost.
 			w.close()
 			try++
 		}

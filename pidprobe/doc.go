@@ -28,8 +28,8 @@
 //
 // # Death notices from another host
 //
-// [Client.AwaitDeath] asks once a second. Each question also subscribes to a notice of the
-// death, with a flag bit that IPC::Locker's servers ignore. If a [Server] accepts the
+// [Client.AwaitDeath] asks once a second. A flag bit in each question subscribes to a notice
+// of the death; IPC::Locker's servers ignore that bit. If a [Server] accepts the
 // subscription, it watches the process with a [Watcher], and adds the process's birth to the
 // answer. The birth is a text that distinguishes the process from others with the same pid. An
 // answer without a birth means that no notice will come.

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Signal sends a signal to a process of this host. A new process that has reused the pid never
-// gets the signal. Signal returns [ErrDead] if the process has ended, and [ErrUnsure] if the
-// field Start of p is not given or cannot be compared.
+// Signal sends a signal to a process of this host. It returns [ErrDead] if the process has ended,
+// and [ErrUnsure] if the field Start of p is not given or cannot be compared.
 //
-// The exception is a kernel before 5.3, which has no pidfds. There, Signal reads the start time
-// and then calls kill(2). A process that reuses the pid in between may get the signal.
+// Signal uses a pidfd, so a new process that has reused the pid never gets the signal. Linux before
+// 5.3 has no pidfds. There, Signal reads the start time and then calls kill(2), and a process that
+// reuses the pid in between may get the signal.
 func Signal(p Process, sig syscall.Signal) error {
 	if p.PID < 1 {
 		return ErrPID

@@ -201,8 +201,9 @@ func word(line []byte) (w, rest []byte) {
 	return w, line[i:]
 }
 
-// printable reports whether a name is free of white space and control characters. White space would
-// end the name in a line of the protocol. A terminal could interpret control characters.
+// printable reports whether a name is free of ASCII white space and control characters. White space
+// would end the name in a line of the protocol. Other bytes are allowed, so a name needs [Printable]
+// before it goes to a terminal.
 func printable(s string) bool {
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {

@@ -139,7 +139,7 @@ func AppendLost(dst []byte, fence uint64, cause, by string) []byte {
 // AppendMoved tells the client that the server is stopping, and which servers to ask instead.
 func AppendMoved(dst []byte, addrs []string) []byte { return appendLine(dst, "moved", addrs...) }
 
-// oneLine replaces control characters with spaces.
+// oneLine replaces the bytes below 0x20, which include the line ends, with spaces.
 func oneLine(text string) string {
 	b := []byte(text)
 	for i, c := range b {

@@ -28,7 +28,7 @@ type freezeOptions struct {
 func (f *freezeOptions) flags(c *cobra.Command) {
 	c.Flags().StringSliceVar(&f.nodes, "node", nil, "the `nodes` to freeze on, as lockctl members names them")
 	c.Flags().BoolVar(&f.all, "all-nodes", false, "on every node")
-	c.Flags().Var(&f.timeout, "timeout", "thaw after this time at the latest; at most 31536000 (365 days); 0 means 60, a negative number means no timeout")
+	c.Flags().Var(&f.timeout, "timeout", "thaw after this time at the latest; at most 365 days; 0 means 60 seconds, and a negative number means no timeout")
 	c.Flags().StringVar(&f.lock, "lock", "", "take the lock of this `name` first, and hold it until the thaw")
 	c.Flags().BoolVar(&f.verbose, "verbose", false, "print afterwards what was frozen, and how long it took to freeze it")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print what would be frozen on each node, and freeze nothing")

@@ -164,9 +164,9 @@ signal n ended the command. Otherwise:
    1  refused, or nothing to do; if you gave a command, it was not run
   64  wrong option or argument
   69  no answer: the node cannot be reached, or the cluster has no leader
-  74  the output cannot be written; if lockctl cannot print an order's number, the nodes thaw
-  76  a freeze ended too early: while its command still ran (lockctl then ended the command),
-      or before thaw or fsthaw. Also if lockctl cannot tell, for example after a failed thaw
+  74  the output cannot be written; a freeze whose number cannot be printed is undone
+  76  a freeze ended, or may have ended, before its command or before lockctl thaw or fsthaw;
+      lockctl has ended the command if it still ran
  126  the command cannot be executed
  127  there is no such command
  128+n  signal n ended lockctl while it waited for an answer`,

@@ -32,9 +32,9 @@ func newAdminPort(ln net.Listener) *adminPort {
 	return &adminPort{Listener: ln, peers: map[net.Conn]int{}}
 }
 
-// listenAdmin opens the admin socket, or returns nil if the user has given --admin off. o.admin is
-// also off if the user has given nothing and there is no default path. In that case, listenAdmin opens
-// an abstract socket.
+// listenAdmin opens the admin socket, or returns nil if the user has given --admin off. If the user
+// has given no --admin and there is no default path, listenAdmin opens an abstract socket. o.admin is
+// off in both cases, so o.set tells them apart.
 func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 	given := o.set["admin"]
 	if o.admin == off && given != "" {

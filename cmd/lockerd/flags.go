@@ -362,9 +362,9 @@ Options:
 
 const helpTail = `
 Every option except --help, --version, --nofork, --local and --idle-exit can
-also be set by a variable (LOCKERD_DATA_DIR for --data-dir) or in the file that
---config names (data-dir = "..."). The command line overrides the environment,
-and the environment overrides the file.
+also be set by a variable (LOCKERD_DATA_DIR for --data-dir). The same options,
+except --config, can be set in the file of --config (data-dir = "..."). The
+command line overrides the environment, and the environment overrides the file.
 
 lockerd stays in the foreground and logs to stderr. Under systemd it reports
 when it is ready (Type=notify). SIGTERM and SIGINT stop it within 5 s. It first
@@ -380,9 +380,9 @@ Exit status:
   69  cannot serve, for example because the data directory cannot be used
   70  internal error, or lockerd did not stop cleanly
   74  the disk failed
-  78  the server was removed, or a restored cluster has replaced its cluster:
-      delete its data to join again. Also if the server is a restored copy,
-      and the old cluster still works
+  78  this server must not run with its present data. It was removed, or its
+      cluster was replaced by a restored one (delete the data to join again);
+      or it was restored from a backup while the old cluster still works
   98  a port or socket is in use
 
 Examples:

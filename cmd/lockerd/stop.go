@@ -30,18 +30,18 @@ type stopping struct {
 	log     hclog.Logger
 }
 
-// stop calls the function node to close the node, and then web to close its HTTP server. The node has
-// s.limit to thaw this host and to stop. Once s.closing is closed, that limit no longer applies, and
-// stop waits for the hooks that run after the thaw. The hooks have a timeout of their own, because a
-// hook that restarts a service may need longer than s.limit.
-func (s stopping) stop(node func(context.Context) error, web func() error) error {
+// stop closes the node, and then its HTTP server. The node has s.limit to thaw this host and to stop.
+// Once s.closing is closed, that limit no longer applies, and stop waits for the hooks that run after
+// the thaw. The hooks have a timeout of their own, because a hook that restarts a service may need
+// longer than s.limit.
+func (s stopping) stop(closeNode func(context.Context) error, closeWeb func() error) error {
 	// End ctx a little before the limit, so that the node has time to return its own error.
 	ctx, cancel := context.WithTimeout(context.Background(), s.limit-s.limit/25)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
-		err := node(ctx)
-		done <- errors.Join(err, web())
+		err := closeNode(ctx)
+		done <- errors.Join(err, closeWeb())
 	}()
 	select {
 	case err := <-done:

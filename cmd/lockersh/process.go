@@ -42,9 +42,10 @@ func lockForProcess(s *settings) (code int, err error) {
 		return code, err
 	}
 	// Suppose the process already has a hold with a time limit, and no node watches the process.
-	// Our request, without --hold, would remove that limit, and the hold would never end. The check
-	// for a node further below would come too late, so check here too. Ignore errors other than
-	// ErrElsewhere: awaitLock retries, and reports its own errors.
+	// Our request has the same id as the earlier one, so it updates that hold. Without --hold, it
+	// would remove the limit, and the hold would never end. The check for a node further below would
+	// come too late, so check here too. Ignore errors other than ErrElsewhere: awaitLock retries,
+	// and reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
 		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 		defer cancel()

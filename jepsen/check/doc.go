@@ -1,7 +1,7 @@
 // Package check judges the history of a run. Most checks look for one kind of violation, in little
 // more than linear time. The linearizability checker porcupine gives a second opinion: it compares
-// what clients were told with a model of a lock. The servers' events only add what the clients do
-// not know.
+// what clients were told with a model of a lock. The checks use the servers' events only for facts
+// that no client can know.
 //
 // # Certain holds
 //

@@ -18,7 +18,7 @@ const (
 // Holder is one of the clients that hold a lock at the same time.
 type Holder struct {
 	Client string
-	Token  uint64 // 0 = not known yet
+	Token  uint64 // the fence of the hold; 0 if it is not known yet
 	Mode   string
 	Slots  int
 }
@@ -26,8 +26,8 @@ type Holder struct {
 // Permits is the state of a lock that several clients may hold at the same time. It is
 // immutable: each step makes a new one.
 type Permits struct {
-	Holders []Holder // sorted by token and client
-	Last    uint64   // greatest token granted so far
+	Holders []Holder // sorted by Token and Client
+	Last    uint64   // greatest fence granted so far
 }
 
 // hasRoom says whether one more client may get the lock in addition to these holders.

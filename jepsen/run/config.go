@@ -23,7 +23,7 @@ type Config struct {
 	Seed     uint64        `json:"seed"`
 	Rhythm   gen.Rhythm    `json:"rhythm"`             // the pace of the faults; zero means gen.DefaultRhythm
 	Clocks   bool          `json:"clocks,omitempty"`   // the binary's clock can be set
-	NoGuard  bool          `json:"no_guard,omitempty"` // the protected set accepts old fences
+	NoGuard  bool          `json:"no_guard,omitempty"` // the storage of the set workload does not check fences
 	Raw      bool          `json:"raw,omitempty"`      // clients speak the line protocol and never retry
 	Keys     bool          `json:"keys,omitempty"`     // the nodes have a cluster key, and Go clients use TLS
 	// Race and Snapshots say how the binary was built: with the race detector, and to take

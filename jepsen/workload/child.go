@@ -68,9 +68,9 @@ func (c *Client) holdForChild(ctx context.Context, a gen.Action) error {
 	select {
 	case <-ended:
 	case <-time.After(freedTimeout):
-		// Close does not release the hold, because another process owns it. If the hold still
-		// exists at the end of the run, a check reports it.
+		// If the hold still exists at the end of the run, a check reports it.
 	}
+	// Close does not release the hold, because the hold was taken for the child's pid.
 	_ = h.locker.Close()
 	<-ended
 	return nil

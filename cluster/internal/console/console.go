@@ -61,10 +61,9 @@ type Commander interface {
 	Commands(ctx context.Context, list []fsm.Process) []string
 }
 
-// Stopper is a node that says when it has stopped. History, charts and live updates work only with
-// such a node. They come from the recorder (see [Console.Attach]), which must exit when the node
-// stops. A closed event channel does not show that, because the channel also closes when events are
-// lost.
+// Stopper is a node that says when it has stopped. The recorder (see [Console.Attach]) needs
+// this to know when to exit. It cannot rely on the closing of its event channel, which also closes
+// when events are lost. Without the recorder, there are no history, charts and live updates.
 type Stopper interface {
 	Done() <-chan struct{}
 }

@@ -180,8 +180,8 @@ func nodesOf(st *state) []nodeRow {
 		m, alive := members[s.ID]
 		delete(members, s.ID)
 		m.ID, m.Name, m.Peer, m.Voter, m.Leader = s.ID, cmp.Or(m.Name, s.Name), s.Addr, s.Voter || m.Voter, s.Leader
-		// An agent need not be connected to every server. So on an agent, a missing connection
-		// makes a server unreachable only if st.members lacks that server too.
+		// An agent's own connection may be down while the server is fine. So on an agent, a missing
+		// connection makes a server unreachable only if st.members lacks that server too.
 		m.Unreachable = m.Unreachable || !s.Reachable && (!alive || st.status.Role != "agent")
 		add(m)
 	}

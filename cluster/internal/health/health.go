@@ -214,7 +214,7 @@ func (f *Facts) checkMembers(p *findings) {
 			"servers of another cluster are in the gossip: %s", listed(f.Foreign))
 	}
 	if len(twice) > 0 {
-		p.add(api.Notice, "members", "give each node its own --name; after a restart, this ends by itself", "several nodes have the same name: %s", listed(twice))
+		p.add(api.Notice, "members", "give each node its own --name; if a node has just restarted, its old entry soon disappears", "several nodes have the same name: %s", listed(twice))
 	}
 	if len(insecure) > 0 {
 		p.add(api.Notice, "members", "remove --insecure when all nodes have the key", "these nodes accept nodes without a key: %s", listed(insecure))

@@ -11,11 +11,11 @@ import (
 // keep a follower from rejecting the entries that follow the snapshot.
 //
 // The leader's next AppendEntries request names that entry in PrevLogEntry. If the follower's log
-// reaches that index, Raft.appendEntries looks for the entry in the log and ignores the snapshot.
+// ends at or after that index, Raft.appendEntries looks for the entry in the log, not in the snapshot.
 // Raft then rejects the request in two cases, and the leader sends the same snapshot for ever:
 //
-//   - The log begins after the entry. This happens if the follower has already appended the
-//     request once, and its answer was lost.
+//   - The log begins after the entry. This happens if the leader repeats the request, because the
+//     answer was lost: the log then contains only the entries that follow the snapshot.
 //   - The log has a different entry at that index, which was never committed
 //     (https://github.com/hashicorp/raft/issues/697).
 type installed struct{ index, term uint64 }

@@ -4,8 +4,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// While a node cannot be reached, Raft and memberlist log several lines a second about it. Logger
-// lowers Raft's lines to the debug level. The node logs one line of its own when the connection is
+// While a node cannot be reached, Raft logs several lines a second about it. Logger
+// lowers these lines to the debug level. The node logs one line of its own when the connection is
 // lost, and one when the other node is back.
 
 // aboutPeers lists Raft's messages about nodes that it cannot reach, or can reach again.
