@@ -11,8 +11,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// callLeader calls the given function until it succeeds. If this node leads, own is its present
-// term. Otherwise own is nil, and other is the link to the leader.
+// callLeader runs the function call until it succeeds. If this node leads, call gets the node's present
+// term as own. Otherwise own is nil, and call gets the link to the leader as other.
 //
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
 // error, callLeader retries as soon as the route to the leader changes, or after resendPause. If there

@@ -18,7 +18,7 @@ type Claim struct {
 	pending     *pendingRequests
 	request     fsm.Acquire // if attach is true, only Owner is set
 	made        time.Time   // when the request arrived
-	attach      bool        // made by Attach for an existing hold, which must stay even if the Renew is refused
+	attach      bool        // Attach made this claim; the existing hold must stay even if its Renew is refused
 	ask         fsm.Ask     // identifies the latest request; changes when the request gets a new number
 	notify      func(fsm.Event)
 	earlyEvents []fsm.Event   // events that came before the answer to the request
@@ -72,14 +72,14 @@ func (c *Claim) Cancel() {
 	case c.ask == (fsm.Ask{}):
 		return // the request has no number yet, and is never sent
 	case sent && open.repeated:
-		return // an earlier copy may have taken effect; updateClaim undoes both after the answer
+		return // an earlier copy may have taken effect; after the answer, updateClaim undoes both copies
 	case sent:
 		// Stop resending the request. If the client has meanwhile got the lock through another node, a
 		// late copy of this request would take the lock away from it.
 		pending.close(open)
 	case c.awaitsNumber():
-		// The claim's next request is still in unnumbered. Either it is dropped unsent, or updateClaim
-		// undoes it after the answer.
+		// The claim's next request still waits in pending.unnumbered. Either it is dropped unsent, or
+		// updateClaim undoes it after the answer.
 		return
 	}
 	pending.undo(c)
@@ -155,8 +155,8 @@ func (p *pendingRequests) updateClaim(open *call, res fsm.Result) {
 		}
 		return
 	case res.Code == fsm.Refused && open.sent > 1 && !c.renewed && !c.attach:
-		// The request was sent more than once. A leader can refuse a copy without writing to the log,
-		// while a copy that went to an earlier leader is still granted. So withdraw the request.
+		// The request was sent more than once. A leader can refuse one copy without writing to the log.
+		// A copy that went to an earlier leader may be granted all the same, so withdraw the request.
 		p.undo(c)
 	}
 	switch res.Code {
@@ -172,8 +172,8 @@ func (p *pendingRequests) updateClaim(open *call, res fsm.Result) {
 // was granted or queued, but the hold or waiter ended before this node got the answer.
 //
 // If the owner released the hold, the answer is Granted. If the waiter was withdrawn, or the request
-// was superseded, the answer is Queued, and the stored event follows it. In all other cases again is
-// true: the client is still waiting, and the request must be sent again.
+// was superseded, the answer is Queued, and the stored event follows it. In all other cases the client
+// is still waiting, and the request must be resent. The second result is then true.
 func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	if len(c.earlyEvents) == 0 {
 		return res, true
@@ -236,7 +236,7 @@ func (c *Claim) resumeCall() *call {
 			},
 		}
 	}
-	// Do not fail on a deadlock now. The request was queued before, so a later request caused it.
+	// Do not fail on a deadlock now. This request was queued before, so a later request caused any deadlock.
 	c.request.NoDeadlock = false
 	return &call{command: c.request, claim: c, repeated: true, finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
@@ -265,8 +265,8 @@ func (p *pendingRequests) deliver(events []fsm.Event) {
 			continue
 		}
 		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
-			// The leader has ended this node's incarnation. If no command is open, this event may be
-			// the first sign of it.
+			// The leader has ended this node's incarnation. If no command awaits an answer, this event
+			// may be the node's first notice of that.
 			calls = append(calls, p.rejoin()...)
 			continue
 		}
@@ -359,9 +359,9 @@ func (s *claimState) readFrom(m *fsm.Machine) {
 	s.Waiting = wait != nil
 }
 
-// end returns the event that ended a request which is no longer in the table. known is false if the
-// node never saw a grant and the request was neither superseded nor suspended. The client is then still
-// waiting, so the node must send the request again.
+// end returns the event that ended a request which is no longer in the table. The second result is
+// false if the node never saw a grant and the request was neither superseded nor suspended. The client is
+// then still waiting, so the node must send the request again.
 func (s *claimState) end() (kind fsm.EventKind, known bool) {
 	switch {
 	case s.Heir:

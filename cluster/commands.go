@@ -57,8 +57,8 @@ func (n *Node) ownCommands(list []fsm.Process) []string {
 }
 
 // Why describes the holders, the queue and the last runs of a lock. The read is linearizable. If
-// the queue is long, Why lists only the first waiters, and later ones whose owner has the suffix
-// asker.
+// the queue is long, Why lists only the first waiters, and later ones whose owner ends with the
+// string asker.
 func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
 	if n.replica == nil {
 		q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}

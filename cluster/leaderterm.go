@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// maxEntry is the largest size of a log entry in bytes, unless a single command is larger. A larger
-	// entry could keep a follower busy for a whole heartbeat interval. The log could also grow far
-	// beyond Config.SnapshotBytes before a snapshot is taken.
+	// maxEntry is the largest size of a log entry in bytes, unless a single command is larger. Without
+	// this limit, one entry could keep a follower busy for a whole heartbeat interval, and the log could
+	// grow far beyond Config.SnapshotBytes before a snapshot is taken.
 	maxEntry = 64 << 10
 
 	// entryHead is the largest size of an entry without its commands: a version and three numbers.
@@ -41,7 +41,7 @@ var errNotLeading = readindex.ErrNotLeading
 // proposal is a command in the leader's queue.
 type proposal struct {
 	encoded []byte                  // the command, encoded for the log entry
-	aged    func() []byte           // for an Acquire with Once: re-encodes it, adding the time spent queued to Age
+	aged    func() []byte           // for an Acquire with Once: encodes it with its time in the queue added to Age
 	done    func(fsm.Result, error) // called once; must not block
 }
 

@@ -89,7 +89,7 @@ func (l *link) up() bool {
 	return l.out != nil
 }
 
-// watchedBoot returns the boot id and pid namespace whose processes the server watches (Place.Boot).
+// watchedBoot returns Place.Boot: the boot id and pid namespace of the processes that the server watches.
 func (l *link) watchedBoot() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,7 +118,7 @@ func (l *link) run(ctx context.Context) {
 		}
 		if l.lastBoot() != "" && time.Since(began) > redialMax {
 			// The connection lasted a while, or the dial was slow. Redial at once, to learn quickly
-			// whether the server's process has ended.
+			// whether the server's process has ended: its port then refuses the connection.
 			delay = 0
 		}
 		timer := time.NewTimer(delay)
@@ -320,7 +320,7 @@ func (l *link) handle(kind byte, b []byte) error {
 		return err
 	case peerwire.FrameReportQuery:
 		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
-		l.node.run(send) // in a new goroutine: an agent's report needs answers that this one must read
+		l.node.run(send) // in a new goroutine: an agent's report waits for answers that link.read must read
 		return err
 	case peerwire.FrameGivenUp:
 		inc, _, err := peerwire.Uvarint(b)
@@ -328,7 +328,7 @@ func (l *link) handle(kind byte, b []byte) error {
 			return err
 		}
 		l.node.pending.givenUp(fsm.Incarnation(inc))
-		l.node.endRest() // the new incarnation must appear in a ping soon, or the leader ends it too
+		l.node.endRest() // a ping must soon carry the new incarnation, or the leader ends that incarnation too
 	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
 	}

@@ -14,8 +14,8 @@ import (
 )
 
 // Guards in other pid namespaces, for example in containers, may keep their journals in the
-// same directory as ours. Such a guard dies with its namespace. The lock on a journal shows that
-// its guard is alive, because the kernel drops the lock when the guard dies, in any namespace.
+// same directory as ours. Such a guard dies with its namespace. Each guard holds a file lock on its
+// journal until it dies, so the lock shows in every namespace that the guard is alive.
 // The lock also identifies the guard: /proc/locks (proc_locks(5)) lists the pid that the guard
 // has in our namespace.
 

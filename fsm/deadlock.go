@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// maxSearch bounds the search for a deadlock, in edges of its graph. Claims that the search has not
-// reached count as able to end. So the search may miss a huge deadlock, but never reports a false
-// one.
+// maxSearch bounds the search for a deadlock, in edges of its graph. The search assumes that the
+// claims it has not reached are able to end. So it may miss a huge deadlock, but never reports a
+// false one.
 const maxSearch = 8192
 
 // step is a node in the graph of a search for a deadlock. Each step stands for a statement, such as
@@ -17,11 +17,11 @@ const maxSearch = 8192
 // are stuck.
 type step struct {
 	stepKey
-	need     int     // how many of the steps in on must be stuck for this step to be stuck
-	on       []*step // the steps that it depends on
+	need     int     // how many of its dependencies must be stuck for this step to be stuck
+	on       []*step // its dependencies: the steps that it depends on
 	users    []*step // the steps that depend on it
-	stuck    int     // how many of the steps in on are not yet known to be free
-	expanded bool    // explore has filled in on and need
+	stuck    int     // how many of its dependencies are not yet known to be free
+	expanded bool    // explore has set step.on and step.need
 	from     *step   // the previous step on the shortest path from the new waiter
 }
 
@@ -38,7 +38,7 @@ type stepKind uint8
 const (
 	stepClaim   stepKind = iota // a hold cannot end, or a waiter cannot be granted
 	stepSeat                    // a waiter cannot get one of its locks
-	stepQueue                   // the waiter at this seat, or one ahead of it in the queue, cannot be granted
+	stepQueue                   // the waiter at this place in a queue (seat), or one ahead of it, cannot be granted
 	stepHolders                 // the holders of a lock never leave room for this mode
 )
 
@@ -51,8 +51,8 @@ func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 		return "", nil // no hold depends on this waiter
 	}
 	steps := m.explore(c)
-	// Assume that every step is stuck. Mark a step as free if fewer than need of its dependencies
-	// are stuck, and repeat until nothing changes.
+	// Assume that every step is stuck. Mark a step as free if fewer than step.need of its
+	// dependencies are stuck, and repeat until nothing changes.
 	free := slices.DeleteFunc(slices.Clone(steps), (*step).isStuck)
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {

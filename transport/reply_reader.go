@@ -30,7 +30,7 @@ const (
 	ReplyStreams                       // no fields; from now on, the connection carries streams
 	ReplyBlank                         // a blank line; two of them end a LOCK_LIST, and one ends HOLDS
 	ReplyDeadlock                      // Text: the cycle
-	ReplyFeatures                      // Text: words
+	ReplyFeatures                      // Text: the names of the server's features, separated by spaces
 	ReplyWhy                           // Text: JSON
 )
 

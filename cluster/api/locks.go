@@ -19,7 +19,7 @@ type Hold struct {
 	Host       string      `json:"host,omitempty"`
 	PID        int32       `json:"pid,omitempty"`
 	GrantedAgo int64       `json:"granted_ms_ago"`
-	Left       *int64      `json:"left_ms,omitempty"` // time until the hold limit; absent if there is no limit
+	Left       *int64      `json:"left_ms,omitempty"` // time left of the hold's time limit; absent if it has none
 	Lease      int64       `json:"lease_ms,omitempty"`
 	Autounlock bool        `json:"autounlock"`
 	Waiters    int         `json:"waiters"`             // requests queued for any of Locks
@@ -74,5 +74,5 @@ type Event struct {
 	Reason     string   `json:"reason,omitempty"`
 	ReasonText string   `json:"reason_text,omitempty"`
 
-	AtMS uint64 `json:"at_ms"`
+	AtMS uint64 `json:"at_ms"` // when it happened, in milliseconds on the table's own clock; not Unix time
 }

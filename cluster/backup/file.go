@@ -8,7 +8,7 @@
 //
 //   - A truncated or changed file is refused: every file ends with a checksum.
 //   - A restore or a recovery takes effect atomically, when the data directory's identity file
-//     is replaced. After a crash before that step, lockerd treats the directory as before.
+//     is replaced. After a crash before that step, lockerd acts as if neither had been started.
 package backup
 
 import (

@@ -115,8 +115,8 @@ func reenter(s *settings) (code int, err error) {
 	return 0, nil
 }
 
-// proofPause is the time between two calls of job.WaitsForUs. Two equal results in a row prove that
-// the outer command waits for this lockersh.
+// proofPause is the time between two calls of job.WaitsForUs. Two equal, non-empty results in a row
+// prove that the outer command waits for this lockersh: job.WaitsForUs says why.
 const proofPause = 100 * time.Millisecond
 
 // watchDeadlock warns if the request is part of a cycle of holds and waiters. The wait goes on,

@@ -52,10 +52,9 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
 	return nil
 }
 
-// localHint returns a hint about --local, which the caller appends to a message that no server
-// answers. It returns "" if the list of servers names another host. The hint would be dangerous
-// there: if users switched to --local during an outage of their cluster, each host would grant the
-// lock separately.
+// localHint returns a hint about --local, for the error message when no server answers. It returns
+// "" if the list of servers names another host. The hint would be dangerous there: if users switched
+// to --local during an outage of their cluster, each host would grant the lock separately.
 func (s *settings) localHint() string {
 	if !s.mayBeLocal {
 		return ""

@@ -9,8 +9,8 @@ import (
 )
 
 // CRIU cannot stop a process that sleeps in the kernel, for example while it waits for a slow disk.
-// CRIU can also time out because CRIU itself waits for that disk: the timeout is an alarm(2), in
-// collect_pstree of its seize.c. Both causes are usually temporary, so we try again.
+// CRIU can also time out because CRIU itself waits for that disk: the timeout is an alarm(2) (see
+// collect_pstree in CRIU's seize.c). Both causes are usually temporary, so we try again.
 //
 // Several short attempts are better than one long one. Suppose that the sleeping process waits for
 // another process of the job, which CRIU has already stopped. Neither can go on until CRIU gives
@@ -40,8 +40,8 @@ func (o *Order) retry(ctx context.Context, attempt func() (*Report, error)) (*Re
 	}
 }
 
-// didNotStop reports whether CRIU gave up waiting for the processes to stop. CRIU's log
-// distinguishes this from other timeouts, such as one of Order.Writer, whose errors have no Log.
+// didNotStop reports whether CRIU gave up waiting for the processes to stop. Such an error has
+// CRIU's log in Error.Log. Other timeouts, such as one of Order.Writer, have no Log.
 func didNotStop(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Errno == syscall.ETIMEDOUT && e.Log != nil

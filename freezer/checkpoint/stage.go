@@ -49,9 +49,9 @@ func AtStage() {
 }
 
 // stage is our handle on a chain of helper processes, the stages, between us and the job's eldest
-// process. We start the first stage. With Plan.NewPIDs, it is the first process of the new pid
-// namespace. One more stage follows for each missingLeader, with that leader's pid. The last stage
-// restores the job, and talks to us through the socket.
+// process (the root of its tree). We start the first stage, which with Plan.NewPIDs is pid 1 of the new
+// pid namespace. One more stage follows for each session or group leader that the checkpoint lacks
+// (missingLeader), and takes its pid. The last stage restores the job, and talks to us through the socket.
 type stage struct {
 	cmd     *exec.Cmd
 	socket  *os.File
@@ -143,7 +143,7 @@ func (s *stage) signal(sig syscall.Signal) error {
 // stageMain is the main function of a stage.
 func stageMain() int {
 	// Catch all signals, so that they do not end this process: the job would not survive that.
-	// A signal to the whole group reaches the job anyway.
+	// There is no need to forward them: a signal to the whole process group reaches the job anyway.
 	signal.Notify(make(chan os.Signal, 1))
 	sock := os.NewFile(stageSocket, "stage")
 	in := json.NewDecoder(sock)

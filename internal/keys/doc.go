@@ -5,7 +5,8 @@
 //
 // # What is derived from what
 //
-// Each arrow is HKDF with SHA-256 and a label of its own:
+// There are three roles, from highest to lowest: server, agent and client. Each role has a secret.
+// Each arrow is one derivation, by HKDF with SHA-256 and a label of its own:
 //
 //	server secret ──► server authority, which also signs tokens
 //	      ▼

@@ -97,8 +97,8 @@ func (k Key) secretOf(role Role) []byte {
 }
 
 // authority returns the private key that signs the certificates of a role. With a probability
-// of about 2^-32, the derived bytes are not a valid private key of P-256. It then derives new
-// bytes with the next counter, as in FIPS 186-5, appendix A.2.2.
+// of about 2^-32, the derived bytes are not a valid private key of P-256. In that case, authority
+// derives new bytes with the next counter, as in FIPS 186-5, appendix A.2.2.
 func (k Key) authority(role Role) *ecdsa.PrivateKey {
 	for i := 0; ; i++ {
 		bits := derive(k.secretOf(role), role.String()+" authority "+strconv.Itoa(i))

@@ -86,7 +86,7 @@ func (k Key) Sign(role, name string, expires time.Time) (Token, error) {
 	}
 	var fields strings.Builder
 	out := json.NewEncoder(&fields)
-	out.SetEscapeHTML(false) // keeps the token below maxToken
+	out.SetEscapeHTML(false) // with escapes, a name full of "<" would make the token exceed maxToken
 	if err := out.Encode(t); err != nil {
 		return Token{}, fmt.Errorf("encode the token: %w", err)
 	}
@@ -110,8 +110,8 @@ func ParseToken(text string) (Token, error) {
 	return t, err
 }
 
-// parseToken is like ParseToken, and also returns the key that has signed the token, without
-// its secret.
+// parseToken is like ParseToken, and also returns the key that has signed the token. That Key has
+// no secret, only the public keys from Token.Authorities.
 func parseToken(text string) (t Token, signer Key, err error) {
 	text = trim(text)
 	rest, ok := strings.CutPrefix(text, tokenPrefix)

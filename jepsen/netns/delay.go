@@ -19,10 +19,10 @@ import (
 // time between least and most. If overtake is set, packets may overtake each other. Otherwise they
 // stay in order. Packets from and to the address Observer are not delayed.
 //
-// The kernel may lack netem, so this process does the work. Normally one end of the host's veth
-// pair is a port of the bridge. Delay takes that end out of the bridge, and puts a tap interface
-// in its place. A relay then copies every frame between the tap and the veth end, which it
-// reaches through a packet socket.
+// This process delays the packets itself, because the kernel may lack netem (tc-netem(8)).
+// Normally one end of the host's veth pair is a port of the bridge. Delay takes that end out of the
+// bridge, and puts a tap interface in its place. A relay then copies every frame between the tap
+// and the veth end, which it reaches through a packet socket.
 func (h *Host) Delay(least, most time.Duration, overtake bool) error {
 	if h.relay != nil {
 		return fmt.Errorf("delay %s: it is already delayed", h.IP)

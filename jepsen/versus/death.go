@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Death is a test in which holders are killed.
+// Death is a test that kills holders, and measures the time until a waiter's command begins.
 type Death struct {
 	Runs int             `json:"runs"`
 	TTLs []time.Duration `json:"ttls_ns"` // lease times, for lockers that use leases

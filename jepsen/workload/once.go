@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// The schedule of each lock in the workload once. In a firing, every client asks to run the
-// lock's job, as cron does on every host.
+// The workload "once" gives each lock a schedule of firings. A firing is a round in which every
+// client asks to run the lock's job, as cron does on every host.
 const (
 	firingPeriod = 5 * time.Second
 	firingSpread = time.Second // between the first and the last request of a firing, at most

@@ -21,8 +21,8 @@ import (
 
 const (
 	// wireTime is how long a wireClient waits for an answer. It is shorter than the time after
-	// which a waiter counts as starved. Otherwise the check "nobody waits in vain" could blame the
-	// cluster for a delay that only the client's own node has caused.
+	// which the check "nobody waits in vain" counts a waiter as starved. With a longer time, that check
+	// could blame the cluster for a delay that only the client's own node has caused.
 	wireTime = 10 * time.Second
 
 	maxWireReply = 64 << 10 // bytes

@@ -79,7 +79,7 @@ type Control struct {
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	setting    sync.Mutex              // held while the rules are replaced
-	incomplete []Rule                  // the rules in use, kept for KeepLookingUp; nil if all their hosts have an address
+	incomplete []Rule                  // all rules in use, if one of their hosts has no address; for KeepLookingUp
 	addresses  map[string][]netip.Addr // the addresses of the hosts in the rules, by host name
 }
 

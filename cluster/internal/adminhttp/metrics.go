@@ -72,7 +72,7 @@ func newNodeCollector(node Node) *nodeCollector {
 		table: []metric{
 			series("raft_commit_index", "Last log entry known to be committed.", gauge, func(s *api.Status) float64 { return float64(s.Commit) }),
 			series("raft_applied_index", "Last log entry applied to this node's table.", gauge, func(s *api.Status) float64 { return float64(s.Applied) }),
-			series("commit_latency_seconds", "Average time to commit a log entry in the last one to two minutes; 0 on followers, and without entries.", gauge, func(s *api.Status) float64 { return s.CommitMS / 1000 }),
+			series("commit_latency_seconds", "Average time to commit a log entry in the last one to two minutes; 0 on followers, or if there was no entry.", gauge, func(s *api.Status) float64 { return s.CommitMS / 1000 }),
 			series("disk_write_seconds", "Average time to write to the log on disk in the last one to two minutes; 0 without writes.", gauge, func(s *api.Status) float64 { return s.DiskWriteMS / 1000 }),
 			series("longest_wait_seconds", "How long the oldest waiter has waited.", gauge, func(s *api.Status) float64 { return float64(s.LongestWaitMS) / 1000 }),
 			series("locks", "Locks held or waited for.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Locks) }),

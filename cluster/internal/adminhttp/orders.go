@@ -143,8 +143,8 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 }
 
 // logFailure logs a request that the cluster has refused or has not answered. Without an answer,
-// the outcome is unknown. The message "order refused" also appears in a node's log when that node
-// refuses its own part of an order.
+// the outcome is unknown. The log message "order refused" has a second source: package orders
+// writes it when this node refuses its own part of an order.
 func (p *webPort) logFailure(what string, err error, asked []any) {
 	text := what + ": no answer from the cluster"
 	if no := Refusal(""); errors.As(err, &no) {

@@ -12,8 +12,8 @@ const (
 	lostAfter = 5 * time.Second
 
 	// worksAfter is how long a node's own cluster must keep working after the node first sees a
-	// successor. The node then ignores that successor. The time is longer than an agent can mistake a
-	// lost server for the leader.
+	// successor. The node then ignores that successor. An agent may mistake a lost server for the
+	// leader for a while, and this time is longer than that.
 	worksAfter = 30 * time.Second
 
 	// heardAfter is how long a starting agent waits before it joins a successor. This is enough for
@@ -32,10 +32,10 @@ type Watch struct {
 	offered time.Time            // when MayJoin was first asked about a successor
 }
 
-// MayJoin reports whether a starting agent may now join the cluster id, which is the oldest cluster
-// that the agent has seen. Gossip reports the members one by one, so the agent may hear of a restored
-// test copy before the real cluster. The agent therefore waits for heardAfter before it joins a
-// successor.
+// MayJoin reports whether a starting agent may now join the cluster with the given id, which is the
+// oldest cluster that the agent has seen. Gossip reports the members one by one, so the agent may hear
+// of a restored test copy before the real cluster. The agent therefore lets the time heardAfter pass
+// before it joins a successor.
 func (w *Watch) MayJoin(id string) bool {
 	if !datadir.IsSuccessor(id) {
 		return true

@@ -118,7 +118,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 		detach()
 		_ = p.socket.Close()
 		e := p.killLeftovers(x.ctx, m)
-		checkpoint.Sweep(filepath.Dir(s.File)) // the images that a killed parent has left
+		checkpoint.Sweep(filepath.Dir(s.File)) // if the parent was killed, it has left CRIU's image files there
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
@@ -138,7 +138,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 			return fail(err)
 		}
 	}
-	// From here on the job is to run, even if the order ends.
+	// From here on, the end of the order (ctx) must no longer end the job.
 	if !detach() {
 		return fail(context.Cause(ctx))
 	}
@@ -183,7 +183,7 @@ func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job re
 }
 
 // confirm tells the table that the job runs. If ctx ends, the call goes on in the background.
-// If this executor is closed first, [Executor.Recover] of the next one tells the table.
+// If this executor is closed first, the next executor tells the table, in [Executor.Recover].
 func (x *Executor) confirm(ctx context.Context, order uint64, locks Locks, fence uint64, pid int) error {
 	done := make(chan error, 1)
 	x.work.Go(func() {

@@ -35,9 +35,9 @@ var ErrNoServer = errors.New("no server makes checkpoints for this program: " + 
 	" is not set (lockersh --checkpointable sets it)")
 
 // Checkpoint asks the server to checkpoint the job of this process. After a restart from the file,
-// the call returns again, with restored true. After an error, which may be an [*Error], the program
-// runs on. If the error is that ctx has ended, the server may still make the checkpoint, and with
-// Exit kill the job.
+// the call returns a second time, and restored is then true. After an error, which may be an [*Error],
+// the program runs on. If the error is that ctx has ended, the server may still make the checkpoint.
+// If mode is Exit, the server then also kills the job.
 func Checkpoint(ctx context.Context, path string, mode Mode) (restored bool, err error) {
 	o, err := Ask(ctx, path, mode)
 	return o.Restored, err

@@ -32,7 +32,7 @@ type Facts struct {
 	Asked    []fsm.Process    // all processes for which Commands was called
 }
 
-// Node is a lock table with events and without Raft. Its time moves only in Advance.
+// Node is a fake node: it has a lock table and events, but no Raft. Only Advance moves its time.
 type Node struct {
 	adminhttp.Node // nil: the console does not call the other methods
 
