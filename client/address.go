@@ -105,10 +105,9 @@ func checkHost(h string) error {
 }
 
 // SplitHosts splits a list in the form of IPCLOCKER_HOST: hosts separated by colons, commas or
-// blanks. A number after a host and a colon is the port of that host. An IPv6 address needs
-// brackets if a colon separates it from another host or from its port. If the list contains the
-// path of a UNIX socket, only colons separate hosts. For example, "a:b:1752" splits into "a" and
-// "b:1752".
+// blanks. A number after a host and a colon is the port of that host, so "a:b:1752" splits into "a" and
+// "b:1752". An IPv6 address needs brackets if a colon separates it from another host or from its port.
+// If the list contains the path of a UNIX socket, only colons separate hosts.
 func SplitHosts(list string) []string {
 	if strings.Contains(list, "/") {
 		return splitColons(strings.TrimSpace(list))

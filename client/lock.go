@@ -319,7 +319,8 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 // our request queued, or may have granted it, so noteUnanswered sets needsWithdrawal. It does not
 // do so in two cases:
 //   - The caller chose the request id. Other processes may be using the same request.
-//   - The server runs IPC::Locker. It has no request ids, so we cannot name the request.
+//   - The server runs IPC::Locker. It has no request ids, so we cannot name the request. (If the
+//     caller of Lock gives up, such a server still gets a plain UNLOCK: see withdraw.)
 func (a *attempt) noteUnanswered(c *conn) {
 	a.needsWithdrawal = a.needsWithdrawal || a.ownID && c.proto != 1
 }
@@ -394,8 +395,8 @@ func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) 
 	if second.send(q.Append(nil, true)) != nil {
 		return
 	}
-	// The server does not answer DEAD_PID. The EOF line after it makes the server close the
-	// connection, which shows that the report has arrived.
+	// The server does not answer DEAD_PID. But Append has added the line "EOF", which makes the server
+	// close the connection. That shows that the report has arrived.
 	select {
 	case <-second.ended:
 	case <-ctx.Done():

@@ -33,7 +33,7 @@ func (n *Node) keepNames() {
 	}
 }
 
-// serverNames returns the names of this cluster's servers, and of live servers that do not
+// serverNames returns, by id, the names of this cluster's servers and of live servers that do not
 // belong to a cluster yet.
 func (n *Node) serverNames() map[string]string {
 	ids := []string{n.id}

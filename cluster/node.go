@@ -261,8 +261,8 @@ func (n *Node) openIdentity() error {
 		return nil
 	}
 	if n.cfg.Agent {
-		// An agent gets a new id at each start. Its data directory, if writable, only records on
-		// which machine and in which boots the agent has run.
+		// An agent gets a new id at each start. If its data directory is writable, the agent stores
+		// only the machine and the boots in which it has run.
 		n.identity = datadir.ForAgent(n.cfg.DataDir, n.log)
 		n.id = n.identity.ID
 		return nil
@@ -319,8 +319,8 @@ func (n *Node) Err() error {
 }
 
 // Close stops the node. It thaws this host, sends waiting clients to other nodes, hands over
-// leadership, and closes the files on disk. If ctx ends first, Close stops waiting, and may leave
-// the files and the Executor open.
+// leadership, and closes the files on disk. If ctx ends or closeTimeout passes first, Close stops
+// waiting, and may leave the files and the Executor open.
 func (n *Node) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()

@@ -14,8 +14,8 @@ import (
 // Each node sends a ping to every server once a second, and every server answers. This shows
 // both sides that the other one is alive. With thousands of agents, the pings would keep the
 // servers busy. So an agent that has nothing to do rests: it announces the rest in a ping, and
-// then sends pings only every restInterval. The rest ends with the next request, order or lock
-// that concerns the agent.
+// then sends pings only every restInterval. The agent stops resting at the next request, order or lock
+// that concerns it.
 
 const (
 	pingInterval = time.Second
@@ -41,7 +41,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		}
 		l.sendPing(out)
 		if rests != was {
-			l.extendDeadline(conn) // the timeout depends on rests; sending a ping must not otherwise extend it
+			l.extendDeadline(conn) // a resting link has a longer timeout; other pings must not move the deadline
 		}
 		t.Reset(interval)
 		select {

@@ -69,7 +69,7 @@ func FreezeThaw(ctx context.Context, o Order, f func() error) (err error) {
 		}
 	}()
 
-	if err := o.Validate(); err != nil { // Freeze would refuse the order too, but leave the guard running
+	if err := o.Validate(); err != nil { // before Start: if Freeze refused the order, the guard would keep running
 		return err
 	}
 	g, err := Start(ctx, "")

@@ -134,8 +134,9 @@ func (h *fsHolding) open(at *host) error {
 		twice := slices.ContainsFunc(h.systems, func(s *fileSystem) bool { return s.dev == f.dev })
 		thawed := false
 		if held >= 0 {
-			// A freeze in progress would block the probe. But no guard can be in the middle of
-			// a freeze, because we have locked the directory of the journals.
+			// Another guard's journal lists f, so check whether f is still frozen. A freeze in progress
+			// would block probe, but no guard can be freezing now: we have locked the directory of the
+			// journals.
 			frozen, err := f.probe()
 			thawed = err == nil && !frozen
 		}
@@ -261,8 +262,8 @@ func (h *fsHolding) thaw() error {
 
 // frozenByKernel reports whether the file system is still frozen after FITHAW has failed with
 // EINVAL. Normally EINVAL means that it was not frozen. But the kernel itself may have frozen it
-// too, for example for a device-mapper snapshot. Kernels from Linux 6.8 until the middle of 2026
-// then return EINVAL although our thaw has worked (thaw_super_locked in fs/super.c). The kernel
+// too, for example for a device-mapper snapshot. In that case, kernels released from Linux 6.8 to
+// mid-2026 return EINVAL although our thaw has worked (thaw_super_locked in fs/super.c). The kernel
 // ends its own freeze later.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
@@ -273,9 +274,9 @@ func (f *fileSystem) frozenByKernel() bool {
 // program thaws and freezes it between two checks, we do not notice.
 const probePause = time.Second
 
-// await polls, since the kernel does not report a thaw. If another program has thawed a file
-// system, await clears its field frozen, so that fsHolding.thaw skips it. A third program may
-// have frozen it again by then, and our FITHAW would end that freeze.
+// await waits until another program has thawed a file system. It polls, since the kernel does not
+// report a thaw. It then clears fileSystem.frozen, so that fsHolding.thaw skips that file system.
+// Otherwise our FITHAW could end a new freeze that a third program has begun meanwhile.
 func (h *fsHolding) await() string {
 	var known []*fileSystem
 	for _, f := range h.systems {

@@ -10,8 +10,8 @@ import (
 // The pause between two checks grows from firstPause to longestPause.
 const firstPause, longestPause = 50 * time.Microsecond, 2 * time.Millisecond
 
-// awaitStopped waits until the signalled members have stopped. It reports those that do not stop
-// in time as unstoppable, which is an error unless the order is partial.
+// awaitStopped waits until the members, the processes that got SIGSTOP, have stopped. It reports those
+// that do not stop in time as unstoppable, which is an error unless the order is partial.
 func (w *processHolding) awaitStopped(ctx context.Context, members []*member) error {
 	waiting := members
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
@@ -82,7 +82,7 @@ func (m *member) hasStopped() (stopped bool, s procfs.Stat) {
 }
 
 // giveUp reports whether to stop waiting for a member because it is unstoppable. If so, it puts
-// the reason into m.stuck.
+// the reason into m.stuck. A member in a frozen cgroup counts as stopped instead: giveUp sets m.halted.
 func (w *processHolding) giveUp(m *member, s *procfs.Stat) bool {
 	waited := time.Since(m.signalled)
 	switch {
@@ -98,7 +98,7 @@ func (w *processHolding) giveUp(m *member, s *procfs.Stat) bool {
 }
 
 // runningAgain returns the members that had stopped and now run again. This happens if a
-// process that is not stopped yet sends them SIGCONT.
+// process that is not stopped yet sends them SIGCONT. Members in a ptrace stop are added to w.traced.
 func (w *processHolding) runningAgain() (running []*member) {
 	members := make([]*member, 0, len(w.alive))
 	for _, m := range w.alive {

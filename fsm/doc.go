@@ -8,9 +8,9 @@
 //
 // A client requests locks with an [Acquire]; this section uses the names of its fields. The request
 // leads to a claim: a [Hold] if it is granted, or a [Wait] (a waiter) if it is queued. A claim
-// belongs to a claimant, which is the pair (Owner, ID). It also records the [Ask], which identifies
-// the latest request for it. If a claimant requests the same lock again, it repeats its first
-// request. Different claimants exclude each other, even if they have the same owner.
+// belongs to a claimant, which is the pair (Owner, ID). The claim also records the [Ask], which
+// identifies the latest request for the claim. A claimant's second request for the same lock counts as
+// a retry of the first. Different claimants exclude each other, even if they have the same owner.
 //
 // A client may choose a new ID each time it wants a lock, and number its attempts under that ID
 // ([Acquire].Turn). Only the latest attempt counts. Suppose attempt 1 is delayed, and arrives after
@@ -22,8 +22,8 @@
 //
 //  1. The claimant already holds one of the named locks. It is granted the same hold again,
 //     with the same fence. The hold takes Ask, limit, lease, process and autounlock from the
-//     new request, and the limit starts again. This rule is checked first, for all the
-//     names. So a request that is repeated after a lost answer cannot take a second lock.
+//     new request. The limit (the longest time held) starts again. This rule is checked first, for
+//     all the names. So a request that is repeated after a lost answer cannot take a second lock.
 //     The request is refused if its mode or number of slots differs. A request for All is
 //     also refused if it names a lock that the hold does not have.
 //  2. Other claimants use one of the locks with another number of slots: the request is
@@ -77,8 +77,9 @@
 // limit: see below.
 //
 // Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
-// Skipped if a run with Once began after 11:50, even if it began while the request was waiting.
-// With Retry, only a run that has ended with status 0 counts. There are two exceptions:
+// Skipped if a run with Once began after 11:50, even if that run began while the request was waiting.
+// With Retry, only a run that has ended with status 0 counts. In two cases, a run within the window
+// does not make a request Skipped:
 //
 //   - Suppose A was just granted the lock, and B asks with Block. A may still undo its grant without
 //     running its command, so B is not skipped yet. B waits until A's hold has ended, or until a
@@ -108,7 +109,7 @@
 // the leader, the client would not learn of the grant, and the lock would stay held for nothing. So
 // [NodesAway] sets the waiters of such nodes aside: they are granted nothing, and other waiters
 // pass them. They keep their tickets, and so their order. They return to their queues when the node
-// is connected again ([NodesBack], or any proposal of the node). A waiter also returns if its
+// is connected again ([NodesBack], or any command from the node). A waiter also returns if its
 // client retries at a connected node. Locks that are free by then are granted at once. [NodeGone]
 // ends the waiters. Rule 2 above also counts waiters that are set aside.
 //
@@ -125,7 +126,7 @@
 //
 // The hold is suspended first, and the job's processes are ended afterwards, so the job can keep
 // running if the Suspend fails. The program that does this may die between the two steps, so a
-// suspended hold does not prove that the job has ended. A second Suspend, with Ended, confirms it.
+// suspended hold does not prove that the job has ended. A second Suspend, with Ended, reports the end.
 //
 // [Resume] gives the locks to a new holder. It is refused until the job has ended. In one step the
 // old hold ends (CauseResumed) and a new one begins, with the same locks, mode and slots and a new
@@ -140,14 +141,14 @@
 // # Time
 //
 // The table's time is called Now. It never decreases, even if an entry has an earlier time. Before
-// Apply looks at an entry's proposals, it ends everything whose deadline is at or before Now: first
-// the holds, by (deadline, fence), and then the orders, by id. Then it grants the free locks to
-// waiters. A deadline is start + span + 1 ms. The extra millisecond keeps anything from ending
-// early, since timestamps are rounded down. A deadline beyond the largest Millis never comes.
+// Apply looks at an entry's commands, it ends everything whose deadline is at or before Now: first the
+// holds, by (deadline, fence), and then the orders, by id. Then it grants the free locks to waiters. A
+// deadline is start + duration + 1 ms. The extra millisecond keeps anything from ending early, since
+// timestamps are rounded down. A deadline beyond the largest Millis never comes.
 //
 // # Repeated requests
 //
-// A node may send a proposal twice, for example after an election, so it numbers its requests
+// A node may send a command (a [Proposal]) twice, for example after an election, so it numbers its requests
 // within an [Incarnation]. With each request it sends a Floor: the node has received the answers to
 // all requests with numbers below the Floor. The table remembers each answer until the Floor is
 // above the request's number. A repeated request gets the remembered answer, and has no effect and
@@ -155,9 +156,10 @@
 //
 // When a claim changes, the table updates the remembered answer. The answer to an Acquire changes
 // from Queued to Granted, and then to Done when the claim has ended or was taken over. So a
-// repeated request never gets Granted for a hold that has ended. In the same way, the answer to a
-// Renew with Attach changes to NotHeld. If a [Withdraw] comes before the Acquire that it names, the
-// table remembers Done as the answer to that Acquire. So the Acquire has no effect when it arrives.
+// repeated request never gets Granted for a hold that has ended. In the same way, the answer to a Renew
+// with Attach (it moves a hold to the owner's current connection) changes to NotHeld. If a [Withdraw]
+// comes before the Acquire that it names, the table remembers Done as the answer to that Acquire. So
+// the Acquire has no effect when it arrives.
 //
 // # Orders
 //

@@ -27,9 +27,9 @@ func (m *Machine) NextDeadline() (Millis, bool) {
 
 // Status answers IPC::Locker's STATUS. If the owner holds one of the locks, the result is Granted,
 // with the first such lock and its fence. If only other owners hold any, the result is Busy, with
-// the owner of the first held lock. If none of the locks is held, the result is Done. A suspended
-// hold counts as held. UNLOCK does not end such a hold, and an IPC::Locker client must not believe
-// that it did.
+// the owner of the first held lock. If none of the locks is held, the result is Done. A suspended hold
+// counts as held: UNLOCK does not end it, so an IPC::Locker client that checks afterwards must not see
+// the lock as free.
 func (m *Machine) Status(owner string, locks []string) Result {
 	var busy string
 	held := false
@@ -148,7 +148,7 @@ func (m *Machine) QueueLen(name string) int {
 	return 0
 }
 
-// Nodes returns the open incarnations, in rising order.
+// Nodes returns the incarnations that have joined and not ended, in rising order.
 func (m *Machine) Nodes() []Node {
 	nodes := make([]Node, 0, len(m.sessions))
 	for _, s := range m.sessions {

@@ -29,7 +29,8 @@ import (
 //     inherit is sent with the first byte.
 //  2. The child has ignored signals while it waited. Now it restores their normal effect, and
 //     then sends one byte.
-//  3. We send this byte back, and the child executes the command.
+//  3. We pass on the signals that we have received and not handled yet (see Job.takeOver). Then we
+//     send the byte back, and the child executes the command.
 //  4. If exec fails, the child sends the errno. If exec succeeds, the socket closes.
 
 // gateName is the name (argv[0]) of a process that waits at the gate.
@@ -75,9 +76,9 @@ func AtGate() {
 // status has no meaning.
 func waitAtGate(sock, parent int, path string, argv []string) int {
 	unix.CloseOnExec(sock)
-	// The kernel must kill the command when the parent dies. The parent-death signal is a
-	// per-thread setting (prctl(2)), and setting it at the fork would cover only the first thread.
-	// So set it here, on the thread that executes the command.
+	// The kernel must kill the command when the parent dies. The parent-death signal is a per-thread
+	// setting (prctl(2)). Setting it at the fork would cover only the first thread, and Go may call
+	// exec on another one. So set it here, on the thread that executes the command.
 	runtime.LockOSThread()
 	if err := dieWithParent(); err != nil {
 		return reportError(sock, err)
@@ -125,8 +126,8 @@ func execute(path string, argv, changes []string, inherited int) error {
 	return err
 }
 
-// Replace executes the command in this process. The parameters changes and inherited have the
-// same meaning as for [Job.Open]. It returns only with an error, a [StartError].
+// Replace executes the command in this process. The last two parameters have the same meaning as for
+// [Job.Open]. It returns only with an error, a [StartError].
 func Replace(argv, changes []string, inherited *os.File) error {
 	inheritIgnored()
 	if len(argv) == 0 || argv[0] == "" {

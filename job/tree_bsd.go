@@ -65,9 +65,10 @@ func hasEnded(pid int) bool {
 // stopSelf stops this process. The calling thread may run a little after that.
 func stopSelf() { _ = syscall.Kill(syscall.Getpid(), syscall.SIGSTOP) }
 
-// descendantFinder finds a command and its descendants. A process is a descendant if its parent
-// has been found. On FreeBSD, it is also one if it has the command's mark in its environment.
-// Once a process has been found, every later search finds it, until the process ends.
+// descendantFinder finds a command and its descendants. It starts at the command, and adds the children
+// of every process that it finds. On FreeBSD, it also adds processes that have the command's mark in
+// their environment (see [Mark]). It remembers each process that it has found, except unsure ones, so
+// every later search finds the process until it ends.
 type descendantFinder struct {
 	root process // the command; zero if the command is our child
 	mark string  // a mark in the command's environment variable LOCKER_ID; may be empty

@@ -78,8 +78,8 @@ func restart(o *options) int {
 	}
 	go func() { // runs until the program exits
 		for s := range signals {
-			// If the job is in our process group, the terminal sends it SIGINT and SIGQUIT
-			// directly.
+			// If the job is in our process group, the terminal sends it SIGINT and SIGQUIT directly, so
+			// do not send these a second time.
 			if s != syscall.SIGINT && s != syscall.SIGQUIT || o.plan.KeepGroups || o.plan.KeepSessions {
 				_ = restarted.Signal(s.(syscall.Signal))
 			}

@@ -28,15 +28,15 @@ func (p *program) electionsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "elections",
 		Short: "Count needless elections on a busy machine",
-		Long: fmt.Sprintf(`A cluster runs beside busy loops, which use all processors completely. A few calm
-clients lock and unlock, with a pause of %v after each pair. The cluster must keep
-its leader. Goal: no change of term.`, lightPause),
+		Long: fmt.Sprintf(`A cluster runs beside busy loops, which use all processors completely. A few
+clients lock and unlock, with a pause of %v after each pair. The cluster must
+keep its leader. Goal: no change of term.`, lightPause),
 	}
 	f := c.Flags()
 	f.DurationVar(&m.time, "for", time.Minute, "watch for this `long`")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
 	f.IntVar(&m.busy, "busy", runtime.NumCPU(), "run this `many` busy loops beside them")
-	f.IntVar(&m.clients, "clients", 4, "run this `many` calm clients")
+	f.IntVar(&m.clients, "clients", 4, "run this `many` clients")
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when the goal is missed")
 	return p.bind(c, &m)
 }
@@ -111,7 +111,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 		r.Pairs += b.pairs.Load()
 		r.Worst = max(r.Worst, millis(b.worst.Load()))
 		if b.pairs.Load() == 0 {
-			return nil, fmt.Errorf("a calm client could not lock and unlock even once within %v", took)
+			return nil, fmt.Errorf("a client could not lock and unlock even once within %v", took)
 		}
 	}
 	return r, nil

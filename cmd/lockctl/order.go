@@ -169,8 +169,8 @@ func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *int
 	defer timer.Stop()
 	var resp *http.Response
 	err := stop.do(ctx, func(wait context.Context) (err error) {
-		// stop.do cancels wait when it returns, but the stream must stay open after that. So the request
-		// uses ctx, and AfterFunc cancels ctx only if an interrupt comes during p.open.
+		// The context "wait" ends when stop.do returns, but the stream must stay open after that. So
+		// the request uses ctx, and AfterFunc cancels ctx only if an interrupt comes during p.open.
 		defer context.AfterFunc(wait, func() { s.cancel(context.Cause(wait)) })()
 		resp, err = p.open(ctx, "/v1/orders", nil, req)
 		return err

@@ -49,10 +49,10 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(context.Background(), limit, client.ErrTimeout)
 }
 
-// awaitLock waits for the lock. It gives up when a signal arrives, or when the channel killed is
-// closed. That channel reports the death of the process that waits to execute the command, and is
-// nil if there is no such process. If awaitLock gives up, it releases a grant that has already
-// arrived, unless its fence is in the list earlier: see releaseNew.
+// awaitLock waits for the lock. It gives up when a signal arrives, or when the process that waits to
+// execute the command dies. The channel "killed" is closed at that death, and is nil if there is no
+// such process. If awaitLock gives up, it releases a grant that has already arrived. It keeps a hold
+// that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
 func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
 	var observers sync.WaitGroup
 	defer observers.Wait()

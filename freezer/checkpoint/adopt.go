@@ -20,8 +20,9 @@ import (
 // treats the job as one that was started from a shell (--shell-job).
 const outsideID = 1
 
-// editTree edits the images so that the processes join our session and group. If keepSession is
-// true, they keep their own sessions. If keepGroup is true, they keep their own groups.
+// editTree edits the images so that the processes join the session and group of the CRIU that restores
+// them. If keepSession is true, they keep their own sessions. If keepGroup is true, they keep their own
+// groups.
 //
 // Even without keepSession, a session is kept if its leader and its controlling terminal are in the
 // checkpoint, because such a leader cannot join another session. The exception is the eldest
@@ -177,7 +178,7 @@ func nameOf(pid int) string {
 	return strings.TrimSuffix(string(text), "\n")
 }
 
-// exists reports whether the process id exists or, if id is negative, the process group -id.
+// exists reports whether a process has this id. A negative id means the process group -id.
 func exists(id int) bool { return syscall.Kill(id, 0) != syscall.ESRCH }
 
 // onlyEnded reports whether all processes that use the id, as their pid, group or session,
@@ -197,7 +198,7 @@ func onlyEnded(id int) bool {
 		}
 		found = true
 	}
-	// If no process has this id as its pid, group or session, but the id still exists, it
-	// belongs to a thread.
+	// If no process has this id as its pid, group or session, but the id still exists, it belongs to a
+	// thread, which counts as living.
 	return found || !exists(id) && !exists(-id)
 }

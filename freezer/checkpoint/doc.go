@@ -29,9 +29,9 @@
 //
 // # What becomes of the processes
 //
-// If the processes are to run on, they do so as soon as CRIU has written their images; the file is
-// written afterwards. If they are to get a signal other than SIGCONT, they stay frozen until the
-// file is on the disk.
+// By default, the processes run on as soon as CRIU has written their images; the file is written
+// afterwards. If [Order].Signal names a signal other than SIGCONT, they stay frozen until the file is
+// on the disk, and then get that signal.
 //
 // CRIU freezes the processes with ptrace(2), never with SIGSTOP, so the kernel resumes them if CRIU
 // is killed. They may then crash, however: CRIU changes their registers to run code inside them,
@@ -63,10 +63,10 @@
 // tells what has to change before a retry can succeed: the arguments, a temporary condition,
 // the file or the host.
 //
-// File contents are not saved. A restart opens the files again by their names. All pids are as seen
-// in the caller's pid namespace. Checkpoints and restarts need root.
+// The contents of the job's open files are not saved. A restart opens these files again by their names.
+// All pids are as seen in the caller's pid namespace. Checkpoints and restarts need root.
 //
-// A restart runs, as root, what the file contains. So a file that other users could have
+// A restart runs, as root, what the context file contains. So a file that other users could have
 // written is refused, unless [Plan].Trusted is set (see [Trust]). The checksums detect damage,
 // but not a deliberate change.
 package checkpoint

@@ -57,10 +57,10 @@ func All() (list []Process, err error) {
 // pollEvery is the time between two checks of a process that kqueue cannot watch.
 const pollEvery = 100 * time.Millisecond
 
-// Await returns nil when a process has ended, or else the context's error. The function ended
-// reports whether the process has certainly ended. Await calls it once after the kqueue watch has
-// begun, in case the pid was reused and the watch is on the wrong process. If kqueue cannot watch
-// the process, Await polls ended instead.
+// Await returns nil when a process has ended, or else the context's error. The last parameter is a
+// check that reports whether the process has certainly ended. Await calls this check once after the
+// kqueue watch has begun, in case the pid was reused and the watch is on the wrong process. If kqueue
+// cannot watch the process, Await polls with the check instead.
 func Await(ctx context.Context, pid int, ended func() bool) error {
 	if awaitEvent(ctx, pid, ended) {
 		return nil

@@ -31,6 +31,7 @@ type loaded struct {
 	keys  []Key
 	certs []*tls.Certificate // one for each key; empty if roots is set, or if the key comes from a token
 
+	// A site (an organisation) may use its own certificate authority for TLS, instead of the keys: see Files.
 	siteCert *tls.Certificate // the site's own certificate, or nil
 	roots    *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
 }

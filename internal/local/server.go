@@ -70,7 +70,8 @@ func (s *Server) listen() (err error) {
 }
 
 // makeSocketDir creates a directory in the user's runtime directory, or else in the state
-// directory. If their paths are too long for a socket, it creates one in /tmp.
+// directory. It skips a place that is not this user's directory, or whose path is too long for a
+// socket. The last resort is /tmp.
 func makeSocketDir(state string) (string, error) {
 	sum := sha256.Sum256([]byte(state))
 	for _, parent := range []string{os.Getenv("XDG_RUNTIME_DIR"), "/run/user/" + strconv.Itoa(os.Geteuid()), state} {
@@ -81,10 +82,10 @@ func makeSocketDir(state string) (string, error) {
 	return os.MkdirTemp("/tmp", "lockerd-")
 }
 
-// StayReachable opens the sockets again if clients can no longer find them. That happens when the
-// user logs out, which removes the runtime directory, while jobs keep running. Starting a new
-// server instead would drop the connections that keep these jobs' locks held (their anchors). If
-// StayReachable returns an error, the server must exit.
+// StayReachable opens the sockets again if clients can no longer find them. A logout removes the
+// runtime directory with the sockets, but jobs may keep running. Starting a new server instead would
+// drop the connections that keep these jobs' locks held (their anchors). If StayReachable returns an
+// error, the server must exit.
 func (s *Server) StayReachable() error {
 	own, err := s.lock.Stat()
 	if named, _ := os.Stat(s.lock.Name()); err != nil || named == nil || !os.SameFile(own, named) {
@@ -109,7 +110,7 @@ func Detach() error {
 	}
 	for _, e := range entries {
 		fd, _ := strconv.Atoi(e.Name())
-		// The Go runtime opens all its own descriptors with close-on-exec.
+		// Go opens all its descriptors with close-on-exec, so one without that flag was inherited.
 		if bits, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && fd > 2 && bits&unix.FD_CLOEXEC == 0 {
 			_ = unix.Close(fd)
 		}

@@ -13,7 +13,7 @@ import (
 
 // check tests whether checkpoints can be saved and restored here. It runs before lockersh waits for
 // the lock. On success it prints the Job, with Ended set to the fence of the job's last finished
-// run. lockersh passes this Job back once it has the lock. If begin then finds a finished run with
+// run. lockersh passes this Job back once it has the lock. If runner.begin then finds a finished run with
 // a higher fence, another host has finished the job while this one waited.
 func check(b batch.Job) int {
 	code, err := preflight(&b)

@@ -6,8 +6,8 @@
 // No context may be restored or written after the lease has ended. That is why the runner is a
 // separate process: lockersh's guard ([job.Guard]) kills all descendants of lockersh, including the
 // runner, even if lockersh itself no longer runs. On a host that was asleep, the guard may act too
-// late. A context that is written then has an old fence in its name, and counts as older than the
-// next holder's; see [series].
+// late. If the runner still writes a context, the file has an old fence in its name, and counts as
+// older than the next holder's contexts; see [series].
 //
 // The command gets a session of its own, without a terminal, for two reasons. CRIU refuses a
 // process whose session leader is outside its pid namespace, and it cannot restore a terminal on
@@ -66,7 +66,7 @@ type runner struct {
 	waitingRequest *commandRequest      // a request that waits for the end of the current checkpoint
 	nextSignal     syscall.Signal       // a checkpoint signal that arrived while saving; 0 if none
 	nextTime       <-chan time.Time     // fires when the next regular checkpoint is due
-	overdue        bool                 // nextTime has fired in the state saving
+	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
 	toldToEnd bool   // the command got a signal that should end it
 	haveSaved bool   // a context has been written or restored
@@ -80,7 +80,8 @@ func (r *runner) say(format string, args ...any) {
 
 // Run is the main function of a runner. See [batch.Name] for the arguments.
 func Run(args []string) int {
-	// The kernel kills the command when the thread that started or restored it ends.
+	// The kernel kills the command when the thread that started or restored it ends. So stay on one
+	// thread, which lasts as long as the runner.
 	runtime.LockOSThread()
 	if len(args) == 0 {
 		return batch.ExitUsage
@@ -110,7 +111,7 @@ func (r *runner) run() (code int, err error) {
 	}
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
 	// for real-time signals in the background. That is too late for the three checkpoint signals,
-	// so the loop installs their handlers at once.
+	// so the loop below installs their handlers at once.
 	r.signals = job.NotifyBut(batch.Save, batch.SaveAndEnd, batch.Drain)
 	for _, s := range []os.Signal{batch.Save, batch.SaveAndEnd, batch.Drain} {
 		if !signal.Ignored(s) {
@@ -218,8 +219,8 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 		case errors.As(err, &e) && e.Class == checkpoint.Temp:
 			return batch.ExitTempFail, fmt.Errorf("the checkpoint cannot be restored now, and is kept: %w", err)
 		default:
-			// If a file that the job was reading has changed, the older of the two checkpoints
-			// may still work.
+			// Try the older checkpoint (takeOver keeps at most two). It may still work, for example if
+			// this one failed because a file that the job was reading has changed.
 			first = cmp.Or(first, err)
 		}
 	}

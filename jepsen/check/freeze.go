@@ -31,8 +31,8 @@ type probe struct {
 type freezeOrder struct {
 	index      int
 	targets    []string
-	limit      time.Duration
-	call       time.Duration
+	limit      time.Duration // the order's timeout
+	call       time.Duration // when the requester sent the order
 	frozen     time.Duration // when the requester was told that all targets are frozen; 0 = never
 	thaw       time.Duration // when the requester began to end the freeze
 	end        time.Duration // when the requester was told that the order is closed
@@ -94,9 +94,9 @@ func (o *freezeOrder) mayCover(target string, from, to time.Duration) bool {
 }
 
 // thawedBy returns the time by which all targets of the order must have thawed. Normally that is
-// when the requester saw the order closed. If the requester never saw that, the bound is the
-// order's timeout. The same holds if the leader gave up on a node (cause "gone"), because that node
-// may hang and thaw only at the timeout.
+// when the requester saw the order closed. If the requester never saw that, the bound is the end of the
+// order's timeout. The same holds if the leader gave up on a node (cause "gone"), because that node may
+// hang and thaw only at the timeout.
 func (o *freezeOrder) thawedBy() time.Duration {
 	switch {
 	case o.end < history.Forever && !strings.Contains(o.selfThawed, "gone"):
@@ -170,9 +170,9 @@ func (f *freezes) each(do func(target string, p probe)) {
 	}
 }
 
-// early checks that nothing thaws before the requester asks for it or the timeout expires. A
-// requester relies on this: if the cluster reports first "frozen", and then "thawed" on request,
-// the targets must have been frozen for all the time between.
+// early checks that nothing thaws before the requester asks for it or the timeout expires. Suppose that
+// a requester is told "frozen", asks for the thaw, and is told "thawed". It then relies on the targets
+// having stayed frozen until it asked.
 func (f *freezes) early() Result {
 	r := Result{Verdict: Pass}
 	for _, o := range f.orders {

@@ -107,7 +107,7 @@ func reset(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, e
 	return one.Name, e.healNetwork, one.Host.Reset(from...)
 }
 
-// flap takes the link of one node down until the heal.
+// flap takes the network link of one node down, until the fault is healed.
 func flap(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
 	return "link of " + one.Name, e.healNetwork, one.Host.Unplug()

@@ -19,12 +19,12 @@ type Register struct {
 	last  int
 }
 
-// Read returns the set, and records the reader's fence. From then on, Write refuses lower fences
-// if its parameter guard is set.
+// Read returns the set, and records the reader's fence. From then on, a Write with guard set refuses
+// lower fences.
 //
-// Suppose that only Write recorded fences. The new holder reads the set. Then the old holder adds
-// an element, and its write is accepted. Finally the new holder writes the set back without that
-// element.
+// If only Write recorded fences, an element could be lost, as follows. The new holder reads the set.
+// Then the old holder adds an element, and its write is accepted. Finally the new holder writes the set
+// back without that element.
 func (r *Register) Read(fence uint64) []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
