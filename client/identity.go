@@ -22,11 +22,14 @@ func DefaultUser(pid int) string {
 // FQDN returns this host's name as Perl's Net::Domain::hostfqdn finds it, so that Go and Perl
 // clients use the same name for a host.
 //
-// FQDN takes the host name from the kernel. If this name has no dot, FQDN appends the domain from
-// resolv.conf. If that domain has no dot itself, as in "search local", FQDN appends nothing. If
-// resolv.conf has no domain, FQDN appends the domain that the host has in /etc/hosts. It asks DNS
-// only if /etc/hosts does not list the host. The name is looked up once. The DNS query takes at
-// most 1 s.
+// FQDN takes the host name from the kernel. If this name has no dot, FQDN appends a domain. The first
+// of these sources that applies decides which:
+//
+//  1. resolv.conf, if it names a domain. A domain without a dot, as in "search local", is not appended.
+//  2. /etc/hosts, if it lists the host. If the host has no domain there, none is appended.
+//  3. DNS. The query takes at most 1 s.
+//
+// The name is looked up once.
 var FQDN = sync.OnceValue(func() string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {

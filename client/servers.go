@@ -91,7 +91,7 @@ type retries struct {
 	delay       time.Duration
 	pause       time.Duration
 	fastUntil   time.Time
-	hadNoLeader bool // "no leader" has started fast retries; a second "no leader" does not extend them
+	hadNoLeader bool // a server has answered "no leader"; only the first such answer starts fast retries
 }
 
 // retryFast makes the pauses short. It is for urgent cases: a waiter has lost its server, a release

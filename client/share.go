@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// maxUnshared is how many unshared connections the Lockers of this process may have to one
-	// server, in total. Each further connection is a stream of one shared connection. The limit is
-	// per target. It does not apply if the server refuses streams, or if Options.Dial is set.
+	// maxUnshared is how many unshared connections the Lockers of this process may have together
+	// to one target (a server with its TLS settings). Each further connection is a stream of one shared
+	// connection. The limit does not apply if the server refuses streams, or if Options.Dial is set.
 	maxUnshared = 4
 
 	// unusedTime is how long the shared connection stays open without a stream.

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// candidateGap staggers the voters' elections after the leader has died. It keeps the voters from
-// splitting the vote, and is long enough for an election on a busy machine.
+// candidateGap is the time from one voter's election to the next voter's, after the leader has died. It
+// keeps the voters from splitting the vote, and is long enough for an election on a busy machine.
 const candidateGap = 150 * time.Millisecond
 
 // serverDied is called when a server's process has ended. A link detects that when the server's port

@@ -13,7 +13,7 @@ import (
 )
 
 // useLatestFormat moves the cluster to a later format of its log and messages, once all nodes know
-// that format: see [fsm.UseFormat]. From then on, nodes with an older format are refused.
+// that format: see [fsm.UseFormat]. From then on, nodes that do not know it are refused.
 func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	now := n.format()
 	if now == fsm.LatestFormat {
@@ -23,8 +23,8 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	if shared == now {
 		return
 	}
-	// Set writeUnixTime before proposing UseFormat. A follower may apply UseFormat first, and send
-	// commands of the new format before lead.do returns.
+	// From FormatRuns on, log entries carry the Unix time. Turn that on before proposing UseFormat: a
+	// follower may apply UseFormat first, and send commands of the new format before lead.do returns.
 	lead.writeUnixTime.Store(shared >= fsm.FormatRuns)
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
@@ -43,9 +43,9 @@ func (n *Node) format() (f uint64) {
 // format a second or two after the last node was upgraded.
 const formatWait = 3 * time.Second
 
-// fitFormat adapts c, which uses fsm.FormatRuns, to the cluster's format. If that format is older, it
-// strips the newer fields from c. If that would change what c means, fitFormat waits for the cluster to
-// switch formats, and returns a refusal if the switch takes longer than formatWait.
+// fitFormat adapts c to the cluster's format. c has fields that need fsm.FormatRuns. If the cluster uses
+// an older format, fitFormat strips these fields. If c would mean something else without them, fitFormat
+// instead waits for the cluster to switch formats, and returns a refusal after formatWait.
 func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
 	plain, refusal := fsm.WithoutRuns(c)
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {

@@ -33,9 +33,9 @@ type AdminNode = adminhttp.Node
 // kernel identifies the connecting user. On a listener of [Node.SecureHTTP], the caller needs an
 // administrator's key, certificate or token.
 //
-// Over TCP, the server checks the Host header of each request for lock data. It accepts an IP
-// address, a name without a public domain, this host's name, and the given names. Programs that
-// use another name must send [transport.ProgramHeader].
+// To prevent DNS rebinding, the HTTP server checks the Host header before it serves lock data over TCP.
+// It accepts an IP address, a name without a public domain (such as n1 or n1.lan), this host's name, and
+// the given names. Programs that use another name must send [transport.ProgramHeader].
 func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Server {
 	var control *access.Control
 	if n, ok := node.(interface{ accessControl() *access.Control }); ok {

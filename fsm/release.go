@@ -68,8 +68,8 @@ func (m *Machine) withdraw(c Withdraw) Result {
 		m.grantWaiters()
 		return Result{}
 	}
-	// The Withdraw may have overtaken its Acquire. Remember the answer Done for that Acquire now.
-	// When it arrives, it counts as a repeat, and takes no lock.
+	// The Withdraw may have overtaken its Acquire. Remember the answer Done (an empty Result) for
+	// that Acquire now. When the Acquire arrives, it counts as a repeat, and takes no lock.
 	s := m.session(c.Ask.Node)
 	if s == nil || c.Ask.Seq < s.floor || s.answer(c.Ask.Seq) != nil {
 		return Result{}
@@ -104,7 +104,7 @@ func (m *Machine) breakLocks(c Break) Result {
 	var ended, owners names
 	for _, cl := range broken {
 		if m.holds.byKey[uint64(cl.hold.Fence)] != cl {
-			continue // an All hold, already ended under another of its lock names
+			continue // a hold of several locks, which this loop has already ended
 		}
 		m.endHold(cl, CauseBroken, c.By)
 		ended.add(cl.hold.Locks...)

@@ -86,8 +86,8 @@ func (r *reader) removeServer() RemoveServer {
 const leastRemoved = 5
 
 // appendRemoved writes the removed servers into a snapshot: a zero byte and then the list. The zero
-// byte distinguishes this section from the list of disconnected nodes, which begins with its count.
-// Without removed servers it writes nothing.
+// byte distinguishes this section from the optional list of disconnected nodes before it, which begins
+// with a count that is never zero. Without removed servers, appendRemoved writes nothing.
 func appendRemoved(b []byte, list []RemoveServer) []byte {
 	if len(list) == 0 {
 		return b

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A command inherits which signals are ignored (execve(2)), and scripts rely on that: after trap ''
-// TERM, every command of the script ignores SIGTERM. But before any of our code runs, the Go
-// runtime installs its own handlers for ignored signals, and so hides that they were ignored. It
+// An ignored signal stays ignored across execve(2), and scripts rely on that: after the line
+// "trap '' TERM", every command of the script ignores SIGTERM. But before any of our code runs, the
+// Go runtime installs its own handlers for ignored signals, and so hides that they were ignored. It
 // spares only SIGHUP, SIGINT and the signals that stop a process (initsig in
 // runtime/signal_unix.go).
 //

@@ -109,9 +109,9 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
 	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// Covering tests whether a drain of name would affect m.Host. That is too generous if m.Host is a
-		// short name such as "n7": even "n7.mistyped.example" would match. Comparing the lengths rules
-		// this out.
+		// Covering tests whether a drain of name would affect m.Host. But a host without a domain, such as
+		// "n7", matches that name with any domain, even "n7.mistyped.example". So name must also be no
+		// longer than m.Host.
 		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
 	}) {
 		return nil

@@ -317,8 +317,8 @@ func loopback(ctx context.Context, host string) bool {
 }
 
 // clientPort returns the number of the client port. If no port was given, it is the port of
-// the service lockerd in /etc/services, or 1751 if there is no such service. The name of an
-// unknown service is an error. (IPC::Locker used 1751 in that case.)
+// the service lockerd in /etc/services, or 1751 if there is no such service. If the user names a
+// service that is unknown, clientPort returns an error. (IPC::Locker used 1751 in that case too.)
 func (o *options) clientPort(ctx context.Context) (int, error) {
 	if n, err := strconv.ParseUint(o.port, 10, 16); err == nil {
 		return int(n), nil

@@ -130,7 +130,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		HTTPNames:       append(o.webNames(), "localhost", "127.0.0.1", "::1"),
 		Access:          o.access,
 		Backups:         o.backups,
-		LongWait:        cmp.Or(o.longWait, -1), // in Config, 0 means the default
+		LongWait:        cmp.Or(o.longWait, -1), // --long-wait 0 means never; in Config, that is -1
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),
@@ -142,7 +142,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		cfg.HTTP = ports.http.Addr().String()
 	}
 	if ports.pidstatPort == 0 {
-		cfg.PidstatPort = -1 // in Config, 0 means the default port
+		cfg.PidstatPort = -1 // ask no pidstatd; in Config, 0 would mean the default port
 	}
 	if o.local {
 		// Advertise a made-up address that never changes, because the path of the peer socket may differ

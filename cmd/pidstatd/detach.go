@@ -19,9 +19,9 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// After fork(2), a Go program has lost its other threads and cannot continue. The background
-// process therefore executes this program again. It inherits the socket, and a pipe on which it
-// reports that it is ready.
+// pidstatd cannot go into the background with a plain fork(2): the child would lack the other threads
+// of the Go runtime. So pidstatd starts this program again as the background process. That process
+// inherits the socket, and a pipe on which it reports that it is ready.
 const (
 	detachedEnv = "PIDSTATD_DETACHED"
 	socketFD    = 3

@@ -19,8 +19,9 @@ import (
 
 // pidwatch replaces itself with the command by exec, so a background process, "the watch", has to
 // do the watching. The watch must not be our child: the command may be a shell, which would not
-// expect a child that it has not started. So pidwatch uses a double fork. It runs itself with
-// stageStart, and that process starts the watch (stageWatch) and exits at once.
+// expect a child that it has not started. So pidwatch uses a double fork. It starts a copy of
+// itself with the environment variable stageEnv set to stageStart. That copy starts the watch, which
+// is another copy with stageWatch, and exits at once.
 const (
 	stageEnv   = "PIDWATCH_STAGE"
 	taskEnv    = "PIDWATCH_TASK"

@@ -46,7 +46,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.port, "port", "", "`port` of the pidstatd or lockerd there: a number or the name of a service (default: the service pidstatd, or else 1752)")
 	fs.StringVar(&o.cd, "cd", "", "change to this `directory` first; if that fails, run the command in the current one")
 	fs.StringVar(&o.signal, "signal", "HUP", "`signal` to send: a name, with or without SIG, or a number, with or without -")
-	fs.StringVar(&o.killer, "killer", "", "instead of sending the signal, run this `program` with the arguments -SIGNAL and PID of the command")
+	fs.StringVar(&o.killer, "killer", "", "instead of sending the signal, run this `program` with two arguments: -SIGNAL, and the process number of the command")
 	fs.StringVar(&o.foreground, "foreground", "", "run no command, but end the process with this `number` on this host")
 	fs.BoolVar(&o.debug, "debug", false, "print on standard error what the second process does")
 	fs.BoolVar(&o.version, "version", false, "print the version")
@@ -70,9 +70,10 @@ process of --pid ends, the process of --foreground gets the signal.
 
 If PID is on this host, the command gets the signal as soon as PID ends. If PID
 is on another host, pidwatch asks the pidstatd or lockerd there once a second.
-lockerd and its pidstatd also report the end at once; IPC::Locker's pidstatd
-does not. While the host does not answer, the command keeps running, because
-PID may still exist.
+lockerd, and the pidstatd that comes with it, also report the end at once,
+without waiting for the next question; IPC::Locker's pidstatd does not. While
+the host does not answer, the command keeps running, because PID may still
+exist.
 
 Options:
 `

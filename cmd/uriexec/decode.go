@@ -27,7 +27,8 @@ func decode(s string) string {
 }
 
 // show decodes a text for --show. If the result contains a nested uriexec, show decodes the text
-// after that word once more, and so on. It encloses level N in "{N{" and "}N".
+// after that word once more, and so on. Level N begins with "{N{". It ends with "}N" if it is the
+// innermost level, and otherwise with "}N}".
 func show(s string) string {
 	var b strings.Builder
 	level := 1

@@ -132,10 +132,10 @@ func (d *privateDir) checkWritable() error {
 	return os.WriteFile(d.path("room"), make([]byte, 4096), 0o600)
 }
 
-// remove deletes the contents of the private directory, even if the directory was renamed. Then it
-// removes the directory that is now at the original path, if that directory is empty. The lock file
-// is deleted last, and only if everything else is gone, because a later sweep empties only
-// directories that contain a lock file.
+// remove empties the private directory through its descriptor, which works even after a rename. Then
+// it calls rmdir on the original path. If another directory is there by now, it is removed only if it
+// is empty. The lock file is the last file to be deleted, and stays if anything else does, because a
+// later sweep empties only directories that contain a lock file.
 func (d *privateDir) remove() {
 	if d.handle != nil {
 		_, _ = d.handle.Seek(0, 0)
@@ -157,10 +157,10 @@ func (d *privateDir) remove() {
 // errors: a private directory that cannot be removed stays visible there.
 func Sweep(parent string) { sweep(parent, uint32(os.Geteuid())) }
 
-// sweep is like Sweep, for the user with the given uid. It empties a directory only if the
-// directory and its lock file belong to that user, and no other user has rights on them. This rule
-// protects other users' directories. It also protects the user's ordinary directories, which an
-// attacker could rename to .checkpoint-* to have them deleted.
+// sweep is like Sweep, for the user with the given uid. It empties a directory only if the directory
+// and its lock file belong to that user, and no other user has rights on them. This rule protects other
+// users' directories. An attacker could also rename one of the user's ordinary directories to
+// .checkpoint-* to have it deleted, but cannot put such a lock file into it.
 func sweep(parent string, owner uint32) {
 	left, _ := fs.Glob(os.DirFS(parent), privateDirPattern)
 	for _, name := range left {

@@ -155,7 +155,7 @@ func (u *User) create(path string) (f *userFile, err error) {
 				}
 				_ = unix.Close(fd)
 				if err == unix.EWOULDBLOCK || err == unix.ENOENT {
-					// Another checkpoint took our new file for a leftover, and is replacing it.
+					// Another checkpoint has mistaken our new file for a leftover, and is replacing it.
 					continue
 				}
 				return &os.PathError{Op: "lock", Path: path + partSuffix, Err: err}

@@ -19,7 +19,7 @@ type Mutant struct {
 	Rate     float64    // actions per second; 0 means the default
 	Clients  int        // 0 means the default
 	Rhythm   gen.Rhythm // zero means the default
-	NoGuard  bool       // the workload's set accepts writes with old fences; refusing them would hide the fault
+	NoGuard  bool       // in the workload "set", accept writes with old fences; refusing them would hide the fault
 }
 
 // Snapshots makes servers take, restore and send snapshots often: after every 16 KiB of log,
@@ -170,7 +170,8 @@ func (s *Snapshot) held() uint64 {
 			{"cluster/leaderterm.go", "return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)", "return t.base + fsm.Millis(time.Now().Round(0).Sub(t.from.Round(0))/time.Millisecond)"},
 		},
 		// The fault shows if the leader's clock is set forward while a lock is held. It rarely
-		// shows twice in a run: after the clock is set back, no hold reaches its limit any more.
+		// shows twice in a run. The table's time never goes back, so it stands still after the clock
+		// is set back, and no hold reaches its limit any more.
 		Workload: "timeout", Nemesis: []string{"clockjump"}, Nodes: 3,
 		Rhythm: gen.Rhythm{
 			Shortest: 300 * time.Millisecond, Longest: time.Second,

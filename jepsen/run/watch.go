@@ -33,8 +33,9 @@ func (s *session) watchLeader(ctx context.Context) {
 // janitorProcess is the process number of the janitor.
 const janitorProcess = 1_000_000
 
-// janitor regularly breaks the holds of abandoned users. A client abandons its user when it
-// does not know the outcome of an operation; see package workload.
+// janitor regularly breaks the holds of abandoned users. A user is the owner name under which a client
+// takes locks. If the client does not know the outcome of an operation, it abandons that name, and
+// continues with a new one; see package workload.
 func (s *session) janitor(ctx context.Context) {
 	for sleep(ctx, 3*lookEvery) == nil {
 		if s.env.AnyAbandoned() {

@@ -38,7 +38,8 @@ var (
 	// termLine matches the first line of an item, as pflag and cobra print it.
 	termLine = regexp.MustCompile(`^(?:  (-\S.*?|\w\S*)|      (--.*?))(?:  +(.*))?$`)
 	// commandLine matches a line in a list of commands. Unlike termLine, it accepts a single blank
-	// before the description, because cobra prints only one blank after the longest name.
+	// before the description, because cobra prints only one blank after the longest name. The empty
+	// group gives it the same three groups as termLine.
 	commandLine = regexp.MustCompile(`^  (\w\S*)() +(.*)$`)
 	longOption  = regexp.MustCompile(`--([\w-]+)( \S)?`)
 	cobraHint   = regexp.MustCompile(`^Use ".* --help" for more information`)

@@ -18,7 +18,7 @@ const (
 )
 
 // Commands returns the beginnings of the command lines of processes, with blanks between the
-// words. A line is "" if its process has ended, or is not in this node's pid namespace and boot
+// words. A line is "" if its process has ended, or is from another pid namespace or another boot
 // (see [Place.Counts]). Lines after the first maxCommands are "", too.
 func (p Place) Commands(list []fsm.Process) []string {
 	lines := make([]string, len(list))

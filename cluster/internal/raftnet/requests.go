@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Consumer implements raft.Transport. All requests reach Raft through this channel, so only
-// Raft's main loop changes its state.
+// Consumer implements raft.Transport. All requests reach Raft through this channel, even heartbeats
+// (see [Transport.SetHeartbeatHandler]). So only Raft's main loop changes Raft's state.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
 
 // Serve passes the requests of other servers to r, until the transport is closed or the log

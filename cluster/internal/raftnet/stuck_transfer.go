@@ -24,11 +24,11 @@ var ErrTransferStuck = errors.New("cannot lead: an earlier transfer of leadershi
 // BeginTerm commits the first entry of a new leader, and waits until it is applied. The
 // parameter barrier is Raft.Barrier.
 //
-// Raft refuses entries during a transfer of leadership, even one from an earlier term. Such a transfer
-// usually ends soon. But Raft.leadershipTransfer can wait for ever for a goroutine that ended with that
-// term (https://github.com/hashicorp/raft/issues/696). The leader would then refuse every entry but
-// keep sending heartbeats, so no other server would take over. BeginTerm returns ErrTransferStuck if
-// the transfer lasts longer than transferEnds.
+// Raft refuses entries during a transfer of leadership, even if the transfer began in an earlier term.
+// Such a transfer usually ends soon. But Raft.leadershipTransfer can wait for ever for a goroutine that
+// exited when the earlier term ended (https://github.com/hashicorp/raft/issues/696). The leader would then
+// refuse every entry but keep sending heartbeats, so no other server would take over. BeginTerm returns
+// ErrTransferStuck if the transfer lasts longer than transferEnds.
 func BeginTerm(ctx context.Context, barrier func(time.Duration) raft.Future) error {
 	for range transferEnds / transferPoll { // count rounds, so that time spent stopped (SIGSTOP) is ignored
 		if err := barrier(0).Error(); !errors.Is(err, raft.ErrLeadershipTransferInProgress) {

@@ -49,9 +49,9 @@ func NewDisk(s *Stores, fail func(error)) *Disk {
 }
 
 // Hung reports whether a write has taken longer than HangTime. The node must call Hung at intervals
-// of CheckEvery. Hung measures time by counting these calls, and reads no clock. The node itself
-// may be stopped for a while, for example by a signal or when its virtual machine is paused. That
-// time says nothing about the disk, and must not count.
+// of CheckEvery. Hung measures time by counting these calls. A clock would also count the time in
+// which the whole process is paused, for example by SIGSTOP or with its virtual machine. That time
+// says nothing about the disk.
 func (d *Disk) Hung() (hung bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -13,7 +13,8 @@ import (
 )
 
 // abbreviations lists the short forms that Perl's Getopt::Long accepts for the options in the
-// manuals of IPC::Locker. Each line has the program, the short form, and what it sets.
+// manuals of IPC::Locker. Each line has the program, the short form, and the expected result as
+// FLAG=VALUE.
 //
 //go:embed abbreviations.txt
 var abbreviations string

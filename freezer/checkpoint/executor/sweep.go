@@ -12,10 +12,10 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 )
 
-// While a checkpoint or a restart is under way, a directory beside the context file contains a copy
-// of the job's memory. If the executor and its helpers are all killed, that copy stays behind. So
-// each order records the directory in which it works, and the next executor removes the copy. The
-// record is a file named by the order's number.
+// While a checkpoint or a restart is under way, a private directory beside the context file contains a
+// copy of the job's memory. If the executor and its helpers are all killed, that copy stays behind. So
+// each order records the directory of its context file. When lockerd starts again, the new executor
+// removes the copy there. The record is a file in x.records, named by the order's number.
 
 // record notes that an order works in dir. Calling forget removes the record.
 func (x *Executor) record(order uint64, dir string) (forget func(), err error) {
