@@ -16,9 +16,10 @@
 //     asks for the hold by its fence. If the hold has ended, Lost reports the loss.
 //   - The answer to Unlock is lost: the client sends the release again. Releasing twice is
 //     harmless, because a release names the fence of its hold. If the hold has already ended, the
-//     servers report the cause. Unlock succeeds if the owner released the hold, which normally
-//     means that the first release arrived. For any other cause, it returns [ErrLost]. The servers
-//     forget the cause after a while, and when they restart. Unlock then returns [ErrUncertain].
+//     servers report why it ended. If the owner released it, Unlock succeeds: normally the first
+//     release has arrived. For any other cause, Unlock returns [ErrLost]. The servers remember the
+//     cause only for a while, and not across a restart. If they have forgotten it, Unlock returns
+//     [ErrUncertain].
 //
 // Invariant: the client reports a lock as held only after it has read a server's answer that
 // says so. It relies on a lease only while the lease certainly lasts. The client measures the

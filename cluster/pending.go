@@ -72,7 +72,7 @@ func newPendingRequests(name string) *pendingRequests {
 	return pending
 }
 
-// reset begins a new incarnation, without numbered commands and without claims.
+// reset prepares to join anew: the node then has no incarnation, no numbered commands and no claims.
 func (p *pendingRequests) reset() {
 	copy(p.nonce[:], datadir.NewID())
 	p.node, p.next, p.floor = 0, 1, 1
@@ -213,9 +213,9 @@ func (p *pendingRequests) answer(ask fsm.Ask, res fsm.Result) {
 }
 
 // handleAnswer updates the state of a command and its claim. It returns functions, which the caller
-// must call to pass the result and the stored events to the client. It returns none if the command
-// has to be sent again, if the command was already answered, or if the answer is for an earlier
-// incarnation.
+// must call. They give the client the result, and any events that arrived before the result. It returns
+// none if the command has to be sent again, if the command was already answered, or if the answer is
+// for an earlier incarnation.
 func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func()) {
 	if ask == (fsm.Ask{}) {
 		p.joined(res)
@@ -265,8 +265,8 @@ func (c *call) acquires() bool {
 }
 
 // unsure reports whether the outcome of a Release or Break is unknown. Suppose that the answer to the
-// first copy was lost, and a second copy with a new number gets NotHeld. The hold has ended, but the
-// node cannot tell whether the first copy ended it.
+// first copy was lost, and rejoin has sent a second copy under a new number. If that copy gets NotHeld,
+// the hold has ended, but the node cannot tell whether the first copy ended it.
 func (c *call) unsure(res fsm.Result) bool {
 	switch c.command.(type) {
 	case fsm.Release, fsm.Break:

@@ -37,8 +37,8 @@ const (
 	commitTimeout = 10 * time.Millisecond
 )
 
-// openRaft starts this server's replica. It also creates a new cluster if that needs no gossip
-// (see bootstrapAlone).
+// openRaft starts this server's replica. It also creates a new cluster, unless the first servers must
+// find each other by gossip (see bootstrapAlone).
 func (n *Node) openRaft() error {
 	stores := n.cfg.Stores
 	if stores == nil {

@@ -14,7 +14,7 @@ import (
 
 // This file finds what an Executor must exclude from a freeze: see Executor.addExceptions. The
 // Executor's process is responsible for the thaw, so it must not block when it writes to its
-// log. The log must not be on a frozen file system, and its readers must not be stopped.
+// log. So the log must not be on a frozen file system, and processes that read the log must keep running.
 
 // openForWriting lists regular files that this process has open for writing, one for each file
 // system.

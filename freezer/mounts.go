@@ -102,8 +102,8 @@ func (m *mount) hasOption(name string) bool {
 	return false
 }
 
-// describe returns the type and the source of the file system. A journal keeps them beside the
-// device number, since another file system may get that number later.
+// describe returns the type and the source of the file system. The guard's journal keeps them beside
+// the device number, since another file system may get that number later.
 func (m *mount) describe() string { return m.fstype + " " + m.source }
 
 // findMount returns the mount of an open file, and whether the file is the root of that mount
@@ -135,8 +135,8 @@ var wrongSeparator = regexp.MustCompile(`[,;\s](/|$)`)
 // alwaysProtected lists the directories that the system and the guard need.
 var alwaysProtected = []string{"/", "/usr", "/var", "/run", "/tmp"}
 
-// protectDepth limits how many levels of nested file systems (image files, overlays) protect
-// follows.
+// protectDepth limits the recursion of the function protect. One level is a file system that stores
+// its data in another one: an image file or an overlay.
 const protectDepth = 8
 
 // protected returns the file systems that must not be frozen. The keys are device numbers, so

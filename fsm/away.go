@@ -2,8 +2,8 @@ package fsm
 
 import "slices"
 
-// nodesAway marks nodes as disconnected. It sets their waiters aside, and ends the orders that need
-// these nodes.
+// nodesAway marks nodes as disconnected. It takes their waiters out of the queues (see setAside), and
+// ends the orders that need these nodes.
 func (m *Machine) nodesAway(c NodesAway) Result {
 	var claims []*claim
 	var lost []Node
@@ -68,7 +68,7 @@ func (c *claim) setAside() {
 }
 
 // requeue puts waiters that were set aside back into their queues. The caller must
-// pass them sorted by ticket, which is the order of their events.
+// pass them sorted by ticket, because requeue makes their events in the order of the arguments.
 func (m *Machine) requeue(claims ...*claim) {
 	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {

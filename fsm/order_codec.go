@@ -14,7 +14,7 @@ const (
 	orderRelease = 1 << iota
 	orderAttached
 	orderAll
-	orderWithin // Within follows the flags
+	orderWithin // the flags are followed by Within, the time limit for freezing
 )
 
 func appendBytes(b, v []byte) []byte {
@@ -212,7 +212,8 @@ func appendEnded(b []byte, e OrdersEnded) []byte {
 }
 
 // orders reads the last section of a snapshot: the open and the closed orders. The section is
-// missing if there never was an order.
+// missing if there never was an order. It begins with two zero bytes, which tell it from the optional
+// sections before it.
 func (r *reader) orders(m *Machine) {
 	if r.err != nil || len(r.b) == 0 {
 		return

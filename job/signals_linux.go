@@ -4,6 +4,6 @@ import "syscall"
 
 const lastSignal = 64
 
-// harmless is always false on Linux. It is for signals that only macOS and FreeBSD ignore by
-// default: see signals_bsd.go.
+// harmless reports whether this system ignores a signal by default, although other systems do not.
+// Only macOS and FreeBSD have such signals: see signals_bsd.go.
 func harmless(syscall.Signal) bool { return false }

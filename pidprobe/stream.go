@@ -63,9 +63,9 @@ func (c *Client) Stream() (*Stream, error) {
 	}, nil
 }
 
-// Request sends a question. The server answers only if its verdict is one of those in want; old
-// servers always answer. An error is [ErrPID], [ErrNoHost], [ErrPending], the context's or one
-// of the network.
+// Request asks the pidstat server on a host about a process. The server answers only if its verdict
+// is one of those in want; old servers ignore want, and always answer. The error is [ErrPID],
+// [ErrNoHost], [ErrPending], the context's error or a network error.
 func (s *Stream) Request(ctx context.Context, host string, pid int32, want Flags) error {
 	if pid < 1 {
 		return ErrPID

@@ -32,7 +32,7 @@ thawfs for one of them thaws them all.
 Examples:
   freezefs /oracle && ssh array snapshot vol7; thawfs /oracle
   freezefs -t 10 /data /data/log      for ten seconds at most
-  freezefs -q /oracle                 is it frozen, by which guard, and until when?
+  freezefs -q /oracle                 is it frozen, and until when?
   freezefs --dry-run /data /data/log  what would be frozen, or why is it refused?
 
 MOUNT is a directory where a file system is mounted. All other mounts and subvolumes
@@ -45,8 +45,8 @@ and nfs, cannot be frozen.
 
 A separate guard process thaws the file systems at the end. Until then, they cannot
 be unmounted. If the guard is killed, they stay frozen until thawfs or the next
-freeze thaws them. A lockerd with --executors thaws them at once, if it has the same
-FREEZER_RUN.
+freeze thaws them. But if a lockerd with --executors uses the same FREEZER_RUN,
+it thaws them as soon as the guard has been killed. -q names the guard.
 
 The guard thaws early if its systemd unit or login session ends. If its container
 (its pid namespace) ends, the guard is killed. A container ends with its first
@@ -78,8 +78,10 @@ Exit status:
        and --wait is missing
    70  internal error, or an error of the device
    71  not enough memory
-   74  the output cannot be written, so nothing stays frozen (output to /dev/null works)
-   75  already frozen; or the timeout passed, or a signal came, before all were frozen
+   74  the output cannot be written, so nothing stays frozen; to discard the
+       output, send it to /dev/null
+   75  already frozen; or the timeout or a signal ended the attempt before all
+       were frozen
    76  with --wait: thawed too early, and not by thawfs
    77  only root may freeze; or this file system must not be frozen
 `

@@ -43,9 +43,10 @@ Only the death can free the lock. The holder is a process that does nothing.
 lockbench sends the LOCK with the holder's pid and start time, over a connection
 that stays open. lockbench does not reap the holder before the grant.
 
-If lockbench runs as root, each server gets its own host name. Then only one server
-watches the holder, as on real hosts. The servers take turns at that. Without root,
-all servers watch the holder, and the first one that sees its death reports it.
+If lockbench may set host names, which needs root, each server gets its own.
+Then only one server watches the holder, as on real hosts. The next server
+watches the next holder. Otherwise all servers watch the holder, and the first
+one that sees its death reports it.
 
 Goals: p50 under %v, p99 under %v.`, goalDeathMedian, goalDeathP99),
 	}
@@ -112,8 +113,9 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 	return r, nil
 }
 
-// killHolder starts a process on the host of the given node, takes a lock for it, and kills it.
-// It returns the time from the kill until a waiter has read its grant.
+// killHolder starts a process, takes a lock for it, and kills it. The request names the host of the
+// node home as the process's host. killHolder returns the time from the kill until a waiter has read
+// its grant.
 func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, holders, waiters *conn) (time.Duration, error) {
 	victim, err := startSelf("idle")
 	if err != nil {

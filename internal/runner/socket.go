@@ -75,10 +75,10 @@ func (r *runner) serve(l *net.UnixListener) (stop func()) {
 	}
 }
 
-// A restored command finds the socket's path in its old environment. So the path must be the same
-// on every host, and is made from the names of the locks. Without --checkpoint, several lockersh
-// processes on one host can need the same path, for example because they share a lock. All but the
-// first then append a number.
+// A restored command still has the environment that it was saved with, and finds the socket's path
+// there. So the path must be the same on every host, and is made from the names of the locks. With
+// --checkpointable but without --checkpoint, several lockersh processes on one host can need the same
+// path, for example because they share a lock. All but the first then append a number.
 const (
 	socketSuffix = ".checkpoint"
 	socketsLock  = ".lock" // no socket has this name: an escaped lock name never begins with a dot
@@ -109,7 +109,7 @@ const pollInterval = 50 * time.Millisecond
 //
 // The lock of such a command is exclusive, and we hold it. So a lockersh that keeps listening must
 // hold a lock of the same name in another cluster. If both continued, they would write their fences
-// to the same fence file.
+// to the same file (see package fencefile).
 func listenAlone(dir, lock string, patience time.Duration) (*net.UnixListener, error) {
 	for until := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		l, err := listen(dir, lock, 1)

@@ -106,7 +106,8 @@ func joint(group []porcupine.Operation, locks []string) []porcupine.Operation {
 		}
 		return list
 	}
-	// A free lock may be reserved for a client that waits for all of several locks.
+	// A free lock may be reserved for a client that waits for all of several locks. Other requests
+	// may then be told "busy" (Queue), or get a later lock of their list (no First).
 	reserved := slices.ContainsFunc(group, func(op porcupine.Operation) bool {
 		in := op.Input.(model.Input)
 		return in.All && len(in.Locks) > 1
@@ -191,11 +192,11 @@ type prefix struct {
 // shortestIllegal returns the shortest prefix of p that is not linearizable, found by binary
 // search. p itself must not be linearizable.
 //
-// A prefix consists of the operations that had returned by some moment; see knownAt. Operations
-// that were still open at that moment get an unknown outcome. If an open acquire was granted later,
-// it may already have taken effect, but only with the fence and the locks of that grant. Open reads
-// are left out, and so are open requests that were refused later: they change nothing. So every
-// prefix of a legal history is legal.
+// A prefix is the history as it was known at some moment; see knownAt. Operations that had returned
+// keep their outcome, and operations that were still open get an unknown one. If an open acquire
+// was granted later, it may already have taken effect, but only with the fence and the locks of that
+// grant. Open reads are left out, and so are open requests that were refused later: they change
+// nothing. So every prefix of a legal history is legal.
 func (p part) shortestIllegal() prefix {
 	ops := p.ops
 	var moments []int64 // when operations returned

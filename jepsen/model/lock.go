@@ -33,7 +33,7 @@ type Input struct {
 	Kind   Kind
 	Lock   string // the model Lock partitions a history by this field
 	Client string
-	Token  uint64 // Release, Expire: the token of the hold; 0 if the client does not know it
+	Token  uint64 // Release, Expire: the token (fence) of the hold; 0 if the client does not know it
 	Owner  string // Expire: the owner of the hold, if known
 	Mode   string // Acquire: Shared, Slots, or exclusive if empty
 	Slots  int    // Acquire with mode Slots: the maximum number of holders
@@ -44,8 +44,8 @@ type Input struct {
 	Locks []string
 	At    []int
 	All   bool
-	// First is for an Acquire that wants any one of Locks. If First is set, the Acquire does not
-	// wait, so it must get the first lock in Locks that is free.
+	// If First is set, an Acquire that wants any one of Locks must get the first of them that is
+	// free. First is set only for an Acquire that does not wait.
 	First bool
 	// If Queue is set, earlier requests may be waiting for the lock. StepJoint then allows the
 	// answer "busy" even for a free lock. StepPermits allows that answer even for a held lock

@@ -3,7 +3,8 @@
 // of the two systems, and uses none of their Go packages.
 //
 // In this package, a "lock client" is a lockersh or etcdctl process, and its "command" is the
-// program that it runs under the lock. A "locker" is a kind of lock client, with its servers.
+// program that it runs under the lock. A "locker" is one system under test: a kind of lock client,
+// together with the servers that it uses.
 //
 // [Counter] lets many processes add 1 to a number in a file, under the lock, and counts the lost
 // additions. Some holders are stopped between their read and their write, for longer than any

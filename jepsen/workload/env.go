@@ -23,7 +23,7 @@ type Env struct {
 	Clients int
 	Locks   int
 	Rate    float64 // actions a second, for all clients together
-	Guard   bool    // the register refuses old fences
+	Guard   bool    // Register, the data that a lock protects, refuses old fences
 	Raw     bool    // clients speak the line protocol themselves and never retry
 	KeyFile string  // if set, package client uses TLS; clients of the line protocol never do
 	Break   Breaker
@@ -95,7 +95,7 @@ func (e *Env) AnyAbandoned() bool {
 	return len(e.abandoned) > 0
 }
 
-// process returns a new process number.
+// process returns a new process number. In a history, that number stands for a client; it is not a pid.
 func (e *Env) process() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -84,8 +84,9 @@ func (b bridge) close() error {
 	return errors.Join(errs...)
 }
 
-// cut makes the bridge drop all packets from and to the host. Both ends of the veth pair stay up, as
-// they do when a switch or a host dies.
+// cut makes the bridge drop all packets from and to the host. Both ends of the veth pair stay up, so
+// the kernels get no notice, as when a switch or a host dies. In bridge(8), state 0 means disabled, and
+// state 3 forwarding.
 func (h *host) cut() error { return command("bridge", "link set dev "+h.port+" state 0") }
 
 func (h *host) heal() error { return command("bridge", "link set dev "+h.port+" state 3") }

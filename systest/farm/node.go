@@ -27,9 +27,9 @@ type Node struct {
 	env     []string // added to our own environment
 	dir     string
 	log     string
-	host    *host // nil if the node runs on our own host
-	named   bool  // its host has a name of its own; always true if host is not nil
-	files   uint64
+	host    *host  // nil if the node runs on our own host
+	named   bool   // its host has a name of its own; always true if host is not nil
+	files   uint64 // limit on open files: see Options.Files
 
 	cmd  *exec.Cmd
 	done chan struct{} // closed once the process has been reaped
@@ -101,8 +101,8 @@ func (n *Node) Within(f func() error) error {
 	})
 }
 
-// Hostname returns the name of the node's host. With [Options].Named, each node has a different name,
-// which lockerd uses without a DNS lookup.
+// Hostname returns the name of the node's host. With [Options].Named, each node has a different name.
+// The name need not exist in DNS.
 func (n *Node) Hostname() string {
 	if n.named {
 		return n.Name + ".test" // RFC 6761; lockerd does not look up a name with a dot

@@ -41,8 +41,8 @@ func (a *Control) port(name string, least keys.Role, onlyTLS bool) *Port {
 func (a *Control) PeerPort() *Port { return a.port("peer port", keys.Agent, a.Strict()) }
 
 // ClientPort returns the settings of the client port, which accepts every role. The port also
-// accepts plaintext, so that the session can send any refusal in the client's own protocol: see
-// [Control.MayConnect].
+// accepts plaintext. If plaintext is forbidden, the session refuses the client later, with a message
+// in the client's own protocol: see [Control.MayConnect].
 func (a *Control) ClientPort() *Port { return a.port("client port", keys.Client, false) }
 
 // HTTPPort returns the settings of the HTTP port, which requires no role.

@@ -9,8 +9,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// anchor serves ANCHOR. After the answer, the connection carries no more requests. As long as it
-// stays open, the hold outlasts its process. When the anchor ends, the session ends too.
+// anchor serves ANCHOR. After the answer, the connection carries no more requests. While the connection
+// is open, the hold stays even if the holder's process has ended. The session ends with the anchor.
 func (s *session) anchor(q transport.Request) bool {
 	if _, carried := s.conn.(*streams.Stream); carried || len(s.held) > 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "ANCHOR needs a connection of its own"))
@@ -29,9 +29,9 @@ func (s *session) anchor(q transport.Request) bool {
 	return false
 }
 
-// awaitAnchorEnd waits until the client sends something or hangs up, the hold ends, or the
-// server stops. It reports whether the anchor must be lifted, that is, removed from its hold. If
-// the server stops, it returns false: the processes continue to run, so their hold must stay.
+// awaitAnchorEnd waits until the client sends something or hangs up, the hold ends, or this
+// node stops. It reports whether the anchor must be lifted, that is, removed from its hold. If
+// the node stops, it returns false: the processes continue to run, so their hold must stay.
 func (s *session) awaitAnchorEnd() (mustLift bool) {
 	for {
 		if !s.in.Empty() {

@@ -24,8 +24,8 @@ const (
 	familyLength = 20
 )
 
-// Seed says that lockerd must replace all data of the directory by a new cluster, which begins
-// with the table in SeedFile.
+// Seed is a mark in the identity. It tells lockerd to discard the old cluster's data in the directory,
+// and to create a new cluster from the table in SeedFile.
 type Seed struct {
 	SettleMS int64 `json:"settle_ms"` // how long the new cluster grants nothing
 }
@@ -40,8 +40,8 @@ func (id *Identity) SetSeed(settle time.Duration) error {
 	return id.Save()
 }
 
-// Begin makes this the identity of a new server of a new cluster, and clears Seed. The server's log
-// must be in raft.db.
+// Begin makes this the identity of a new server of a new cluster, and clears Seed. It records that
+// the server's log is in raft.db, not in segments, so the caller must have written the log there.
 func (id *Identity) Begin(server, cluster string) error {
 	id.Version, id.Seed, id.Segments = boltVersion, nil, false
 	id.ID, id.Cluster = server, cluster

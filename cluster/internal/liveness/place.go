@@ -15,8 +15,8 @@ const InitialNamespace = "4026531836"
 // Place says which processes this node watches. A client's request names the boot id and the
 // pid namespace of its process. The node watches the process if both are the node's own. The
 // node also watches:
-//   - The process of an old client, if the request has this host's name. Old clients name only
-//     the host. The names must match exactly, since two hosts must never be taken for each
+//   - A process whose request has this host's name and no boot id. Old clients send such
+//     requests. The host names must match exactly, since two hosts must never be taken for each
 //     other.
 //   - Processes of past boots. The watcher finds at once that they are dead.
 //   - Processes in containers, if the node runs in the host's own pid namespace. From there,
@@ -89,8 +89,8 @@ func Probed(p fsm.Process) pidprobe.Process {
 	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: boot}
 }
 
-// Lost reports whether q is dead. The caller must know that q ran on this host. If the pid belongs
-// to another pid namespace, such as a container's, the result is false.
+// Lost reports whether q is dead. The caller must know that q ran on this host. If q is in
+// another pid namespace of the current boot, such as a container's, the result is always false.
 //
 // Read q's hold from the table before calling Lost, not afterwards. Suppose that Lost returns true,
 // and then a new process reuses the pid and takes the lock. A later read would find the new

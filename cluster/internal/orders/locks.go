@@ -44,7 +44,7 @@ type TaskHold struct {
 	ContextID string // if suspended: id of the file that holds the job
 	Job       uint64 // if suspended: the fence that the hold had when the job was stored
 	Ended     bool   // the job is known to have ended
-	Resumed   bool   // it was suspended and resumed, but its process is not known to run yet
+	Resumed   bool   // the hold was resumed, and TaskLocks.Runs has not confirmed yet that its process runs
 }
 
 // Holds returns the holds of a lock. If lock is "", it returns the holds of this host's
@@ -92,8 +92,8 @@ func (l *TaskLocks) Ended(ctx context.Context, h TaskHold) error {
 	})
 }
 
-// Runs tells the table that the process of a resumed hold now runs. If the process ends before
-// this call, the hold is suspended again.
+// Runs tells the table that the process of a resumed hold now runs. If the process ends between
+// [TaskLocks.Resume] and this call, the table suspends the hold again.
 func (l *TaskLocks) Runs(ctx context.Context, fence uint64, pid int) error {
 	return l.submitChecked(ctx, fence, fsm.Renew{Owner: l.restartOwner(pid), Fence: fsm.Fence(fence)})
 }

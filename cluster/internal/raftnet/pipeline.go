@@ -28,9 +28,9 @@ type pipeline struct {
 	stop func() bool // cancels the automatic Close that runs when the node stops
 }
 
-// AppendEntries implements raft.AppendPipeline. No answer takes longer than Timeout, and a
-// sender waits for at most two answers. So if a call takes twice Timeout, the pipeline is
-// stuck, and AppendEntries closes it.
+// AppendEntries implements raft.AppendPipeline. The transport waits at most [Timeout] for each answer,
+// and one call waits for at most two answers. So a call that takes twice Timeout shows that the pipeline
+// is stuck. AppendEntries then closes the pipeline.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	stuck := time.AfterFunc(2*Timeout, func() { _ = p.Close() })
 	defer stuck.Stop()

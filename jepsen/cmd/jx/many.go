@@ -103,7 +103,7 @@ func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
 	skip := fs.Int("skip", 0, "skip this `many` runs at the start; with the same --seed, this resumes an earlier jx all")
 	part := fs.String("part", "1/1", "do only part `I/N` of the runs; other machines can do the rest with the same seed")
 	only := fs.StringSlice("workload", nil, "only these workloads, separated by commas")
-	with := fs.StringSlice("nemesis", nil, "only sets with one of these faults, separated by commas")
+	with := fs.StringSlice("nemesis", nil, "only runs that have one of these faults, separated by commas")
 	keepGoing := fs.Bool("keep-going", false, "continue after a run that did not pass")
 	o.jobsFlag(fs, 1)
 	if err := parse(fs, args, 0, 0); err != nil {
