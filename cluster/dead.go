@@ -14,12 +14,12 @@ import (
 )
 
 // Dead handles a client's report that a process has ended. If the process ran on this host, this node
-// checks the report. If the process's host has no node, Dead believes the report, like the server of
-// IPC::Locker.
+// checks the report. If gossip knows no live node on the process's host, Dead believes the report,
+// like the server of IPC::Locker.
 //
-// Otherwise the first node on that host, by name, has to check the report. If that node is a server,
-// Dead forwards the report to it. An agent cannot be asked, so Dead returns an error; the agent reports
-// the death by itself.
+// Otherwise a node on that host has to check the report: the one whose name sorts first. If that node
+// is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
+// the agent reports the death by itself.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {

@@ -9,10 +9,10 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// yieldToSuccessor acts if a restored or recovered cluster has replaced this node's cluster. An agent
-// joins the new cluster, and the agent's clients learn which holds are lost. A server stops. If it kept
-// running, the old servers could regain a quorum when more of them return, and there would be two
-// clusters.
+// yieldToSuccessor checks whether a restored or recovered cluster has replaced this node's cluster.
+// If so, an agent joins the new cluster, and the agent's clients learn which holds are lost. A server
+// stops. If it kept running, the old servers could regain a quorum when more of them return, and
+// there would be two clusters.
 func (n *Node) yieldToSuccessor() {
 	if n.gossip == nil || n.identity == nil {
 		return

@@ -144,10 +144,10 @@ func ThawFS(ctx context.Context, mount string) error {
 	defer f.close()
 	hadGuard, err := f.endGuards(ctx)
 	if err != nil || hadGuard {
-		// If there was a guard, FITHAW has been sent already, so do not send a second one. A
-		// device-mapper snapshot may have frozen the file system too, and its freeze shares a
-		// counter with FIFREEZE (fs_bdev_freeze in fs/super.c). A second FITHAW could end the
-		// snapshot's freeze.
+		// If there was a guard, its thaw has already made the ioctl FITHAW, so do not repeat it. A
+		// device-mapper snapshot may have frozen the file system too, and its freeze shares a counter
+		// with FIFREEZE (fs_bdev_freeze in fs/super.c). A second FITHAW could end the snapshot's
+		// freeze.
 		return err
 	}
 	if err := f.ioctl(fithaw); !errors.Is(err, unix.EINVAL) {
@@ -212,7 +212,7 @@ func (f *fileSystem) endGuards(ctx context.Context) (found bool, err error) {
 func (g *Guard) thawAdopted(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, g.Close)
 	// Call g.thaw, not g.Thaw. If the guard has just ended and closed the connection, Thaw
-	// returns ErrNotThawed. We check the journal instead: if it is gone, everything is thawed.
+	// would return ErrNotThawed. We check the journal instead: if it is gone, everything is thawed.
 	err := g.thaw(thawPatience)
 	switch {
 	case !stop():
@@ -278,11 +278,11 @@ type FSState struct {
 }
 
 // QueryFS says whether the file system mounted at a directory is frozen. It changes nothing,
-// with one exception: if the guard of the file system is stopped, QueryFS continues the guard
-// in order to ask it. The guard then thaws if its deadline has passed. For ext2, ext3, ext4,
-// xfs and btrfs, the kernel reveals the state. For other types, the state is known only if a
-// guard has frozen the file system. Otherwise the error is [ErrUnknown], or [ErrNotSupported]
-// if the type cannot be frozen.
+// with one exception: if the guard of the file system is stopped by a signal, QueryFS lets it run
+// again in order to ask it. The guard then thaws if its deadline has passed. For ext2, ext3, ext4,
+// xfs and btrfs, the kernel reveals the state. For other types, the state is known only if a guard
+// has frozen the file system. Otherwise the error is [ErrUnknown], or [ErrNotSupported] if the type
+// cannot be frozen.
 func QueryFS(mount string) (FSState, error) {
 	f, err := openAsRoot(mount)
 	if err != nil {

@@ -10,10 +10,11 @@ import (
 const maxOutcome = 512 << 10
 
 // maxDecodedReason is the longest Result.Reason that a decoder accepts. It is above [MaxReason]
-// because earlier builds did not cut a refusal, and could write reasons of about 1,100 bytes.
+// because earlier builds did not shorten the reason of a refusal, and could write about 1,100 bytes.
 const maxDecodedReason = 2 * MaxReason
 
-// resultOfOrder is set in the encoded Result.Code if Result.Order follows the other fields.
+// resultOfOrder is a bit that is set in the encoded Result.Code if Result.Order follows the other
+// fields.
 const resultOfOrder = 0x80
 
 // AppendResult appends the encoding of r, which includes its length:

@@ -54,8 +54,9 @@ func (m *Machine) markDirty(l *lock) {
 	}
 }
 
-// grantWaiters checks all dirty locks, and grants the waiters that can be granted, in the order
-// of the queues. A grant may change the heads of other queues, so their locks are checked again.
+// grantWaiters checks all locks that markDirty has marked, and grants the waiters that can be
+// granted, in the order of the queues. A grant may change the heads of other queues, so their locks
+// are checked again.
 func (m *Machine) grantWaiters() {
 	for len(m.dirty) > 0 {
 		next := m.dirty.pop()
@@ -84,8 +85,8 @@ func (m *Machine) tryGrant(c *claim) {
 }
 
 // ready returns the locks that a waiter can be granted now, or nil. Only the head of a lock's
-// queue can be granted the lock. All queues have the same order, so waiters for All cannot
-// deadlock.
+// queue can be granted the lock. All queues have the same order, so waiters that need several locks
+// (Choice All) cannot deadlock.
 func (m *Machine) ready(c *claim) []string {
 	r := &c.wait.Request
 	return r.choose(func(i int) bool {
@@ -94,8 +95,8 @@ func (m *Machine) ready(c *claim) []string {
 	})
 }
 
-// choose returns the locks that the request gets, or nil: the first available lock with Choice Any,
-// and every lock with All. available(i) reports whether a.Locks[i] can be granted.
+// choose returns the locks that the request gets, or nil. With Choice Any it gets the first available
+// lock, and with All every lock. available(i) reports whether a.Locks[i] can be granted.
 func (a *Acquire) choose(available func(i int) bool) []string {
 	for i := range a.Locks {
 		switch ok := available(i); {

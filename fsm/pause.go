@@ -33,8 +33,8 @@ const (
 
 func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
 
-// Placeholders for Result.Owner. An Acquire gets one if nobody holds the requested locks, but a
-// pause prevents the grant. Settling is the pause after [Machine.Recover].
+// Placeholders for Result.Owner. The result of an Acquire has one if nobody holds the requested
+// locks, but a pause prevents the grant. Settling is the pause after [Machine.Recover].
 const (
 	OwnerPaused   = "(paused)"
 	OwnerDrained  = "(drained)"
@@ -180,7 +180,7 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: the cluster uses format %d, and pauses need format %d; upgrade all nodes first", m.format, FormatPauses))
 	}
 	i, found := m.pauses.find(c.Scope, c.Name)
-	prefixes, _ := m.pauses.find(ScopeLock, "") // prefixes sort first, so this index is their number
+	prefixes, _ := m.pauses.find(ScopeLock, "") // prefixes sort first, so this index is their count
 	switch {
 	case found:
 		return Result{}

@@ -195,8 +195,8 @@ func (r *reader) turns(m *Machine) {
 	}
 }
 
-// away reads the list of disconnected nodes. The list is missing if the snapshot ends here, or if
-// the next byte is zero. The later sections all begin with a zero byte.
+// away reads the list of disconnected nodes. The list is optional. It is absent if the snapshot ends
+// here, or if the next byte is zero: each later section begins with a zero byte.
 func (r *reader) away(m *Machine) {
 	if r.err != nil || len(r.b) == 0 || r.b[0] == 0 {
 		return
@@ -220,9 +220,9 @@ func (r *reader) away(m *Machine) {
 	}
 }
 
-// add calls the function add, which adds one claim to the table. It fails if the claim names no
-// lock, or if another claim has the same Ask. The check at the end of restore cannot find a
-// repeated Ask, because the new claim replaces the other one in m.asks.
+// add puts one claim into the table, by calling its last argument. It fails if the claim names no
+// lock, or if another claim has the same Ask. The check at the end of restore cannot find a repeated
+// Ask, because the new claim replaces the other one in m.asks.
 func (r *reader) add(m *Machine, locks []string, ask Ask, add func()) {
 	if r.err == nil && len(locks) == 0 {
 		r.fail("a hold or a waiter without a lock")

@@ -76,9 +76,9 @@ func (s *session) forget(floor uint64) {
 }
 
 // updateAnswer replaces the remembered answer of a request with r after its claim has changed.
-// Otherwise a repeated request could get Granted for a hold that has ended. If the old answer is
-// Done, the request was a Renew with Attach. For a Renew, Done means that the hold exists, so its
-// answer becomes NotHeld instead of r.
+// Otherwise a repeated request could get Granted for a hold that has ended. There is one exception:
+// an old answer Done belongs to a Renew with Attach, and means that the hold exists. That answer
+// becomes NotHeld instead of r.
 func (m *Machine) updateAnswer(ask Ask, r Result) {
 	if ask.Node == 0 {
 		return
@@ -110,7 +110,7 @@ func (m *Machine) nodeJoin(c NodeJoin) Result {
 	}
 	m.incarnation++
 	m.addSession(Node{Incarnation: m.incarnation, Name: c.Name, Nonce: c.Nonce})
-	m.nameLost(c.Name, OrderNodeGone) // if a node of this name was in the table, it has been restarted
+	m.nameLost(c.Name, OrderNodeGone) // an earlier node with this name has restarted, so end its orders
 	m.grantWaiters()
 	return Result{Node: m.incarnation}
 }

@@ -41,8 +41,8 @@ func (o *Output) Write(b []byte) (n int, err error) {
 }
 
 // IsClosed reports whether the process was started with its standard output closed. Writes do not
-// reveal that: the Go runtime opens the null device in its place, for reading and writing (checkfds
-// in runtime/fds_unix.go).
+// reveal that: the Go runtime opens the null device in place of the closed descriptor, for reading
+// and writing (checkfds in runtime/fds_unix.go).
 //
 // So IsClosed looks for a null device that is open for reading and writing. A shell's >/dev/null is
 // write-only, and does not match. But other parents may pass a read-write null device on purpose,

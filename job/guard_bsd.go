@@ -38,8 +38,8 @@ func guardMain(sock int, role string) int {
 // tetherRole is the format of a tether's argument, with the command's pid and start time.
 const tetherRole = "tether of %d since %d"
 
-// startTether starts a tether: a detached process that kills the process pid when the returned
-// socket closes. So the command is killed when we are killed.
+// startTether starts a tether: a detached process that kills the command, whose pid is given, when
+// the returned socket closes. If we are killed, the socket closes, so the command dies too.
 func startTether(pid int) (*os.File, error) {
 	p, err := bsdproc.Read(pid)
 	if err != nil {

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Locate finds a process by its pid in a pid namespace below ours, such as a container's. The
-// parameter namespace is the inode number of that pid namespace. Inside that namespace, [Here]
-// returns "BOOTID/INODE"; pass the INODE part. The pid in the result is valid in our own
-// namespace. The error is [ErrDead] if no process of the given namespace has the pid p.PID, and
-// [ErrUnsure] if Locate cannot tell.
+// Locate finds a process by its pid in a pid namespace below ours, such as a container's. p.PID is
+// the pid inside that namespace, and the result has the pid in ours. The parameter namespace is the
+// inode number of that namespace: the INODE part of the "BOOTID/INODE" that [Here] returns there. The
+// error is [ErrDead] if no process of the given namespace has the pid p.PID, and [ErrUnsure] if
+// Locate cannot tell.
 func Locate(p Process, namespace string) (Process, error) {
 	switch {
 	case p.PID < 1:

@@ -89,7 +89,7 @@ func Identify(p Process) (Process, error) {
 	}
 	st, ok := readStat(p.PID)
 	switch {
-	case ok && !st.dead && st.start != 0: // a boot's first processes start at 0, but Start 0 means "not known"
+	case ok && !st.dead && st.start != 0: // a start time can be 0 early in a boot, but Start 0 means "not known"
 		p.Start = st.start
 		return p, nil
 	case Check(p) == Dead:

@@ -86,7 +86,7 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 
 // replay makes the table from the newest snapshot and the log, and returns the latest list of servers.
 // It applies every entry, even if this server never learned that the entry was committed: the lost
-// servers may have committed them. raft.RecoverCluster does the same.
+// servers may have committed it. raft.RecoverCluster does the same.
 func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration, err error) {
 	r := replica.New(replica.Hooks{})
 	snapshots, err := stores.Snapshot.List()
@@ -133,8 +133,8 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 	return servers, nil
 }
 
-// Recover prepares the data directory for a new cluster with the survivor's table. The duration
-// settle says how long the new cluster grants nothing after it starts.
+// Recover prepares the data directory for a new cluster with the survivor's table. After its start,
+// the new cluster grants nothing for the time given in settle.
 func (s *Survivor) Recover(settle time.Duration) error {
 	if err := checkSettle(settle); err != nil {
 		return err

@@ -138,7 +138,7 @@ func flags(o *options) *pflag.FlagSet {
 		act.Alone("no-restore-"+name, "", no, func() { *to = false })
 	}
 	pair("pid", "give processes and threads their old numbers (default)",
-		"restart the processes in a new pid namespace: there they have their old numbers, and outside new ones", &o.keepPIDs)
+		"restart the processes in a new pid namespace: they have their old numbers inside the namespace, and new numbers outside it", &o.keepPIDs)
 	pair("pgid", "restore the process groups", "let the processes join the process group of cr_restart (default)", &o.plan.KeepGroups)
 	pair("sid", "restore the sessions", "let the processes join the session of cr_restart (default)", &o.plan.KeepSessions)
 

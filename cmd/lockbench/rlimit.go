@@ -17,7 +17,7 @@ func allowFiles(n int) error {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r); err != nil {
 		return fmt.Errorf("get the limit on open files: %w", err)
 	}
-	// A server keeps 1/16 of its limit back from clients. Adding 1/8 covers that with a margin.
+	// Clients cannot use the last 1/16 of a server's limit. Adding 1/8 covers that with a margin.
 	if want += want / 8; r.Cur >= want {
 		return nil
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxColumn limits the width of a column, in characters, when cells are printed in full. A longer
-	// cell overflows its column, and shifts only the rest of its own line.
+	// maxColumn limits the width of a column, in characters, in a table whose cells are not
+	// shortened. A longer cell overflows its column, and shifts only the rest of its own line.
 	maxColumn = 60
 
 	// A table for a terminal is shortened to the terminal's width, but not below minScreen. No
@@ -38,7 +38,7 @@ func (p *program) columns() *columns {
 	return &columns{out: p.out, width: terminalWidth(p.out.Writer)}
 }
 
-// wideColumns returns a table that is never shortened, for lines that end in sentences.
+// wideColumns returns a table that is never shortened. Use it if the last column contains sentences.
 func (p *program) wideColumns() *columns { return &columns{out: p.out} }
 
 // terminalWidth returns how wide a table may be, or 0 if w is not a terminal.

@@ -40,8 +40,8 @@ func (n *newCluster) addFlags(c *cobra.Command, dirHelp string) {
 }
 
 // becomeOwner switches from root to the user who owns the data directory, for two reasons. lockerd
-// runs as that user, and could not read files that root has written. And that user could trick root
-// into following a symbolic link.
+// runs as that user, and could not read files that root has written. And if lockctl stayed root, that
+// user could trick it into following a symbolic link.
 func (n *newCluster) becomeOwner() error {
 	var st syscall.Stat_t
 	if os.Geteuid() != 0 || syscall.Stat(n.dir, &st) != nil || st.Uid == 0 {
@@ -108,8 +108,8 @@ func (p *program) recoverCommand() *cobra.Command {
 		Use:   "recover --data-dir DIRECTORY",
 		Short: "Continue with one server after the majority is lost for good",
 		Long: `recover turns the data of one stopped server into a new cluster, which other servers can join.
-Use it only if a majority of the servers will never come back with their data. Stop all servers
-that still run first. If several servers have their data, run recover on each and answer no, to see
+Use it only if a majority of the servers will never come back with their data. First stop all
+running servers. If several servers have their data, run recover on each and answer no, to see
 its last log entry. Choose the server with the highest term; if terms are equal, the highest entry.
 
 The new cluster may lack the last grants before the loss, so it grants nothing at first

@@ -64,7 +64,7 @@ The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
   LOCKER_ID       a mark by which lockersh finds the command's descendants
-  LOCKER_HOLDS    the holds that it runs under, for a lockersh inside it
+  LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
 The command also inherits a connection to the node. If the command is killed,
 this connection keeps the lock held until its descendants have ended.
 
@@ -160,7 +160,7 @@ func (s *settings) shownNames() string { return transport.Printable(s.lockNames(
 
 // If a lease cannot be renewed, the command gets the signal of --on-lost when a quarter of the
 // lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the guard
-// kills the command too, when guardMargin is left.
+// also kills the command, guardMargin before the lease ends.
 func leaseGrace(lease time.Duration) time.Duration  { return lease / 10 }
 func guardMargin(lease time.Duration) time.Duration { return lease / 10 }
 
@@ -204,7 +204,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
 	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
-	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once started it at most this long ago, or starts it while this call waits")
+	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once has started the command at most this long ago, or starts it while this call waits")
 	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for the current run, and run the command if that run fails")
 	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
 	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "if nested locks would deadlock, end with status 77 instead of printing a warning")

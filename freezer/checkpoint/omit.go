@@ -13,8 +13,9 @@ import (
 )
 
 // Omit says whether later checkpoints leave out the process that restarted a job, such as
-// cr_restart. That process stays above the job and waits for it, so users often name it as the
-// target when they mean the job.
+// cr_restart. That process remains an ancestor of the job and waits for it, so users often name it as
+// the target when they mean the job. The "eldest" process of a checkpoint is the root of the saved
+// tree.
 type Omit string
 
 const (
@@ -90,10 +91,10 @@ func readMark(pid int) (omit Omit, job int, ok bool) {
 // ErrRestoring says that a process to save is a program that is still restoring a job.
 var ErrRestoring = errors.New("is still restoring a job")
 
-// rootToSave returns the eldest process to save, which is normally root. But root may be a process
-// such as cr_restart that has asked to be left out (see [Job.Mark]). Then rootToSave returns the
-// eldest process of the job that root has restarted, which also leaves out any stages between the
-// two.
+// rootToSave returns the eldest process to save, which is normally the one with the pid root. But
+// root may be a process such as cr_restart that has asked to be left out (see [Job.Mark]). Then
+// rootToSave returns the eldest process of the job that root has restarted, which also leaves out any
+// stages between the two.
 //
 // It fails if a process in root's tree is still restoring a job, or if the checkpoint would include
 // a descendant of root that is marked with OmitAlways.

@@ -131,7 +131,7 @@ func keysOffered(protocols []string) string {
 }
 
 // check verifies the other side's certificates, and sets c.peer. It returns an error if they do not
-// prove at least the role least.
+// prove the given role, or a higher one.
 func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsage, least Role) (err error) {
 	c.chain = chain
 	switch c.peer, err = l.check(chain, usage); {
@@ -145,8 +145,9 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
-// handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The connection
-// was configured with the credentials in used, which may no longer be the current ones.
+// handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The parameter
+// used has the credentials with which the connection was configured. They may no longer be the
+// current ones.
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)
 	if err == nil {

@@ -7,8 +7,9 @@ import (
 )
 
 // withoutAdopting calls f, and keeps this process from adopting orphans during the call
-// (PR_SET_CHILD_SUBREAPER in prctl(2)). The server starts as an orphan. If lockersh adopted the
-// server, lockersh would count it as a process of the locked command.
+// (PR_SET_CHILD_SUBREAPER in prctl(2)). The local server is an orphan, because the shell that starts
+// it exits at once. If lockersh adopted the server, lockersh would count it as a process of the
+// locked command.
 func withoutAdopting(f func()) {
 	var adopts int32
 	_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&adopts)), 0)

@@ -11,10 +11,10 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// runInNewNamespace starts a second runner as the first process of a new pid namespace, and ends as
-// that runner does. It is called if the saved command's pids are in use here; in the new namespace
-// they are free. The second runner also makes the later checkpoints, because CRIU can save only
-// processes in its own namespace.
+// runInNewNamespace starts a second runner as the first process of a new pid namespace, and ends with
+// the same exit status or signal as that runner. It is called if the saved command's pids are in use
+// here; in the new namespace they are free. The second runner also makes the later checkpoints,
+// because CRIU can save only processes in its own namespace.
 func (r *runner) runInNewNamespace() (code int, err error) {
 	r.Apart = true
 	text, err := json.Marshal(r.Job)

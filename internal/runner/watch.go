@@ -16,8 +16,11 @@ import (
 	"github.com/lockerd/lockerd/internal/batch"
 )
 
-// state says what the runner does while its command runs. The first state is running. Below
-// each state are the events that end it, each with the next state:
+// state says what the runner does while its command runs. Three "checkpoint signals" make it save
+// the command. From the weakest to the strongest, they are batch.Save, batch.SaveAndEnd and
+// batch.Drain.
+//
+// The first state is running. Below each state are the events that end it, each with the next state:
 //
 //	running  no checkpoint is being made
 //	           A checkpoint is due, or a checkpoint signal arrives.
@@ -37,9 +40,6 @@ import (
 //	           batch.Drain, a lost lock):                            running
 //	saved    the command was ended by its checkpoint
 //	ended    the command has ended in another way; this can happen in any state
-//
-// The checkpoint signals are, from the weakest to the strongest, batch.Save, batch.SaveAndEnd and
-// batch.Drain.
 //
 // If a checkpoint signal arrives in the state saving, its checkpoint begins when the runner is back
 // in the state running. The last two states are final: [runner.end] follows.
@@ -113,8 +113,8 @@ func tellsToEnd(s os.Signal) bool {
 
 // noteLateSignals reads the signals that are still unread when the command has ended. Suppose that
 // the lock is lost, so that the runner gets SIGTERM and the command is signalled too. The command
-// may exit before watch has read the runner's signal. It would then seem to have finished its work,
-// and its checkpoints would be removed.
+// may exit before watch has read the runner's signal. Without this function, the command would then
+// seem to have finished its work, and its checkpoints would be removed.
 func (r *runner) noteLateSignals() {
 	// Flush pending signals into r.signals. signal.Stop, on any channel, waits until all signals
 	// that have arrived are in their channels (signalWaitUntilIdle in os/signal).
@@ -140,7 +140,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.say("no checkpoint: a second signal came before the command asked for it")
 			r.backToRunning()
 		} else if r.state == saving {
-			r.why = s // so that backToRunning ends the command, whatever began this checkpoint
+			r.why = s // so that backToRunning ends the command, even if the checkpoint did not begin with Drain
 			r.cancel()
 		}
 	case s >= batch.Save && s <= batch.Drain:
@@ -180,9 +180,9 @@ func (r *runner) postponeSaving() {
 	}
 }
 
-// stopSaving cancels the checkpoints that the runner has planned, after the lock is lost or a
-// drain has failed. The command may now delete its files, and that state must not become its
-// newest checkpoint. The command can still ask for a checkpoint by itself.
+// stopSaving cancels the checkpoints that the runner has planned, after the lock is lost or
+// batch.Drain has failed to save the command. The command may now delete its files, and that state
+// must not become its newest checkpoint. The command can still ask for a checkpoint by itself.
 func (r *runner) stopSaving() {
 	r.toldToEnd = true
 	r.Every, r.nextTime, r.nextSignal, r.overdue = 0, nil, 0, false

@@ -80,8 +80,9 @@ func (s *Stream) receive(b []byte) {
 	s.signal()
 }
 
-// charge adjusts the stream's reservation in Config.Memory to this many unread bytes. It returns
-// false if that memory is not available. The caller holds mu.
+// charge adjusts the stream's reservation in Config.Memory, given the number of unread bytes. The
+// first freeRead bytes need no reservation. It returns false if that memory is not available. The
+// caller holds mu.
 func (s *Stream) charge(unread int) bool {
 	n := max(unread-freeRead, 0)
 	if n == s.charged || !s.c.Memory.Reserve(n-s.charged) {
@@ -151,7 +152,7 @@ func (s *Stream) Close() error {
 	return nil
 }
 
-// SetReadDeadline implements net.Conn. It ends a Read that waits, if the deadline has passed.
+// SetReadDeadline implements net.Conn. The deadline also applies to a Read that already waits.
 func (s *Stream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

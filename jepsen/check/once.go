@@ -32,8 +32,8 @@ type onceRequest struct {
 	madeBy time.Duration // upper bound for the leader's estimate of when the request was made
 	began  interval      // its run, if it had one, began within this interval
 
-	// A run "counts" if it makes the cluster skip other requests. With Retry, a run counts only
-	// after the cluster has learned that the job's exit status is 0.
+	// A run "counts" if it makes the cluster skip other requests. If its request has Call.Retry, a
+	// run counts only after the cluster has learned that the job's exit status is 0.
 	//
 	// The two fields say whether this request's run certainly counts, and whether it possibly
 	// counts.
@@ -122,8 +122,8 @@ func (s schedule) runs() (all []*onceRequest) {
 	return all
 }
 
-// mayHaveRun says whether a run that counts may have begun between the start of q's window
-// (q.Call.Time - q.Call.Window) and until.
+// mayHaveRun says whether a run that counts may have begun after the start of q's window (q.Call.Time
+// - q.Call.Window), and no later than the time until.
 func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 	return slices.ContainsFunc(s, func(o onceRequest) bool {
 		return o.mayCount && o.began.from <= until && o.began.to > q.Call.Time-q.Call.Window-clockError
@@ -189,7 +189,7 @@ func baselessSkips(all []schedule, faults bool) Result {
 // run the same job. The check applies only without faults. It leaves out a firing if:
 //
 //   - all its runs failed,
-//   - a slow machine has moved it too close to the run of another firing, or
+//   - a slow machine has shifted the firing too close in time to the run of another firing, or
 //   - a slow machine has spread its requests over more than the window.
 func firings(all []schedule) Result {
 	r := Result{Verdict: Pass}

@@ -17,8 +17,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/db"
 )
 
-// startTimeout limits how long a node that starts with damaged files may take to serve or to
-// end.
+// startTimeout is how long the harness waits after it has started a node with damaged files. In this
+// time, the node should either serve clients or exit.
 const startTimeout = 20 * time.Second
 
 // Paths of a node's files, relative to its disk.
@@ -61,8 +61,8 @@ func cut(rng *rand.Rand, b []byte) ([]byte, string) {
 }
 
 // bitflip flips one bit of a node's log, or of the file with its terms and votes, while the node is
-// down. If the node refuses to start, the heal restores the undamaged file, as if from a backup. If
-// the node starts, its table must still agree with the other nodes.
+// down. If the node refuses to start, the undamaged file is put back when the fault is healed, as if
+// from a backup. If the node starts, its table must still agree with the other nodes.
 func bitflip(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	return e.damageLog(ctx, rng, flip)
 }

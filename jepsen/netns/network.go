@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This process has two addresses on the bridge. The workload's clients connect from Clients. The
-// observer, which reads the nodes' status and events, connects from Observer. So a fault can
-// disconnect the clients from a host that is still observed.
+// This process has two addresses on the bridge. The workload's clients connect from the address
+// Clients. The observer, which reads the nodes' status and events, connects from the address
+// Observer. So a fault can disconnect the clients from a host that is still observed.
 const (
 	Clients  = "10.77.0.1"
 	Observer = "10.77.0.2"
@@ -45,9 +45,9 @@ func New(n int) (*Network, error) {
 		}
 	}
 	w := &Network{}
-	// Give the bridge a fixed MAC address. Otherwise it takes the lowest MAC address of its
-	// ports. This address changes when ports come and go, and the hosts would still use the
-	// old address.
+	// Give the bridge a fixed MAC address. Otherwise it would take the lowest MAC address of its
+	// ports. That address would change when ports come and go, and the hosts would still use the old
+	// address.
 	err = ip("link set lo up", "link add jx0 address 02:00:00:00:00:01 type bridge", "addr add "+Clients+"/24 dev jx0",
 		"addr add "+Observer+"/24 dev jx0", "link set jx0 up")
 	for i := 0; i < n && err == nil; i++ {
@@ -65,7 +65,7 @@ func (w *Network) Hosts() []*Host { return w.hosts }
 // farNumber is the number of the additional host that Far makes.
 const farNumber = 90
 
-// Far adds a host that is meant to run no node.
+// Far adds a host that is meant to run pidstatd instead of a node.
 func (w *Network) Far() (*Host, error) {
 	if err := w.add(farNumber); err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ type Options struct {
 	Binary  string // path of lockerd; if empty, the lockerd in the directory of the running program
 	Servers int    // 0 means 1
 	Agents  int
-	// Hosts gives each node a network namespace. The program itself must run in a new network
+	// Hosts gives each node a network namespace. The calling program must then run in a new network
 	// namespace of its own, in which no interface is up but loopback.
 	Hosts bool
 	// Named gives each node a host name of its own, although all share a kernel. A process is
@@ -29,7 +29,7 @@ type Options struct {
 	Key, AgentKey string
 	// Files is the limit on open files of each node. 0 means the limit of this process.
 	Files uint64
-	// Run is a directory on a tmpfs. Each node with executors records its freezes in its own
+	// Run is a directory on a tmpfs. Each node with --executors records its freezes in its own
 	// subdirectory of Run. If Run is empty, all nodes use the host's default directory.
 	Run string
 	// Wrap, if not nil, returns a wrapper command for the named node. The node's own command line is
@@ -240,7 +240,7 @@ func (f *Farm) Followers(lead *Node) []*Node {
 }
 
 // Await calls check until it returns nil. If ctx ends first, Await returns an error that contains the
-// description what and the last error of check.
+// last error of check. The parameter what names the awaited condition in that error.
 func Await(ctx context.Context, what string, check func() error) error {
 	tick := time.NewTicker(poll)
 	defer tick.Stop()

@@ -12,7 +12,7 @@ import (
 // connection gets its own session. carryStreams returns when the connection has ended.
 func (s *session) carryStreams() bool {
 	s.out = transport.AppendStreams(s.out)
-	if s.flush() != nil || !s.in.Empty() { // frames may come only after the answer
+	if s.flush() != nil || !s.in.Empty() { // the client must wait for the answer before it sends frames
 		return false
 	}
 	c := streams.New(s.conn, streams.Config{

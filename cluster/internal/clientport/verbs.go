@@ -196,7 +196,7 @@ func (s *session) breakLock(q transport.Request) bool {
 }
 
 // answerAfter answers an UNLOCK or a break that has succeeded. Normally the answer only names
-// res.Owner, the owner of the first lock that is still busy.
+// res.Owner, the owner of the first lock in the request that is busy after the command.
 //
 // But a freed lock may have gone straight to another waiter of the client's own user. The answer
 // must then say that this user holds the lock, so answerAfter runs STATUS instead. STATUS needs
@@ -275,8 +275,8 @@ func (s *session) renew(q transport.Request) bool {
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence})
 }
 
-// cancelLast answers a CANCEL that arrives while no LOCK waits. Such a CANCEL has crossed with the
-// answer to the client's last LOCK. If that LOCK was granted, cancelLast releases the hold.
+// cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it while the
+// answer to its last LOCK was on the way. If that LOCK was granted, cancelLast releases the hold.
 func (s *session) cancelLast() bool {
 	h := s.last
 	if h == nil {

@@ -1,6 +1,6 @@
-// Package datadir manages the small files in a node's data directory: the node's identity, the machine
-// and boots in which it has run, and the names of the other servers. The log and the snapshots are in
-// package raftstore.
+// Package datadir manages the small files in a node's data directory: the node's identity, the ids of
+// its machine and of that machine's boots, and the names of the other servers. The log and the
+// snapshots are in package raftstore.
 package datadir
 
 import (
@@ -125,9 +125,9 @@ func ForAgent(dir string, log hclog.Logger) *Identity {
 	return id
 }
 
-// refuseForeign returns an error if dir contains any files. It is called if dir has no identity file,
-// in which case any files must belong to another program. It ignores lost+found, and temporary files
-// that an interrupted start has left.
+// refuseForeign returns an error if dir contains any files. It is called only if dir has no identity
+// file, so the files are taken to belong to another program. It ignores lost+found, and temporary
+// files that an interrupted start has left.
 func refuseForeign(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -186,7 +186,8 @@ func (d *duty) run() {
 	d.thaw(prepared)
 }
 
-// thaw undoes the task, unless the task has already ended by itself. Then it reports the cause.
+// thaw undoes the task, unless the task has already ended by itself. In both cases, thaw reports the
+// cause.
 func (d *duty) thaw(prepared Prepared) {
 	own := true // the task has ended by itself, and not because of the thaw
 	select {
@@ -194,8 +195,8 @@ func (d *duty) thaw(prepared Prepared) {
 	default:
 		// Done is still open, but the task may already be thawing by itself, for example because
 		// its deadline has passed. The report must say so, because some processes or file systems
-		// then thawed before the order ended. Only the cause "asked" proves that our call started
-		// the thaw. Even "failed" may come from a thaw that the guard began earlier.
+		// then thawed before the order ended. Only the result "asked" of prepared.Cause proves that
+		// d.undo started the thaw. Even "failed" may come from a thaw that the guard began earlier.
 		d.undo(prepared)
 		cause := prepared.Cause() // empty if this node stops before the thaw is complete
 		own = cause != "" && causeOf(cause) != fsm.ThawAsked

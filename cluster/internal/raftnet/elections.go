@@ -33,7 +33,7 @@ func (e *Elections) LostWithin(id string, d time.Duration) bool {
 }
 
 // Allow reports whether the node may start an election now. After it has returned true, it returns
-// false for electionEvery.
+// false until electionEvery has passed.
 func (e *Elections) Allow() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()

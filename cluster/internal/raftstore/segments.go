@@ -105,7 +105,7 @@ func (s *segments) GetLog(index uint64, l *raft.Log) (err error) {
 func (s *segments) StoreLogs(ls []*raft.Log) error {
 	if err := s.WAL.StoreLogs(ls); err != nil || len(ls) == 0 {
 		if cause := s.failure.Load(); cause != nil {
-			return *cause // raft-wal only logs why it could not begin a new segment
+			return *cause // if raft-wal cannot begin a new segment, it logs the cause, but does not return it
 		}
 		return err
 	}
@@ -144,8 +144,8 @@ func (s *segments) Close() error { return errors.Join(s.WAL.Close(), s.end.Close
 //
 // A new end is written without fsync, which costs little. If only the process dies, the file
 // still has the latest end. After a power failure, it may have an older value. A value that is
-// too low is harmless, but one that is too high looks like damage. So there is one exception:
-// before entries are deleted from the end of the log, the new, lower end must be synced.
+// too low is harmless, but one that is too high looks like damage. So one write does need an fsync:
+// before entries are deleted from the end of the log, the new, lower end must be on disk.
 type logEnd struct {
 	mu sync.Mutex
 	f  *os.File
@@ -193,8 +193,8 @@ func (e *logEnd) get() (uint64, error) {
 func (e *logEnd) Close() error { return e.f.Close() }
 
 // segmentMeta stores the list of the segments, with a checksum. It implements types.MetaStore. The file
-// exists if and only if the log is in segments: it is first written when a move has copied all entries
-// to the segments.
+// exists if and only if the log is in segments: it is first written when a move from raft.db (see
+// openLog) has copied all entries to the segments.
 type segmentMeta struct {
 	path     string
 	deferred *types.PersistentState // set during a move: CommitState stores the list here, not in the file

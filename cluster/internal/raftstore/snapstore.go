@@ -68,8 +68,8 @@ func (c *checkedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 }
 
 // syncingSink syncs a snapshot to the disk in steps, while it is written. Raft's own sink syncs only
-// once, at the end, and a write to the log would then have to wait until the whole snapshot is on the
-// disk.
+// once, at the end. With that sink alone, a write to the log would have to wait until the whole
+// snapshot is on the disk.
 //
 // syncingSink also removes all files of a snapshot that has failed. If the disk is full, Raft's own
 // sink leaves these files behind, and they keep the disk full.
