@@ -12,7 +12,7 @@ type results struct {
 	about   string
 	work    []string // the handoffs are last
 	systems []*system
-	turns   [][][]turn // by work, system and round; empty for the handoffs of a system without a queue
+	turns   [][][]turn // indexed by work, system and round; a system without a queue has no rounds of handoffs
 }
 
 // add adds a kind of work.

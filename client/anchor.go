@@ -43,7 +43,7 @@ func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
 
 // CheckAnchor tests whether the hold with this fence can have an anchor (see [Locker.Anchor]). It
 // opens an anchor and closes it at once. It returns [ErrElsewhere] if the server cannot watch the
-// owning process. Another Locker may have taken the hold: see [Locker.HeldFences].
+// owning process. The hold need not belong to this Locker: see [Locker.HeldFences].
 func (l *Locker) CheckAnchor(ctx context.Context, fence uint64) error {
 	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()

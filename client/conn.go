@@ -81,7 +81,8 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Keep the connection open through a short network failure, because closing it would give up
+	// The kernel ends the connection only after ClientSilence, long after we have moved to another
+	// server. The connection must outlast a short network failure, because closing it would give up
 	// our place in the queue: see attempt.silent.
 	if err := transport.SetSilence(nc, serverProbe, transport.ClientSilence); err != nil {
 		nc.Close()

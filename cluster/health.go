@@ -14,7 +14,7 @@ import (
 )
 
 // Ready returns nil if the node can serve clients now, and otherwise an error that says why
-// not. It checks that the node is connected to the leader or leads, that its disk is not
+// not. It checks that the node leads or is connected to the leader, that its disk is not
 // nearly full, and that clients can connect. On a server, it also checks that a linearizable
 // read works.
 func (n *Node) Ready(ctx context.Context) error {

@@ -51,7 +51,7 @@ type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
 	byIncarnation map[fsm.Incarnation]*peer
-	byPlace       map[string][]*peer            // the peers that watch a process, by liveness.KeyOf
+	byPlace       map[string][]*peer            // the peers that may watch a process, by its liveness.KeyOf
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
 	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
 	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
@@ -132,7 +132,7 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	if p != nil && ps.byIncarnation[inc] == p {
 		delete(ps.byIncarnation, inc)
 		if p.rests.Load() {
-			ps.lastContact[inc] = time.Now() // its last ping may be up to restInterval old
+			ps.lastContact[inc] = time.Now() // not the time of its last ping, which may be restInterval ago
 		}
 		ps.signalChange()
 	}
@@ -164,7 +164,8 @@ func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 	ps.lastContact[inc] = time.Now()
 }
 
-// lastHeard returns when an incarnation was last connected to this server, or zero.
+// lastHeard returns when this server last heard from an incarnation, or zero. A connected node that
+// rests sends few pings, so for such a node lastHeard returns the present time.
 func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

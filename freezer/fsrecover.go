@@ -10,7 +10,7 @@ import (
 )
 
 // undoFS thaws a file system that a journal lists. It returns true if the file system was
-// frozen until then.
+// still frozen before the call.
 func undoFS(e *entry) (bool, error) {
 	mounts, err := readMounts()
 	if err != nil {

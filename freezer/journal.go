@@ -21,17 +21,17 @@ import (
 
 // A journal lists what a guard has frozen, so that another process can thaw it. The journal is
 // a file in a directory in memory. The guard writes each line before taking the step that the
-// line describes. As long as the guard lives, it keeps a lock on the journal (flock(2)). If
-// another process gets the lock, the guard is dead, and that process must thaw.
+// line describes. As long as the guard lives, it keeps an exclusive lock on the journal (flock(2)).
+// If another process gets that exclusive lock, the guard is dead, and that process must thaw.
 //
 // The first line is a [record], in JSON. Each other line has one of these forms. The text on
 // the right says how to thaw, or what the line means:
 //
-//	pid NUMBER START        send SIGCONT to this process
-//	cgroup INODE "PATH"     write 0 to the cgroup.freeze of this cgroup
+//	pid NUMBER START                send SIGCONT to the process with this pid and start time
+//	cgroup INODE "PATH"             write 0 to the cgroup.freeze of this cgroup
 //	fs DEVICE "TYPE SOURCE" "PATH"  thaw this file system (FITHAW)
-//	since NANOS             the freeze began at this time, counted from 1970
-//	until NANOS             the deadline has become this time on CLOCK_BOOTTIME, 0 for never
+//	since NANOS                     the freeze began at this time, counted from 1970
+//	until NANOS                     the new deadline, on CLOCK_BOOTTIME; 0 for never
 //
 // The lines are undone from the last to the first. An incomplete last line is ignored: its
 // step was never taken.
@@ -41,9 +41,8 @@ type journal struct {
 	rec  record
 }
 
-// record is a parsed journal. The exported fields come from the first line, and entries from the
-// other lines. The exceptions are "since" and "until" lines, which overwrite Since and Until
-// instead.
+// record is a parsed journal. The exported fields come from the first line. A later "since" or
+// "until" line overwrites Since or Until. Every other line is added to the field entries.
 type record struct {
 	Version   int           `json:"version"`
 	ID        string        `json:"id"`
@@ -379,8 +378,8 @@ func journals(dir string) (found []record, err error) {
 
 // lockIfOrphaned tries to lock a journal, and reports whether it has succeeded. Success means
 // that the guard of the journal has ended. After a failure, the guard may be alive, or another
-// process may be reading or recovering the journal. It works in the same way for the file of a
-// hookRun.
+// process may be reading or recovering the journal. lockIfOrphaned works in the same way for
+// the file of a hookRun.
 func lockIfOrphaned(f *os.File) bool {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 }

@@ -41,7 +41,7 @@ func allHalted(s *procfs.Stat) (bool, byte) {
 // vanished reports whether an error means that the process has ended.
 func vanished(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) }
 
-// alive reports whether the process still exists. A process that has reused its pid does not
+// alive reports whether the process still exists. A later process with the same pid does not
 // count.
 func (p process) alive() bool {
 	s, err := procfs.Read(int(p.pid))

@@ -14,14 +14,14 @@ type Extras struct {
 	Record bool   // the hold is a run, which the table remembers when it has ended
 	Once   Millis // skip the request if a run with Once began less than this long ago; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
-	Age    Millis // with Once: time since the client's first attempt, from which Once counts back
+	Age    Millis // with Once: how long ago the client first asked; Once counts back from that moment
 
 	Inside     []Outer // the holds that the client runs under
-	NoDeadlock bool    // answer Deadlocked instead of closing a cycle
+	NoDeadlock bool    // answer Deadlocked if queueing the request would cause a deadlock
 }
 
 // Outer names a hold that a request has inherited: the client runs inside the command of that
-// hold. The fence alone is not enough, because the hold may belong to another cluster.
+// hold. The fence alone does not identify the hold, because the hold may belong to another cluster.
 type Outer struct {
 	Fence Fence
 	ID    RequestID

@@ -86,8 +86,8 @@ func (m *Machine) orderOpen(ask Ask, c OrderOpen) Result {
 }
 
 // partsFor returns a part for each node that c names, or the reason to refuse c. A restarted node
-// may be in the table twice under one name. Only its latest incarnation counts, also with AllNodes,
-// and that incarnation must be connected.
+// may be in the table twice under one name. Only its latest incarnation gets a part, even if c has
+// AllNodes. That incarnation must be connected.
 func (m *Machine) partsFor(c OrderOpen) (parts []*OrderPart, reason string) {
 	latest := make(map[string]*session, len(m.sessions))
 	for _, s := range m.sessions {

@@ -2,7 +2,8 @@ package fsm
 
 import "cmp"
 
-// PriorityStep is the waiting time that one step of priority is worth.
+// PriorityStep converts a priority to time: a waiter with priority N is queued as if it had come N
+// times PriorityStep earlier.
 const PriorityStep = Millis(60_000)
 
 // rank is the key by which all queues sort a waiter. It never changes.
@@ -30,9 +31,9 @@ func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
 
 func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 
-// place returns the position of a waiter's seat among the waiters of its lock, counted from 1. All
-// waiters that are set aside count as earlier ones. The loop walks the seats behind s, not those
-// before it, because a new waiter without a priority has few or no seats behind it.
+// place returns the position of a waiter's seat among the waiters of its lock, counted from 1. Waiters
+// that are set aside (see claim.aside) all count as being ahead of s. The loop walks the seats behind s,
+// not those ahead, because a new waiter without a priority has few or no seats behind it.
 func (s *seat) place() int {
 	n := s.lock.waiting()
 	if !s.claim.aside {

@@ -133,7 +133,7 @@ func Decimal[C Command[C]](c C) {
 type decimalValue struct{ pflag.Value }
 
 func (v decimalValue) Set(text string) error {
-	if strings.HasPrefix(text, "0x") { // unlike a leading 0, 0x is never meant as decimal
+	if strings.HasPrefix(text, "0x") { // hexadecimal stays allowed: unlike 010, 0x10 has only one meaning
 		return v.Value.Set(text)
 	}
 	text, err := decimal(strings.TrimSpace(text))

@@ -24,10 +24,10 @@ import (
 // Once descendantFinder has signalled a process, it keeps finding that process, even if the process
 // loses its ties.
 //
-// A daemon with its own environment and no inherited descriptors has none of these ties. It can be
-// found only through the wrapper, the program that runs the command. The wrapper is a subreaper, so
-// every process of the command stays its descendant. This works as long as the wrapper lives and
-// its pidfd is known.
+// A daemon has none of these ties once its parent has ended, if it has its own environment and no
+// inherited descriptors. It can be found only through the wrapper, the program that runs the command.
+// The wrapper is a subreaper, so every process of the command stays below the wrapper. This works as
+// long as the wrapper lives and its pidfd is known.
 type descendantFinder struct {
 	wrapperFD  int // pidfd of the program that runs the command, or -1; find does not return this program
 	wrapperPID int
@@ -93,7 +93,7 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
-	// The search for the file may take longer than the rest of a lease, so it comes last. It is
+	// The search for the file is slow, and a lease may run out before it ends. So it comes last. It is
 	// left out if the wrapper is known and still lives, because all descendants are then found
 	// below the wrapper.
 	searchFile := k.file != ""
@@ -257,7 +257,7 @@ func (k *descendantFinder) hasFileOpen(pid int) bool {
 	return false
 }
 
-// signal sends a signal to the command and its descendants, and returns their number.
+// signal sends a signal to the command and its descendants, and returns how many processes it found.
 func (k *descendantFinder) signal(s syscall.Signal) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -326,7 +326,7 @@ func endsWithin(fd, ms int) bool {
 func fileLink(f *os.File) string {
 	text, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(int(f.Fd())))
 	if err != nil || !strings.HasPrefix(text, "socket:") && !strings.HasPrefix(text, "pipe:") {
-		return "" // unrelated processes may have the same file open
+		return "" // an ordinary file is no tie: unrelated processes may have it open too
 	}
 	return text
 }

@@ -1,5 +1,5 @@
 // Package job runs one command on behalf of a lock holder, and ends the command if the lock is
-// lost. Any other resource can take the place of the lock.
+// lost. The package is not tied to locks: it works for any resource that can be lost.
 //
 // The calling process ("we") is the wrapper of the command. The command must not notice the
 // wrapper. Standard streams, further inherited descriptors, environment, working directory,
@@ -16,7 +16,7 @@
 //
 // # The gate
 //
-// A lock may belong to the command's process. Then that process must exist before the lock is
+// A lock can be tied to the pid of the command. Then that process must exist before the lock is
 // granted, but it must not execute the command before the grant. [Prepare] starts the process,
 // which then waits. This package calls that "waiting at the gate". [Job.Open] lets it execute the
 // command. The program that uses this package calls [AtGate] first in main.
@@ -27,7 +27,7 @@
 // behind become our children. So as long as we live, we can find every descendant, even in
 // another session or group. If we are killed, the kernel kills the command (PR_SET_PDEATHSIG).
 //
-// Two types end a command from outside the wrapper. A [Guard] is a process that kills the command
+// A command can also be ended from outside its wrapper. A [Guard] is a process that kills the command
 // at a deadline, even if we hang. A [Foreign] watches and ends a command that is not our child.
 //
 // # macOS and FreeBSD
@@ -43,8 +43,8 @@
 //
 // We never send a signal to our whole process group. We signal a process only while it is certain
 // to be the command or a descendant. When [Job.Done] is closed, the Job's goroutines have ended.
-// There is one exception: if Exit.Left is above 0, two goroutines run until the remaining processes
-// end.
+// There is one exception: if some processes have survived SIGKILL (Exit.Left is above 0), two
+// goroutines run until these processes end.
 //
 // The command is executed only after Open, and only while we live.
 //

@@ -13,8 +13,8 @@ import (
 )
 
 // A witness is a process in our group and session. It gets the signals that were sent to the
-// whole group, and so to the command too. It does not get a signal that was sent to us alone,
-// and we must pass that signal on.
+// whole group, and so to the command too. If we get a signal and the witness does not, the signal
+// was sent to us alone, and we must pass it on to the command.
 //
 // macOS does not show the pending signals of a process. So the witness runs this same program,
 // catches the signals, and writes their numbers to a socket. It ends when we end.
@@ -29,7 +29,7 @@ type witness struct {
 const (
 	witnessRole = "witness"
 
-	// groupSpread is how long the witness may take to report a signal to the group.
+	// groupSpread is how long the witness may take to report a signal that was sent to the group.
 	groupSpread  = 20 * time.Millisecond
 	pendingPause = 500 * time.Microsecond
 )
@@ -99,7 +99,8 @@ func (w *witness) has(s syscall.Signal) bool {
 	return w.got&(1<<(s-1)) != 0
 }
 
-// end kills the witness and reaps it, unless a wait for any child has already reaped it.
+// end sends SIGKILL to the witness's pid. It then reaps the witness, unless a wait for any child
+// has already done so.
 func (w *witness) end() {
 	if w == nil {
 		return

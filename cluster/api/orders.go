@@ -19,14 +19,14 @@ const (
 //
 // If All is set, the order is refused while any server or agent is disconnected. The exception is
 // an agent that has been disconnected for cluster.Config.NodeGrace: the order goes ahead without
-// it. For an agent without waiters, that time is at most 10 s.
+// it. If none of the agent's clients waits for a lock, the order goes ahead after at most 10 s.
 type OrderRequest struct {
 	Action      string          `json:"action"`                 // freeze, fsfreeze, checkpoint or restart
 	Spec        json.RawMessage `json:"spec"`                   // what exactly to do; only the nodes' executors read it
 	Nodes       []string        `json:"nodes,omitempty"`        // names of the nodes that carry out the order
 	All         bool            `json:"all,omitempty"`          // all servers and agents, instead of Nodes
 	TimeoutMS   int64           `json:"timeout_ms,omitempty"`   // how long the order may last, counted from when all nodes are ready; 0: 60 s; negative: no timeout
-	WithinMS    uint64          `json:"within_ms,omitempty"`    // how long the nodes may take to carry out the order, counted from when all are ready; 0: 60 s
+	WithinMS    uint64          `json:"within_ms,omitempty"`    // how long the nodes may take to reach the state "frozen", counted from when all are ready; 0: 60 s
 	Attached    bool            `json:"attached,omitempty"`     // the order ends when this request's connection ends
 	Fence       uint64          `json:"fence,omitempty"`        // fence of a hold; the order ends when that hold ends
 	ReleaseLock bool            `json:"release_lock,omitempty"` // release that hold when the order is closed
@@ -71,7 +71,7 @@ type OrderInfo struct {
 }
 
 // OrderNode is one node's part of an order. State is "preparing", "ready", "frozen", "failed", "thawed"
-// or "unknown". The last means that the node is disconnected, and has reported neither a failure nor a
+// or "unknown". It is "unknown" if the node is disconnected, and has reported neither a failure nor a
 // thaw. Cause says why the node thawed:
 //
 //   - asked: the order had ended

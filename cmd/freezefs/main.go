@@ -23,7 +23,8 @@ var program = getopt.Program{
 }
 
 // errFirstProcess refuses a freeze without --wait in the first process of a pid namespace. When
-// that process ends, the kernel kills the guard too.
+// that process ends, the kernel kills all processes of the namespace, including the guard that
+// is to thaw.
 var errFirstProcess = errors.New("freezefs is the first process of a container (a pid namespace), so its end would kill the guard: use --wait")
 
 func main() {

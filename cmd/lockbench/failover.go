@@ -41,8 +41,9 @@ func (p *program) failoverCommand() *cobra.Command {
 lock. For every client, the time is measured from the kill until the client reads
 the grant of a LOCK that it sent after the kill. Then the node is started again.
 The next run begins when all nodes have the whole table and --every has passed.
-Keep --every above 5 s: a node calls an early election at most once in 5 s, and
-otherwise waits for Raft's normal timeout.
+Keep --every above 5 s. A node starts an election early when it notices that
+the leader's process has ended, but it does so at most once in 5 s. Otherwise
+it waits for Raft's normal timeout.
 
 There are two kinds of clients, --clients of each. Attached clients connect only to
 the other nodes, like the clients of agents. Walking clients know all nodes and are

@@ -50,7 +50,8 @@ type handoffResult struct {
 	Queued  float64 `json:"queued_per_second"`
 	// Swaps counts the clients that were overtaken. B overtakes A if B sends its LOCK when A is
 	// already queued, and still gets the lock first. Clients send their LOCKs at the same time,
-	// over several servers. Two requests that overlap have no order, so they do not count.
+	// over several servers. If each of two LOCKs was sent before the other was reported as queued,
+	// neither came first, and the pair does not count.
 	Swaps int `json:"swaps"`
 }
 

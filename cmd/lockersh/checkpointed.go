@@ -111,8 +111,9 @@ func prepareBatch(s *settings) (code int, err error) {
 	return 0, nil
 }
 
-// check starts a runner to find out whether checkpoints can work here. It returns that runner's
-// output, which the real runner later gets as its first argument.
+// check starts a runner to find out whether checkpoints can work here. That runner prints a
+// batch.Job in JSON, and check returns this text. The runner of the command later gets the text as
+// its first argument.
 func (b *batchCommand) check(path string) (text string, code int, err error) {
 	encoded, err := json.Marshal(b.Job)
 	if err != nil {
@@ -213,8 +214,8 @@ func (b *batchCommand) mark() string {
 
 // tellRunnersOfLoss sends SIGTERM, which means "the lock is lost", to the runner with this pid. If
 // the job runs in a new pid namespace, that runner has a second runner as its child, and
-// tellRunnersOfLoss signals the child too. The first runner would pass the signal on, but the job
-// might exit before it has done so.
+// tellRunnersOfLoss signals the child too. The first runner also passes the signal on, but that
+// may be too late: the job might exit before the signal reaches the second runner.
 func tellRunnersOfLoss(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGTERM)
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)

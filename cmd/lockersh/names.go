@@ -10,7 +10,7 @@ import (
 // nameList collects the names of --lock and --name, in the order of the command line.
 type nameList struct {
 	list    []string
-	suspect string // the first value of --lock that looks like one name with colons
+	suspect string // the first value of --lock that was split at colons, but probably meant as one name
 }
 
 // lockFlag is the option --lock. If literal is true, it is the option --name.

@@ -91,8 +91,9 @@ func launch(ctx context.Context, log *os.File) error {
 	}
 	defer ready.Close()
 	// The shell exits at once, so the server is not our child. The server must not inherit our
-	// environment. If we run inside another lockersh, the environment contains the mark of its
-	// command (see job.Mark), and the server would be killed together with that command.
+	// environment. Suppose we are part of a command that another lockersh runs. Our environment
+	// then marks us as part of that command (see job.Mark). A server with this mark would be killed
+	// together with the command.
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
 	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
 	sh.Env = []string{"HOME=" + os.Getenv("HOME"), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}

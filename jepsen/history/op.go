@@ -48,7 +48,8 @@ const (
 // Control names a target that is probed but never frozen. Its probes show how slow the machine is.
 const Control = "control"
 
-// Reuse is the Op.F with which the nemesis notes that a new process got the pid of a dead one.
+// Reuse is the Op.F with which the nemesis notes that a new process of the operating system got the pid
+// of a dead one.
 const Reuse = "pidreuse"
 
 // Nemesis is the process number of the fault injector.
@@ -78,10 +79,9 @@ type Op struct {
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
 
-	// An Acquire with a Window asks to run the lock's job, like lockersh --once. Its window starts
-	// at the time of the call minus Window. The Acquire is skipped if another run of the job began
-	// after that. A "firing" is one round of such requests, in which every client asks once, as
-	// cron does on every host.
+	// An Acquire with a Window asks to run the lock's job, like lockersh --once. The Acquire is
+	// skipped if another run of the job began later than the time of the call minus Window. A "firing"
+	// is one round of such requests, in which every client asks once, as cron does on every host.
 	Window time.Duration `json:"window,omitempty"`
 	Retry  bool          `json:"retry,omitempty"`  // with Window: only a run that ends with Status 0 counts
 	Firing int           `json:"firing,omitempty"` // with Window: the number of the firing, counted from 1 for each lock

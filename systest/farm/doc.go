@@ -10,6 +10,6 @@
 // be cut off: all its packets are dropped, and the other nodes are not told. With [Options].Named,
 // nodes share a network, but each has a host name of its own.
 //
-// [Farm.Close] ends and removes everything. If the program itself is killed, the
+// [Farm.Close] ends and removes everything. If the program that runs the farm is killed, the
 // kernel ends the nodes, and with them their namespaces.
 package farm

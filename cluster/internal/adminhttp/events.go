@@ -91,9 +91,10 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 			if wanted && enc.Encode(view.Event(e)) != nil {
 				return
 			}
-			// While more events are queued, skip the flush, so that one flush covers them all. A
-			// filtered stream cannot wait for that: on a busy cluster, unwanted events could keep
-			// the queue from ever becoming empty. So it flushes after each event that it writes.
+			// While more events are queued, skip the flush, so that one flush covers them all. But
+			// ?lock or the lock rules may filter this stream. On a busy cluster, the unwanted events
+			// could then keep the queue from ever becoming empty. So a filtered stream is flushed
+			// after each event that is written to it.
 			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
 				continue
 			}

@@ -18,7 +18,7 @@ func (s *session) caller(q transport.Request) access.Caller {
 }
 
 // checkPlaintext returns an error if this client needs TLS and does not use it. The line "proto 2"
-// is exempt, so that the error for the client's next request is sent in protocol 2.
+// is let through: the next request then gets the error in protocol 2, which the client expects.
 func (s *session) checkPlaintext(q transport.Request) error {
 	if !s.cfg.Access.LimitsPlaintext() || q.Verb == transport.VerbProto {
 		return nil
@@ -64,7 +64,7 @@ func (s *session) checkHold(q transport.Request) error {
 		if q.Exit.Known {
 			// The hold may have ended with its process just before this UNLOCK arrived. The table
 			// still needs the exit status that the request carries, so let the request through.
-			// That is safe: the fence has been used, so no later hold can get it.
+			// That is safe: a fence is granted only once, so the request cannot end a later hold.
 			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
 				return nil
 			}

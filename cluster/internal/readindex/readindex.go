@@ -1,4 +1,4 @@
-// Package readindex finds the log index that a linearizable read must wait for. It works on the
+// Package readindex finds the log index that a linearizable read must wait for. It runs on the
 // leader: see section 6.4 of Ongaro's dissertation.
 package readindex
 
@@ -14,10 +14,10 @@ import (
 // ErrNotLeading is the error of a request that only the leader can carry out.
 var ErrNotLeading = errors.New("this node does not lead")
 
-// LastCommand returns the index of the last committed entry with commands for the lock table. The
+// LastCommand returns the index of the last committed entry with commands for the lock table. It
+// skips Raft's own entries: the table never applies those, so a read must not wait for one. The
 // parameter commit is the index of the last committed entry of any kind. The parameter applied is
-// the index of the last entry that the table has applied. Raft's own entries are never applied to
-// the table, so a read must not wait for one.
+// the index of the last entry that the table has applied.
 func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var l raft.Log

@@ -93,10 +93,10 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 	return nil
 }
 
-// leftInSession returns the next batch of processes to kill. The candidates are the processes in
-// the session and their descendants. While any process of the job (m) lives, it returns only the
-// job's processes. After that it returns the rest, such as CRIU. The job must die first, because it
-// would start to run when CRIU ends.
+// leftInSession returns the next batch of processes to kill after a failed restart. The candidates
+// are the processes in the session and their descendants. While any process of the job (m) lives,
+// the batch has only the job's processes. After that it has the rest, such as CRIU. The job must die
+// first: it is stopped, and would start to run when CRIU ends.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
