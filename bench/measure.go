@@ -27,7 +27,7 @@ type locker interface {
 // system is one contestant: a product together with one of its kinds of client, such as "etcd Mutex".
 type system struct {
 	name    string
-	ours    bool // lockerd, not a peer
+	ours    bool // true for lockerd, false for the products that it is compared with
 	keys    bool // lockerd with keys; the report also compares it with lockerd without keys
 	connect func(ctx context.Context, i int, lock string) (locker, error)
 	waiting func(ctx context.Context) (int, error) // counts the waiting clients; nil if the system has no queue
@@ -56,7 +56,7 @@ func (s *system) connectAll(ctx context.Context, clients, waiters int) error {
 	return g.Wait()
 }
 
-// turn is the result of one measurement of one system. Its indexes are rate, p50 and p99.
+// turn is the result of one measurement of one system. The constants rate, p50 and p99 index it.
 type turn [3]float64
 
 const (

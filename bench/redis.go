@@ -22,7 +22,8 @@ func startRedis(d *daemons, program string, addrs []farm.Address) (version strin
 	if err != nil {
 		return "", nil, err
 	}
-	// A connection for each client is faster than the usual pool of ten for each processor.
+	// Make the pool large enough to give each client its own connection. That is faster than the
+	// default pool, which has ten connections per processor.
 	c := redis.NewClient(&redis.Options{Addr: a.Client(), PoolSize: 1000})
 	err = d.await(func(ctx context.Context) error {
 		info, err := c.Info(ctx, "server").Result()

@@ -21,8 +21,8 @@ const (
 	minLease = 2 * time.Second
 
 	// With Options.Once, the client sends a RENEW when confirmTime has passed since the grant, even
-	// without a lease. This RENEW confirms that the work has begun. Until it arrives or the hold
-	// ends, the cluster does not skip the queued requests that have Once.
+	// without a lease. This RENEW confirms that the work has begun. Other requests with Once stay
+	// queued until it arrives or the hold ends. Only then can the cluster skip them.
 	confirmTime = time.Second
 )
 
@@ -172,15 +172,17 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	}
 	first, confirm := interval, h.l.opts.Once > 0
 	if lease > 0 {
-		first -= bootTime() - h.renewed // the last answer may have been slow, for example during an election
+		// Count from the start of the current lease. Part of the lease may have passed while the last
+		// answer was delayed, for example by an election.
+		first -= bootTime() - h.renewed
 	}
 	if confirm {
 		first = min(first, confirmTime)
 	}
 	// The timer is already set to interval. wakeIn costs a system call, so call it only if the
 	// timer may have to fire sooner: the first renewal is due earlier, or the hold limit may be
-	// near. The limit can be near only if it is short, or if the hold is no longer new
-	// (h.renewed != h.Since).
+	// near. The limit can be near only if it is short, or if the hold has been renewed or
+	// reattached since the grant (h.renewed != h.Since).
 	if limit := h.l.opts.HoldLimit; first < interval || limit > 0 && (limit < 2*interval || h.renewed != h.Since) {
 		wakeIn(first)
 	}

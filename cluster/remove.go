@@ -21,7 +21,7 @@ type removeQuery struct {
 }
 
 // Remove removes a server from the cluster for good. The parameter node is the server's name, id or
-// peer address. The server may be down. If it leads, it first hands leadership over. Normally a
+// peer address. The server may be down. If it is the leader, it first hands leadership over. Normally a
 // majority of the remaining voters must be connected; force skips this check. If the server cannot be
 // removed, the error is a [Refusal] that says why. Removing it again does no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
@@ -87,7 +87,7 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 	return reply
 }
 
-// toRemove finds the server that an operator wants to remove. It may be removed already.
+// toRemove finds the server that an operator wants to remove, even if that server is already removed.
 func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) (namedServer, error) {
 	target, err := findServer(list, what)
 	if err == nil {
@@ -108,7 +108,7 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 	return target, err
 }
 
-// checkRemovable returns an error if the cluster would have no leader without the server target.
+// checkRemovable returns an error if the voters that remain without target could not elect a leader.
 // states is the result of survey, and shows which servers are connected. With force, checkRemovable
 // only checks that another voter remains, connected or not.
 func checkRemovable(list []namedServer, target namedServer, states map[raft.ServerID]logState, force bool) error {

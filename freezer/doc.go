@@ -52,11 +52,11 @@
 // # The guard
 //
 // A program that freezes could be killed before it thaws. So another process, the guard,
-// freezes and thaws ([Start]). It runs the same program, is locked in memory, and has its own
-// session. Before it freezes anything, it sets its timer and opens the cgroups and file systems
-// of the order. It thaws when the requester calls [Guard.Thaw], at the deadline, and when the
-// requester has ended, which closes its socket. A requester that is stopped, or hangs, leaves
-// its socket open. For this case an order can have a Lease: the guard then also thaws when the
+// freezes and thaws ([Start]). The guard runs the requester's program, is locked in memory, and has
+// its own session. Before it freezes anything, it sets its timer and opens the cgroups and file
+// systems of the order. It thaws at the deadline, when the requester calls [Guard.Thaw], or when the
+// requester ends and so closes its socket to the guard. A requester that is stopped, or hangs, leaves
+// that socket open. For this case an order can have a Lease: the guard then also thaws when the
 // requester has not called [Guard.Renew] for that long. If the order sets Detach, the freeze is
 // detached: it outlives the requester, up to its deadline. Other programs find a freeze with
 // [List], and connect to its guard with [Adopt].
@@ -95,14 +95,14 @@
 // guard notices. For a cgroup, the guard notices this at once, because the kernel reports it.
 // For ext2, ext3, ext4, xfs and btrfs it polls, and notices within about a second. For other
 // file systems and for processes it notices at the thaw. If another program thaws a file system
-// and freezes it again within that second, the guard does not notice, and later thaws it.
+// and freezes it again within that second, the guard takes the new freeze for its own, and later thaws it.
 //
 // Pids are those of our pid namespace, and /proc must show the same namespace. Guards in other
 // pid namespaces, such as containers, may use the same journal directory. Each guard keeps a
 // file lock on its journal, so every namespace can see whether the guard is alive. For file
 // systems and cgroups, the guard's namespace does not matter: a second freeze is refused, and a
-// program in any namespace can thaw and recover them. But only programs in the guard's own
-// namespace recognise and continue the processes that it has stopped. When a pid namespace ends,
+// program in any namespace can thaw and recover these targets. But stopped processes can be
+// recognised and continued only from the guard's own namespace. When a pid namespace ends,
 // its guards end too. Then an [Executor] that watches the directory thaws what they had frozen.
 // Without an executor, the next program that starts a guard with the same journal directory does
 // it.

@@ -14,7 +14,7 @@ func bootID() string {
 	if bootAtStart != "" {
 		return bootAtStart
 	}
-	return readBootID() // /proc may have been mounted since
+	return readBootID() // /proc may have been mounted after the program started
 }
 
 // bootAtStart is read before the program can run out of descriptors. Without the boot id, every
@@ -42,7 +42,7 @@ var pidNamespace = sync.OnceValue(func() uint64 {
 func boottime() time.Duration {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-		panic(err) // it exists since Linux 2.6.39
+		panic(err) // cannot happen: Linux has had this clock since 2.6.39
 	}
 	return time.Duration(now.Nano())
 }

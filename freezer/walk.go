@@ -21,7 +21,7 @@ import (
 // process gets SIGSTOP only after its parent has stopped, and is continued before its parent.
 // SIGCONT takes effect before kill(2) returns, so the thaw need not wait for the processes.
 //
-// The processes that it signals are its members. Invariant: batches and the journal both list
+// A process that gets SIGSTOP is called a member. Invariant: batches and the journal both list
 // every process that was ever signalled.
 type processHolding struct {
 	*scope
@@ -91,8 +91,8 @@ func (w *processHolding) freeze(ctx context.Context, note func(...entry) error, 
 // pass reads /proc in ascending order, so it normally still reaches the child. It can miss the
 // child only if the parent exits between the listing of its pid and the reading of its state, or
 // if pids wrap around. In both cases stopAll makes another pass, provided that the orphaned
-// child is still part of the target (see keepsOrphans). An orphan stays in its session, but
-// normally leaves a tree.
+// child is still part of the target (see keepsOrphans). It is, if the target is the machine or a
+// session. If the target is a process tree, the orphan normally drops out of it.
 func (w *processHolding) stopAll(ctx context.Context) error {
 	w.until = time.Now().Add(w.order.within())
 	w.alive = map[int32]*member{}
@@ -128,8 +128,8 @@ func (w *processHolding) stopAll(ctx context.Context) error {
 		} else if late {
 			return fmt.Errorf("%w: in pass %d over the process table, %s", ErrRestless, w.rounds, w.whyIncomplete)
 		}
-		// The other processes need processor time to stop, and our threads have priority over
-		// them. So sleep.
+		// Sleep, because the other processes need processor time to stop. The guard's threads have a
+		// higher priority (see raisePriority), and would otherwise take that time.
 		time.Sleep(pause)
 		pause = min(2*pause, longestPause)
 	}
@@ -565,7 +565,7 @@ func (w *processHolding) release() {
 	}
 }
 
-// parallelFrom is the number of system calls from which it pays to use several threads.
+// parallelFrom is the smallest number of system calls that is worth spreading over several threads.
 const parallelFrom = 64
 
 // workerCount returns how many goroutines inParallel uses for n calls.

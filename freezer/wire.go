@@ -19,7 +19,7 @@ import (
 //	to the guard    {"op":"prepare","order":{...}}  from the requester, before the freeze
 //	                {"op":"freeze","order":{...}}   only once; after prepare, it repeats that order
 //	                {"op":"thaw"}
-//	                {"op":"extend","timeout":NANOS}  from now; less than 0: no deadline
+//	                {"op":"extend","timeout":NANOS}  new deadline, NANOS from now; none if negative
 //	                {"op":"state"}
 //	                {"op":"renew"}                  from the requester: see Order.Lease
 //	from the guard  {"op":"hello"} with a pidfd of the guard, to the requester alone
@@ -27,7 +27,7 @@ import (
 //	                {"op":"frozen","report":{...}}
 //	                {"op":"state","state":{...}}     also the answer to extend
 //	                {"op":"failed","code":"...","error":"...","report":{...}}
-//	                {"op":"thawed","code":"...","error":"...","report":{...}}  at the end, to all
+//	                {"op":"thawed","code":"...","error":"...","report":{...}}  at the end, on every connection
 //
 // The guard answers every message except "renew". While it is still freezing, it answers "state"
 // and "extend" at once with "failed". After "frozen", it answers messages as they arrive.

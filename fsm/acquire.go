@@ -163,8 +163,8 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 }
 
 // sameRequest reports whether b asks for the same locks as a, in the same way. If so, b may take
-// over a's place in the queue. With Once, b's Turn must be at least a's, because ranFor may skip a
-// lower Turn where it let the higher one wait.
+// over a's place in the queue. With Once, b's Turn must be at least a's. Whether ranFor skips a request
+// depends on its Turn: with a lower Turn, b might have to be skipped although a was allowed to wait.
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
 		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn)
@@ -179,8 +179,8 @@ func (m *Machine) Repeats(a Acquire) bool {
 }
 
 // grantable returns the locks that can be granted at once, or nil. A new request must also be first
-// in the queue: it overtakes only waiters that are set aside, or that rank behind it because of
-// priorities.
+// in the queue. It overtakes only waiters that are passed over (claim.aside), or that rank behind it
+// because of priorities.
 func (m *Machine) grantable(a Acquire) []string {
 	if m.drained(a.Process) {
 		return nil
@@ -219,8 +219,8 @@ func (m *Machine) slotsConflict(a Acquire, me claimant) string {
 	return ""
 }
 
-// blocker returns the owner of the first busy lock among names. That is the lock's oldest
-// holder or, if nobody holds the lock, the first waiter in its queue.
+// blocker finds the first busy lock among names, and returns the owner of its oldest hold. If
+// nobody holds that lock, blocker returns the owner of the first waiter in its queue.
 func (m *Machine) blocker(names []string) string {
 	for _, name := range names {
 		if l := m.locks[name]; l != nil {

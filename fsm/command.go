@@ -64,7 +64,7 @@ type Command interface{ isCommand() }
 // gets the same hold, with the limits and the process of the new request. If a claimant that waits
 // asks again, it keeps its place in the queue only if the new request also has Block, and the same
 // Locks, Choice, Mode, Slots, Priority, Once and Retry. An Acquire with a Turn gets Superseded if
-// an Acquire with a higher Turn has arrived first, or a Release with the same ID and no fence.
+// it arrives after the claimant's Acquire with a higher Turn, or after its Release with ID and no fence.
 type Acquire struct {
 	Owner      string
 	ID         RequestID
@@ -101,8 +101,8 @@ type Release struct {
 // Withdraw undoes the Acquire with this Ask, because its client has gone. If the Acquire is queued,
 // its waiter ends. If it was granted, the hold is released, since the client never received the
 // grant. If another Acquire of the same claimant has taken over the claim, Withdraw does nothing.
-// If Withdraw arrives before the Acquire that it names, that Acquire will do nothing. If Ask is a
-// Renew that attached to a hold, the hold continues.
+// If Withdraw arrives before the Acquire that it names, that Acquire will do nothing. If Ask names
+// a Renew with Attach instead of an Acquire, the hold continues.
 type Withdraw struct{ Ask Ask }
 
 // Break ends all holds of Locks. With Fence it ends only the hold with that fence. The result
@@ -123,7 +123,7 @@ type ProcessGone struct {
 }
 
 // Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach,
-// Hold.Ask is set to the Ask of this proposal, so that the hold's events reach the owner's current
+// the Ask of this Renew replaces Hold.Ask, so that the hold's events reach the owner's current
 // connection.
 type Renew struct {
 	Owner  string

@@ -53,9 +53,9 @@ type sessionCopy struct {
 }
 
 // Snapshot returns the table as it is now. It copies the lists of remembered answers, turns, orders
-// and histories. The holds and waits are in pages, and Snapshot copies only the pointers to these
-// pages. This takes well under a millisecond for a million holds. After a snapshot, the first
-// change to a page copies that page.
+// and histories. The holds and waits are stored in pages (see pagedList), and Snapshot copies only the
+// pointers to these pages. This takes well under a millisecond for a million holds. After a snapshot,
+// the first change to a page copies that page.
 func (m *Machine) Snapshot() *Snapshot {
 	s := &Snapshot{
 		now:         m.now,
@@ -117,7 +117,8 @@ func (s *Snapshot) away() (away []Incarnation) {
 }
 
 // Encode writes the snapshot in chunks of about 64 KiB, for [Restore]. Equal
-// tables give equal bytes:
+// tables give equal bytes. In this layout, "by" means "sorted by", and "zero" is a
+// zero byte that tells the optional sections apart:
 //
 //	magic
 //	version: 3 from format 2 on; else 2 if a hold is suspended, or was resumed and not
@@ -306,7 +307,7 @@ func appendHold(b []byte, h *Hold) []byte {
 }
 
 // HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while time
-// passes and nodes join, and after [Machine.Recover], as long as no hold ends.
+// passes and nodes join, and after [Machine.Recover]. It changes when a hold begins, changes or ends.
 func (s *Snapshot) HoldsDigest() uint64 {
 	var sum uint64 // a sum does not depend on the order of the holds
 	var b []byte

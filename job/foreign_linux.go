@@ -29,11 +29,12 @@ func (f *Foreign) Ended() <-chan struct{} {
 	return closedAfter(func() { awaitPidfd(f.descendants.rootFD) })
 }
 
-// Over returns a channel that is closed when the command has finished. After a normal exit, that is
-// at once. If a signal killed the process, the channel is closed only when the processes that it
-// started in its session have ended too: see Exit.Remains. For a process that is not our child,
-// only Linux 6.15 and later report how it ended. On older kernels, every process counts as ended by a
-// signal.
+// Over returns a channel that is closed when the command has finished. If the watched process exits
+// normally, the channel is closed at once. If a signal kills the process, the channel stays open
+// until the processes that it started in its own session have ended too: see Exit.Remains.
+//
+// For a process that is not our child, only Linux 6.15 and later report how it ended. On older kernels,
+// Over assumes that a signal killed the process.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
 		awaitPidfd(f.descendants.rootFD)

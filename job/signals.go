@@ -16,7 +16,7 @@ import (
 )
 
 // stops are the signals that stop or continue a process, or report a new window size. We catch
-// them only while a command runs. Before that, they have their usual effect on us.
+// them only while a command runs. Until the command starts, they have their usual effect on us.
 var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH}
 
 // forwarded yields the signals that we pass on, apart from those in stops. These are the signals

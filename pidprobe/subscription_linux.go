@@ -30,10 +30,10 @@ const (
 // a goroutine and descriptors, is started only at the first subscription.
 //
 // Invariants: a subscription is counted in all three maps or in none. The watcher watches
-// exactly the keys of byProcess, which all have a start time. A subscription ends when its
-// notice is sent, or when it is not renewed. After that, another question makes a new
-// subscription. A notice does not prove that the process has ended: the client has to ask
-// again.
+// exactly the processes in byProcess, and each of them has a start time. A subscription ends when
+// its notice is sent, or when it is not renewed. If the client then asks about the process again,
+// it gets a new subscription. A notice does not prove that the process has ended: the client has
+// to ask again.
 type subscriptions struct {
 	conn   *net.UDPConn
 	start  time.Time // subscription.renewed counts from this time
@@ -80,8 +80,8 @@ func newSubscriptions(conn *net.UDPConn, start time.Time) *subscriptions {
 	}
 }
 
-// ask makes or renews the subscription for a client's question q. The caller must have checked
-// just before that the process exists. The parameter host is the host name for the notice. The
+// ask makes or renews the subscription for a client's question q. Just before the call, the caller
+// must check that the process exists. The parameter host is the host name for the notice. The
 // parameter control is the control message that sets the notice's source address. ask returns
 // the verdict. If the client now has a subscription, ask also returns the process's birth (see
 // birth.go), and the client gets a notice when the process ends.
@@ -137,8 +137,8 @@ func (s *subscriptions) hasRoom(from sourceKey, p Process) bool {
 		return false
 	}
 	if s.watcher == nil {
-		// Without a pidfd, the watcher checks the process only twice a second. That needs no
-		// warning, since clients ask only once a second.
+		// Pass no function for warnings. The watcher would warn that it has no pidfd, and polls a
+		// process twice a second. That is still more often than clients ask: once a second.
 		w, err := NewWatcher(s.ended, nil)
 		if err != nil {
 			return false // out of descriptors or memory for now

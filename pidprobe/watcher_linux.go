@@ -17,11 +17,11 @@ const pollEvery = 500 * time.Millisecond
 // Watcher reports the end of processes of this host. Each process needs one descriptor and
 // about 200 bytes. A Watcher needs no thread, and no processor time while no process ends.
 //
-// A Watcher uses at most three quarters of the descriptors that this program may open. Go's
-// runtime has already raised the soft limit to the hard limit. If the Watcher gets no pidfd for
-// a process, because of this limit or a kernel older than 5.3, it polls the process twice a
-// second. It then calls the function warn of [NewWatcher], and switches to a pidfd as soon as
-// it can get one.
+// A Watcher uses at most three quarters of the descriptors that this program may open
+// (RLIMIT_NOFILE). It need not raise that limit: Go's runtime raises the soft limit to the hard
+// limit at the start. The Watcher may get no pidfd for a process, because it has used up its share
+// or because the kernel is older than 5.3. It then polls the process twice a second, calls the
+// function warn of [NewWatcher], and switches to a pidfd as soon as it can get one.
 //
 // Invariant: each watch in watches is also in byFD if it has a pidfd, and otherwise in polled.
 type Watcher struct {
@@ -50,7 +50,7 @@ type Watcher struct {
 // watch is a watched process.
 type watch struct {
 	process    Process // as the caller gave it to Watch
-	identified Process // a copy of process; if there was no pidfd, Watch has filled in a missing Start
+	identified Process // a copy of process; if Start was 0 and Watch got no pidfd, Watch has filled in Start
 	fd         int32   // the pidfd, or -1
 	seq        int32   // distinguishes epoll events of this watch from those of an earlier one with the same fd
 }

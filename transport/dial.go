@@ -29,9 +29,9 @@ const (
 	// margin for a busy machine.
 	PlaceKept = ServerSilence + returnTime + 6*time.Second
 
-	// ClientSilence is how long a server keeps the connection of a silent client. If a client
-	// of IPC::Locker loses its connection while it waits, it runs its command without the lock.
-	// So this time is much longer than a usual network failure.
+	// ClientSilence is how long a server keeps the connection of a silent client. It is much longer
+	// than a usual network failure, because ending a connection is risky: if a client of
+	// IPC::Locker loses its connection while it waits, it runs its command without the lock.
 	ClientSilence = 2 * PlaceKept
 )
 

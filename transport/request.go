@@ -117,8 +117,9 @@ type Request struct {
 // closes the connection after its answer.
 //
 // With Proto 2, Append also writes settings that have their default values, to override those of an
-// earlier request on the connection. There is one exception: if PID is 0 and Autounlock is false,
-// it writes pid and hostname only for ANCHOR. For other verbs, their earlier values stay in effect.
+// earlier request on the connection. The settings pid and hostname are an exception. If PID is 0 and
+// Autounlock is false, Append leaves them out, unless the verb is ANCHOR. The server then keeps their
+// earlier values.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
 func (q *Request) Append(dst []byte, last bool) []byte {

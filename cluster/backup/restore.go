@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// DefaultSettle is how long a new cluster grants nothing. In this time the agents must find
-	// the cluster, and jobs that have lost their locks must end.
+	// DefaultSettle is how long a restored or recovered cluster waits before it grants locks. In this
+	// time the agents must find the cluster, and jobs that have lost their locks must end.
 	DefaultSettle = time.Minute
 
 	// MaxSettle is the longest settle time that can be chosen. There is a limit because, once the

@@ -78,8 +78,9 @@ func run(args []string) int {
 // checkpoint.
 const exitRestored = 10
 
-// checkpointSelf asks the job's server to checkpoint the job that this process belongs to. It
-// catches no signals: the server makes the checkpoint, so this process has nothing to clean up.
+// checkpointSelf asks for a checkpoint of the job that this process belongs to. The job's checkpoint
+// server (see package self) does the work. So this process has nothing to clean up, and catches no
+// signals.
 func (o *options) checkpointSelf() int {
 	restored, err := self.Checkpoint(context.Background(), o.file, self.Mode(o.exit))
 	if restored {
@@ -101,7 +102,7 @@ func (o *options) checkpointSelf() int {
 	if code := o.failed(checkpoint.NewError(checkpoint.Env, errno, err)); code != exitRestored {
 		return code
 	}
-	return int(syscall.EIO)
+	return int(syscall.EIO) // errno 10 would be mistaken for exitRestored
 }
 
 var errLate = checkpoint.NewError(checkpoint.Temp, syscall.ETIMEDOUT, errors.New("it took longer than --time allows"))

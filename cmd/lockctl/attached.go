@@ -23,9 +23,9 @@ const (
 	// grace is the time between SIGTERM and SIGKILL when lockctl ends the command because the freeze
 	// has ended too early.
 	grace = 10 * time.Second
-	// signalLag covers a race with Ctrl-C. The terminal signals both lockctl and the process that waits
-	// to run the command, and that process may die before lockctl gets its own signal. When the process
-	// dies, lockctl therefore waits for signalLag to see whether a signal follows.
+	// signalLag covers a race with Ctrl-C. lockctl starts the command's process in advance, and that
+	// process waits for the freeze. Ctrl-C signals both, and the process may die before lockctl gets its
+	// own signal. So when the process dies, lockctl waits this long to see whether a signal follows.
 	signalLag = 100 * time.Millisecond
 )
 
@@ -321,7 +321,7 @@ func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order)
 }
 
 // dryRun prints what each node would freeze. A dry run is a separate action and not a flag of the
-// freeze. An older node without dry runs therefore refuses the order, instead of really freezing.
+// freeze. So an older node that does not know dry runs refuses the order, instead of really freezing.
 func (p *program) dryRun(ctx context.Context, req api.OrderRequest) error {
 	req.Action, req.Attached = req.Action+freezer.ActionDryRun, true
 	return p.runOrder(ctx, req, func(ctx context.Context, s *orderStream, id uint64) error {

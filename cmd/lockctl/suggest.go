@@ -22,8 +22,8 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 // suggest returns "; did you mean WORD?", for the end of a message. WORD is the known word that is
 // closest to the typed word. If no word is close, suggest returns "".
 func suggest(typed string, known []string) string {
-	// Allow one typing error in a word of 2 to 4 bytes, and two in a longer word. A word matches if
-	// its distance is below limit.
+	// Allow one typing error if the typed word has 2 to 4 bytes, and two if it is longer. limit is
+	// one more than the allowed number: a known word matches if its distance is below limit.
 	best, limit := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
 	for _, word := range known {
 		if n := len(word) - len(typed); n > -limit && n < limit {

@@ -20,7 +20,7 @@ import (
 )
 
 // keeperName is the process name of the keeper. When the command replaces lockersh (--exec),
-// the keeper releases the lock after the command, or ends the command if the lock is lost.
+// the keeper releases the lock when the command has ended, or ends the command if the lock is lost.
 const keeperName = "lockersh-keeper"
 
 // maxMessage is the largest size of the message that a keeper reads, in bytes.
@@ -175,8 +175,8 @@ func keeperMain(socket string) int {
 		}
 	case loss := <-l.Lost():
 		if loss.Cause == client.CauseProcess && !c.WaitAll {
-			// Without a node on this host, the lock ends with the command's own process. That is
-			// no reason to kill the processes that the command has left running.
+			// If this host has no node, the lock has no anchor, and ends with the command's own process.
+			// Such a loss is normal, so do not kill the processes that the command has left running.
 			return 0
 		}
 		var hook sync.WaitGroup

@@ -64,7 +64,7 @@ type criuProcess struct {
 	frozen    *os.File // hookScript reports here that the images are complete; nil without the hook
 	verdict   *os.File // locked until we decide what happens to the processes
 	finished  chan error
-	patience  time.Duration // how long CRIU may take to give up
+	patience  time.Duration // how long abort waits for CRIU to end, before it kills CRIU
 }
 
 // startCRIU starts CRIU. With keepFrozen, CRIU keeps the processes frozen until release is
@@ -218,8 +218,8 @@ func (k *criuProcess) end(early bool) {
 	k.private.remove()
 }
 
-// abort makes CRIU end early, if possible without killing it. CRIU runs code inside the processes
-// and restores their registers afterwards, so killing CRIU in between can crash them.
+// abort makes CRIU end early, if possible without killing it. CRIU runs its own code inside the
+// job's processes. If CRIU is killed before it has restored their registers, they can crash.
 //
 // abort therefore sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next
 // write fails, and CRIU restores the registers and exits. abort kills CRIU only if that takes
@@ -261,9 +261,9 @@ const (
 	killTimeout = 10 * time.Second
 )
 
-// eachInGroup calls do for every living process in the shell's process group, except the shell,
-// which must stay to wait for CRIU. It repeats this until the whole group, including the shell, has
-// ended, or until the timeout has passed.
+// eachInGroup calls do for every living process in the shell's process group. It skips the shell,
+// which must stay to wait for CRIU. It repeats the calls until these processes and the shell have
+// all ended, or until the timeout has passed.
 func (k *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
 	shell := k.cmd.Process.Pid
 	repeat(timeout, func(all table) (done bool) {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// image is an image file of CRIU. It begins with two 32-bit magic numbers that tell its kind.
+// image is an image file of CRIU. It begins with two 32-bit magic numbers; the second tells its kind.
 // Protobuf messages follow, each with a 32-bit length before it. See include/magic.h and
 // images/*.proto of CRIU.
 type image struct {
@@ -19,8 +19,8 @@ type image struct {
 }
 
 const (
-	imageCommon  = 0x54564319 // the first number of most images since CRIU 1.6; a second one tells the kind
-	imageService = 0x55105940
+	imageCommon  = 0x54564319 // the first magic number of most images since CRIU 1.6
+	imageService = 0x55105940 // the first magic number of CRIU's service images
 )
 
 // maxImage is the largest image that we read as a whole, in bytes. We parse only images that are

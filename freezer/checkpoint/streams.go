@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A restart replaces a standard stream that was a pipe to an outside process, in two steps. First,
-// it edits the images so that the pipe becomes a regular file with an invented name. Then it tells
-// CRIU to use one of our descriptors for that file (criu(8), --inherit-fd). The first step is
-// needed because CRIU would reopen the descriptor if the images still called it a pipe. For a
+// If a standard stream of the job was a pipe to an outside process, a restart replaces it in two steps.
+// First, the restart edits the images so that the pipe becomes a regular file with an invented name.
+// Then it tells CRIU to use one of our descriptors for that file (criu(8), --inherit-fd). The first
+// step is needed because CRIU would reopen the descriptor if the images still called it a pipe. For a
 // regular file, CRIU uses the descriptor as it is, and keeps its position.
 
 // Stream is a standard stream of the job that was a pipe or FIFO from or to a process which
@@ -206,8 +206,8 @@ func startInput(images string, unread []byte, input *os.File) (*os.File, error) 
 
 // inputMain is the main function of the process that startInput starts.
 func inputMain() int {
-	// Ignore signals to the job's whole group. The job may catch them and live on, and then it
-	// still needs its input.
+	// A signal that is sent to the job's whole process group must not end this helper. The job may
+	// catch the signal and live on, and then it still needs its input.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	if _, err := io.Copy(os.Stdout, os.NewFile(3, "unread")); err != nil {
 		return 1

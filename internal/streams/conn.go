@@ -29,8 +29,8 @@ const (
 	freeRead  = 4 << 10   // each stream may have this many unread bytes without reserving Config.Memory
 	keepSpare = 64 << 10  // the largest buffer that is kept for the next write
 
-	// The connection fails if it has more than maxQueued unwritten bytes. maxUnsent alone is no
-	// bound, because the frames that open and end a stream are queued without waiting.
+	// The connection fails if it has more than maxQueued unwritten bytes. maxUnsent is not enough
+	// to limit the queue, because the frames that open and end a stream are queued without waiting.
 	maxQueued = 4 << 20
 )
 
@@ -160,9 +160,9 @@ func (c *Conn) signal() {
 
 func (c *Conn) read() error {
 	r := bufio.NewReaderSize(c.conn, 16<<10)
-	// Skip the blank line that may end the request that switched this connection to streams. This
-	// cannot eat part of a frame: a frame begins with its length, and a length whose first byte is
-	// CR or LF would be above the limit.
+	// A request of the line protocol has switched this connection to streams. That request may end with
+	// a blank line, so skip it. This cannot remove part of a frame: a frame begins with its length, and
+	// a length whose first byte is CR or LF would be above the largest frame size.
 	for b, err := r.Peek(1); err == nil && (b[0] == '\n' || b[0] == '\r'); b, err = r.Peek(1) {
 		_, _ = r.Discard(1)
 	}

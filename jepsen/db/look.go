@@ -180,7 +180,7 @@ type Tail struct {
 // reconnectDelay is the pause before a stream that ended is requested again.
 const reconnectDelay = 50 * time.Millisecond
 
-// Follow starts to collect the events of all nodes. It stamps each event with the result of now.
+// Follow starts to collect the events of all nodes. It calls now to get the time of each event.
 func (c *Cluster) Follow(now func() time.Duration) *Tail {
 	ctx, stop := context.WithCancel(context.Background())
 	t := &Tail{stop: stop, live: map[string]bool{}}

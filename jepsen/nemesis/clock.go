@@ -24,7 +24,7 @@ func (e *Env) setClocks(nodes []*db.Node, rate float64, offset time.Duration) (s
 	return fmt.Sprintf("%s: rate %.2f, offset %v", namesOf(nodes), rate, offset), heal, err
 }
 
-// clockJump moves the wall clocks of nodes forward or back, by a second to a year.
+// clockJump moves the wall clocks of nodes forward or back. The jump is between a second and a year.
 func clockJump(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	const year = 365 * 24 * 3600
 	jump := time.Duration(math.Pow(year, rng.Float64()) * float64(time.Second)).Round(time.Second)
@@ -34,8 +34,8 @@ func clockJump(ctx context.Context, e *Env, rng *rand.Rand) (string, func() erro
 	return e.setClocks(e.pickNodes(ctx, rng), 1, jump)
 }
 
-// strobe moves the wall clocks of nodes back and forth, 3 to 20 times a second, by 4 ms to four
-// minutes.
+// strobe moves the wall clocks of nodes back and forth, 3 to 20 times a second. The size of the
+// jumps is between 4 ms and about four minutes.
 func strobe(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	some := e.pickNodes(ctx, rng)
 	far := time.Duration(4 * math.Pow(65536, rng.Float64()) * float64(time.Millisecond)).Round(time.Millisecond)

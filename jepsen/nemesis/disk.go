@@ -65,7 +65,8 @@ func stall(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, e
 	return one.Name, thaw, one.Disk.Freeze()
 }
 
-// reportFrozen reports to the parent process that a node's disk is frozen, or thawed.
+// reportFrozen tells the parent process that a node's disk is frozen, or thawed. If this process dies,
+// the parent thaws the disks that are still frozen.
 func (e *Env) reportFrozen(n *db.Node, frozen bool) {
 	if e.Freezing != nil {
 		e.Freezing(n.Disk.Dir, frozen)
@@ -100,8 +101,8 @@ func slowDisk(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error
 	return fmt.Sprintf("%s: blocked for %v at a time", namesOf(some), pause), heal, nil
 }
 
-// full fills a node's disk. It leaves no space at all, or 32 MiB, which is less than a node
-// requires.
+// full fills a node's disk. It leaves either no space at all or 32 MiB. By default, a node counts its
+// disk as nearly full below 64 MiB (cluster.Config.MinFreeBytes).
 func full(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
 	one.Excuse() // it may end when it cannot write its log

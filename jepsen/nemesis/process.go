@@ -51,9 +51,9 @@ func pauseAll(_ context.Context, e *Env, _ *rand.Rand) (string, func() error, er
 	return paused(e.Cluster.Nodes)
 }
 
-// mute disturbs the host that has no node. On that host, pidstatd answers questions about the
-// local processes. The fault kills or stops pidstatd, drops the questions, or delays all packets
-// of the host.
+// mute disturbs the host that has no node. The leader asks the pidstatd on that host whether
+// processes there still live. The fault kills or stops pidstatd, drops the questions, or delays all
+// packets of the host.
 func mute(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	far := e.Cluster.Far
 	switch rng.IntN(4) {

@@ -61,7 +61,8 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	}
 	for _, n := range s.cluster.Nodes {
 		if n.Volume != nil {
-			// An order may freeze the volume at any time, so report it as frozen for the whole run.
+			// An order may freeze the volume at any time. So tell the parent process that it is frozen
+			// for the whole run. The parent then thaws the volume if this process dies.
 			s.freezing(n.Volume.Dir, true)
 		}
 	}
@@ -91,8 +92,9 @@ func (s *session) clusterOptions(dir string) db.Options {
 	}
 	if s.work.Freezes {
 		// While a process is connected to a node's admin socket, the node does not freeze that
-		// process's descendants. The processes to freeze are our children. So we must connect
-		// through a relay process: for orders, and also for leader transfers and server removals.
+		// process's descendants. The workload wants to freeze our children, so this process must not
+		// connect itself. A relay process connects instead: for orders, and also for leader transfers
+		// and server removals.
 		o.Volumes, o.DialAdmin = true, workload.DialRelay
 	}
 	return o

@@ -77,8 +77,9 @@ type Count struct {
 	Seconds    float64 `json:"seconds"`
 }
 
-// stopPoints returns the numbers of the reads after which the holder is stopped. They are spread
-// evenly over the run. The first read has number 1.
+// stopPoints chooses when to stop a holder. Each holder reads the file once, and the reads of a run
+// are numbered from 1. The result has the numbers of the reads after which the holder is stopped.
+// They are spread evenly over the run.
 func stopPoints(reads, pauses int) map[int]bool {
 	at := map[int]bool{}
 	for i := range pauses {
@@ -88,8 +89,8 @@ func stopPoints(reads, pauses int) map[int]bool {
 }
 
 const (
-	clientTime = time.Minute      // until a lock is granted, not counting the pauses
-	endTime    = 30 * time.Second // until a lock client ends, after its command has ended
+	clientTime = time.Minute      // longest wait for a grant, not counting the pauses
+	endTime    = 30 * time.Second // longest wait for a lock client to end, after its command has ended
 )
 
 // counting is one run of Counter in progress.

@@ -25,8 +25,8 @@ const (
 	// for another client to get the lock.
 	holderPause = 4 * time.Second
 	// longPause is used instead of holderPause for one stop in ten. The check "nothing outlasts its
-	// end" allows a hold to last five seconds beyond its lease. It can find a late end only if the
-	// holder stays stopped for longer than the lease plus these five seconds.
+	// end" allows a hold to last five seconds beyond its lease. So that check can catch a hold that ends
+	// too late only if the holder stays stopped for longer than the lease plus five seconds.
 	longPause = 9 * time.Second
 	// holderWork is the time between a holder's read and its write.
 	holderWork = 30 * time.Millisecond

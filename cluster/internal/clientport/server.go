@@ -300,7 +300,7 @@ func (s *Server) openPorts(open bool) {
 }
 
 // ClosedPort returns the address of a port that followLeader has closed and not reopened yet, or nil.
-// Ports that Move has closed do not count.
+// It ignores the ports that Move has closed.
 func (s *Server) ClosedPort() net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,7 +324,7 @@ func canReopen(ln net.Listener) bool {
 // Move stops accepting connections, and moves the clients to other servers. Each session finishes
 // its current request, and tells its client that this node stops. Protocol 2 clients also get the
 // addresses of the other servers, as host:port. Move waits for the sessions to end, but at most
-// moveTime, and not longer than ctx. Close ends the rest.
+// moveTime, and not longer than ctx. Close ends the sessions that remain.
 func (s *Server) Move(ctx context.Context, elsewhere []string) {
 	s.mu.Lock()
 	if !s.stopped {

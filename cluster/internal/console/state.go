@@ -152,7 +152,8 @@ func (st *state) note(format string, args ...any) {
 	st.notes = append(st.notes, fmt.Sprintf(format, args...))
 }
 
-// ask calls a method of the node, and gives it clusterWait to answer.
+// ask calls a method of the node, with clusterWait as its timeout. arg is the method's flag: digest
+// for Report, stale for Table, and all for Orders.
 func ask[T any](ctx context.Context, method func(context.Context, bool) (T, error), arg bool) (T, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
 	defer cancel()

@@ -39,8 +39,9 @@ func (g *Gossip) checkJoin() error {
 	return nil
 }
 
-// keepJoined looks for the cluster, and for its lost servers. memberlist forgets dead members,
-// so without keepJoined neither side would look for the other after a long network partition.
+// keepJoined looks for the cluster, and for its lost servers: those that are in Raft's configuration,
+// but not alive in gossip. memberlist forgets dead members, so without keepJoined neither side would
+// look for the other after a long network partition.
 func (g *Gossip) keepJoined() {
 	wait, began, warned := joinEvery, time.Now(), false
 	for {
@@ -118,9 +119,9 @@ func (g *Gossip) alone() bool {
 // other server joins the addresses of the lost servers. An agent does not look for lost
 // servers, because the servers do that.
 //
-// As long as toJoin returns all == true, the caller must try the remaining addresses even after one
-// has answered. Otherwise new servers might find each other only in pairs, and each pair would wait
-// for the rest.
+// While the result all is true, one answer is not enough: the caller must also try the remaining
+// addresses. If each new server stopped at its first answer, the servers might find each other only
+// in pairs, and each pair would wait for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {
 		return g.Join, len(g.Join) > 0

@@ -46,12 +46,15 @@ const (
 type watchedProcess struct {
 	process   fsm.Process      // the process, as it is named in reports to the cluster
 	key       pidprobe.Process // the process, as it is passed to Watch.procs
-	inner     fsm.Process      // the process, if requests give its pid in another pid namespace; else zero
+	inner     fsm.Process      // the process as requests name it, if they use a pid of another pid namespace; else zero
 	fences    map[fsm.Fence]struct{}
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
-	reported  map[fsm.Fence]struct{} // holds in an unanswered report; Pending omits the others, which may have anchors
+
+	// reported has the holds that are in an unanswered report. Pending lists only these holds, because
+	// the other holds of the process may have anchors.
+	reported map[fsm.Fence]struct{}
 }
 
 // Watch ends locks when their processes end. It learns from the table which processes of this
@@ -60,7 +63,7 @@ type watchedProcess struct {
 //
 // A report lists the fences that it ends, so that a late report cannot end a newer hold. A process
 // may die while it waits, and be granted the lock before the report arrives. Watch then reports
-// that hold too. While a hold has an anchor, it is not reported.
+// that hold too. A hold that has an anchor is left out of reports until the anchor closes.
 //
 // Old clients name a process by its pid alone. Watch therefore looks up the start time of the
 // process as soon as it learns of a hold or a waiter. If two processes have the same pid one after
@@ -97,7 +100,7 @@ type Config struct {
 	Report func(context.Context, fsm.ProcessGone) error
 }
 
-// New makes a Watch that watches nothing: see [Watch.Start].
+// New makes a Watch that watches nothing yet: see [Watch.Start]. hosts are the names of this host.
 func New(c Config, hosts ...string) *Watch {
 	return &Watch{
 		Config:  c,
@@ -228,7 +231,8 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 // list, and drops the fences and tickets that list lacks.
 //
 // The order of the steps matters. A hold that is granted after the read is missing from list, but
-// must not be dropped. Calling Known first keeps that hold out of fences.
+// must not be dropped. Since Known ran before the read, that hold is not in the parameter fences,
+// and Adopt leaves it alone.
 func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	l.mu.Lock()
 	defer l.unlock()
@@ -414,9 +418,9 @@ func (l *Watch) report(w *watchedProcess) {
 			var err error
 			gone.Fences, err = l.Unanchored(l.Context, gone.Fences)
 			if err == nil && len(gone.Fences)+len(gone.Tickets) == 0 {
-				// Another node of this host has the anchors, and reports the process when they
-				// close. Keep checking, because this node must report the process if that node
-				// dies.
+				// The anchors of all remaining holds are at another node of this host. That node
+				// reports the death when they close. Keep checking anyway: if that node dies,
+				// this node has to make the report.
 				l.pause(anchoredPause)
 				continue
 			}

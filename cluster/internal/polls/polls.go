@@ -66,9 +66,9 @@ type Config struct {
 // seems to live. Polls never asks about processes in containers, because their pids mean other
 // processes to the host's pidstatd.
 //
-// Polls also skips the processes that have this host's current boot id. A node that runs on this
-// host outside any container already watches them. That node may miss those in containers, but a
-// pidstatd cannot be asked about them anyway.
+// Polls also skips the processes of the leader's own host, which it recognises by the current boot id.
+// A node that runs on that host outside any container already watches them. That node may miss
+// processes in containers, but a pidstatd cannot be asked about those anyway.
 type Polls struct {
 	Config
 	nodeHosts *nodeHosts
@@ -163,8 +163,8 @@ func (p *Polls) gap() time.Duration {
 }
 
 // ask sends one question, about the next process that is due and whose host has a known address. It
-// also starts the lookups that are due. It reports whether another question may be possible
-// now.
+// also starts the lookups that are due. It returns false if it has examined all processes and found
+// none to ask about.
 func (p *Polls) ask(ctx context.Context, run func(func())) (more bool) {
 	p.mu.Lock()
 	all := len(p.ring)
@@ -357,13 +357,14 @@ func (p *Polls) fill(list []liveness.Hold) {
 		return
 	}
 	// No question has been sent yet, so no answer can be about an earlier process with the same
-	// pid. An answer may therefore end these holds and waiters at once, without the usual wait of
-	// pollFresh. Without this exception, each new leader would restart that wait. If leaders
-	// changed faster than pollFresh, the holds would never end.
+	// pid. An answer may therefore end the holds and waiters in the list at once, even if the leader
+	// has known them for less than pollFresh. Without this exception, each new leader would wait for
+	// pollFresh again. If leaders changed faster than that, the holds would never end.
 	for _, t := range p.ring {
 		if t.process.Boot != "" {
-			// A process with a boot id still gets the usual wait. Its client may have an anchor at
-			// a node that has not reconnected yet. The wait gives that node more time.
+			// The exception does not apply to a process with a boot id. Its hold may have an anchor at
+			// a node that has not connected to the new leader yet. Waiting for pollFresh gives that
+			// node more time to connect.
 			continue
 		}
 		for f := range t.fences {

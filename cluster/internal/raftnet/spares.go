@@ -63,10 +63,10 @@ func (s *spares) keepOnly(wanted map[raft.ServerAddress]int) {
 	}
 }
 
-// KeepSpares keeps some connections to each server open, until the node stops. This saves time
-// with TLS. A follower opens no Raft connections, so without spares a new leader would wait for
-// several handshakes in a row. A server also keeps one connection to itself, because it starts
-// an election by sending TimeoutNow to itself.
+// KeepSpares keeps some connections to each server open, until the node stops. This shortens a
+// change of leader when TLS is in use. Raft opens no connections on a follower, so without spares a
+// new leader would wait for several TLS handshakes in a row. A server also keeps one connection to
+// itself, because it starts an election by sending TimeoutNow to itself.
 func (t *Transport) KeepSpares(servers func() []raft.Server) {
 	tick := time.NewTicker(refillEvery)
 	defer tick.Stop()

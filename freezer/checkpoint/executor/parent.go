@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 )
 
-// parentName is argv[0] of the parent of a restarted job, in place of the program's name.
+// parentName is argv[0] of the parent: the helper process that restarts a job, and waits for its end.
 const parentName = "lockerd-job"
 
 // parentSocket is the descriptor of the parent's socket to the executor.
@@ -28,7 +28,7 @@ const parentSocket = 3
 // and then a verdict. The answer to the verdict uses only Failed.
 type restored struct {
 	Failed string
-	PID    int    // the job's eldest process, or the stage above it: see checkpoint.Job.PID
+	PID    int    // the job's eldest process, or its stage if it has one: see checkpoint.Job.PID
 	ID     string // Manifest.ID of the file that the job was restored from
 }
 
@@ -100,7 +100,7 @@ func parentMain() int {
 		return 1
 	}
 	_ = out.Encode(restored{}) // if the executor has ended, Recover finds the job running
-	go func() {                // until this process exits
+	go func() {                // passes signals on to the job until this process exits
 		for sig := range signals {
 			_ = job.Signal(sig.(syscall.Signal))
 		}
