@@ -115,8 +115,8 @@ func (m *membership) addServers(ctx context.Context) {
 		if err != nil {
 			m.warnOnce(g.ID, "cannot change the configuration of the cluster for a server", "name", g.Name, "addr", addr, "error", err)
 		}
-		// After other errors, go on. For example, Raft refuses an address that is already in the
-		// configuration, but the change for a later server in the list may free that address.
+		// Stop only if Raft would refuse every change. For example, Raft refuses an address that is already
+		// in the configuration, but the change for a later server in the list may free that address.
 		if refusesAll(err) {
 			return
 		}

@@ -30,8 +30,8 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 		return 0, err
 	}
 	if req.All {
-		// The table cannot check this alone: it does not list servers that never connected, or that
-		// were disconnected for too long.
+		// An order for all nodes needs every server to be connected. The table cannot check that alone:
+		// it does not list servers that never connected, or that were disconnected for too long.
 		absent, err := n.absentServers(ctx)
 		if err != nil {
 			return 0, err
@@ -55,8 +55,8 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 				if err == nil {
 					return
 				}
-				// The order may still open. Once OpenOrder has returned the error, submit c again
-				// to learn the order's id, and then end the order.
+				// The order may still open. Once OpenOrder has returned the error, submit c again to
+				// learn the order's id, and then end the order. c has a nonce, so it opens only one order.
 				<-left
 			case <-left:
 				if err == nil && res.Order != 0 {

@@ -32,8 +32,8 @@ func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 	return nil
 }
 
-// orderStates fills in the states of the orders in list. Only the leader can do that. An order
-// is also reported as closed if it is forgotten, or if the asking node has no open part in it.
+// orderStates fills in the states of the orders in list. Only the leader can do that. If the table
+// has forgotten an order, or the asking node has no open part in it, the state is OrderClosed.
 func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	if len(list) > orders.MaxWords {
 		return fmt.Errorf("%w: a node asked for %d orders at once", peerwire.ErrGarbage, len(list))

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Recovered is a freeze whose guard was killed, and that another process has thawed with the
-// help of the journal.
+// Recovered describes a freeze whose guard was killed. Another process has thawed it, with the help of
+// the guard's journal: the file that lists what the guard has frozen.
 type Recovered struct {
 	ID        string    `json:"id"`
 	Guard     int       `json:"guard"`          // the guard's pid
@@ -51,9 +51,9 @@ func plural(n int, one, more string) string {
 	return strconv.Itoa(n) + " " + more
 }
 
-// Recover reads the journals in the directory dir, and thaws what killed guards have left
-// frozen. If dir is "", it uses [Dir]. It thaws the file systems and cgroups of guards in any
-// pid namespace. It continues processes only for guards in our own namespace, since other pids
+// Recover reads the journals in the directory dir, and thaws everything that was left frozen when a
+// guard was killed. If dir is "", it uses [Dir]. It thaws the file systems and cgroups of guards in
+// any pid namespace. It continues processes only for guards in our own namespace, since other pids
 // mean nothing here. It does not signal a process that has reused the pid of a frozen one.
 // Journals of other boots are removed. A damaged journal is removed after its readable part
 // has been undone, and the error says so. If something cannot be thawed, it stays in its
@@ -121,8 +121,8 @@ func recoverOne(path string) (*Recovered, error) {
 		left, uerr := undo(&rec, r)
 		if len(left) > 0 {
 			if len(left) < len(rec.entries) {
-				// Remove the thawed entries. Otherwise a later recovery would thaw their
-				// targets even if another program has frozen them since.
+				// Remove the thawed entries. Otherwise, if another program freezes the same
+				// targets in the meantime, a later recovery would undo that program's freeze.
 				uerr = errors.Join(uerr, rec.shorten(path, left))
 			}
 			if uerr == nil && !r.thawedAnything() {

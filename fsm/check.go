@@ -10,9 +10,9 @@ import (
 // names the first one that does not hold. It walks the whole table.
 func (m *Machine) Check() error { return m.check(true) }
 
-// check is Check. If indexes is false, it trusts the indexes of claims. Restore passes false,
-// because it has just built these indexes. With a million holds, this saves a third of Restore's
-// time.
+// check does the work of Check. If indexes is false, it does not verify the indexes by which the table
+// finds claims. Restore passes false, because it has just built these indexes. With a million holds,
+// this saves a third of Restore's time.
 func (m *Machine) check(indexes bool) error {
 	if len(m.dirty) != 0 || len(m.events) != 0 {
 		return errors.New("I4: dirty locks or events are left after an entry")

@@ -1,9 +1,9 @@
 package fsm
 
 // pagedList contains all holds or all waits of the table, in no order. Row i points to the Hold or
-// Wait of claims[i]. The rows are in pages, which snapshots share. After a snapshot, the first
-// change to a page copies that page. So a snapshot copies only the list of pages, not a pointer for
-// each of a million holds.
+// Wait of claims[i]. The rows are stored in pages, which are copied on write: a snapshot shares the
+// pages with the table, and the first later change to a page copies that page. So taking a snapshot
+// copies one pointer for each page, not one for each of a million holds.
 type pagedList[T any] struct {
 	pages  []*page[T]
 	age    uint64 // the number of snapshots taken

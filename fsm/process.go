@@ -5,7 +5,7 @@ import "slices"
 // host lists the autounlock claims whose processes run on one host.
 type host struct {
 	name string
-	pids map[int32]*claim // head of a list through procNext
+	pids map[int32]*claim // the first claim of each process; procNext leads to the others
 }
 
 func (m *Machine) addProcess(p Process, c *claim) {

@@ -73,12 +73,12 @@ type Start struct {
 }
 
 // SureAfter is the minimum age of a hold with Once at which a [Renew] proves that its command is
-// running. Before that, the client may still undo the grant. In that case the job has not run, so
-// the next request must be granted, not skipped.
+// running. Before that age, the client may still undo the grant: release it without starting the
+// command. The job has then not run, so the next request must be granted, not skipped.
 const SureAfter = Millis(500)
 
 // confirm returns the Start that a hold has after a Renew. If the run has Once, and has lasted for
-// SureAfter, the result has Sure set. Otherwise the result is run itself.
+// SureAfter, the result has Sure set. Otherwise confirm returns its argument unchanged.
 func (m *Machine) confirm(run *Start) *Start {
 	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < SureAfter {
 		return run
@@ -106,7 +106,7 @@ type history struct {
 	window Millis // the longest Once that a request for this lock has had
 
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
-	// are kept separately, because the list above keeps only the last MaxRuns.
+	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
 	last, good *Run
 }
 
@@ -255,7 +255,7 @@ func (m *Machine) recordLate(c Release) {
 }
 
 // noteRun stores hist after run was added to it or changed. It updates last and good, and ends the
-// waiters that the run makes Skipped. The caller must call grantWaiters.
+// waiters that must be skipped because of run. The caller must call grantWaiters.
 func (m *Machine) noteRun(hist history, run *Run) {
 	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
 		hist.last = run

@@ -82,9 +82,9 @@ func parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, litera
 	return words, false, nil
 }
 
-// isOption reports whether a word is the full name of an option. Such a word is not accepted
-// as the value of another option. It usually comes from a mistake in a script: if $PORT is empty,
-// the shell turns "--port $PORT --debug" into "--port --debug".
+// isOption reports whether a word is "--" followed by the full name of an option. Such a word is not
+// accepted as the value of another option. It usually comes from a mistake in a script: if $PORT is
+// empty, the shell turns "--port $PORT --debug" into "--port --debug".
 func isOption(fs *pflag.FlagSet, word string) bool {
 	name, ok := strings.CutPrefix(word, "--")
 	name, _, _ = strings.Cut(name, "=")
@@ -131,7 +131,7 @@ func names(f *pflag.Flag) []option {
 }
 
 // find looks an option up by one of its names, or by a prefix of a name. The best kind of match
-// wins, and two matches of that kind are ambiguous. From best to worst, text is:
+// wins. If two options match in that way, text is ambiguous. From best to worst, text is:
 //
 //	0  the flag's own name
 //	1  another full name, such as a negated one

@@ -40,8 +40,9 @@ func ignored() (mask uint64) {
 // unread receives the signals that setAction drops. Nothing reads from it.
 var unread = make(chan os.Signal, 1)
 
-// setAction drops a signal, or stops dropping it. It does not use signal.Ignore, because
-// signal.Reset does not undo that, and the command would inherit the ignored signal.
+// setAction with actionIgnore makes this process catch a signal and drop it. Any other action ends
+// that. signal.Ignore would be wrong here: signal.Reset does not undo it, so the command would start
+// with the signal ignored.
 func setAction(sig syscall.Signal, action uint64) {
 	if action == actionIgnore {
 		signal.Notify(unread, sig)

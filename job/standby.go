@@ -22,7 +22,7 @@ const maxStandby = 1 << 20
 // process ends after its command, or when we end without having sent one.
 type Standby struct{ socket *os.File }
 
-// StartStandby starts the process. Call it before [Prepare].
+// StartStandby starts the process. Call it before [Prepare]: see [Detach].
 func StartStandby() (*Standby, error) {
 	socket, err := Detach(standbyName, "waits for a command")
 	if err != nil {

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A witness is a process in our group and session that does nothing, with all signals blocked.
-// A signal that was sent to the whole group, and so to the command too, is pending in the
-// witness. A signal that was sent to us alone is not pending there, and we must pass it on.
-// Without a witness, the command would get every signal to the group twice: once directly, and once
-// from us.
+// A witness tells us whether a signal was sent to our whole process group, or to us alone. It is an
+// idle process in our group and session, with all signals blocked. A signal for the whole group stays
+// pending in the witness, and has reached the command too. A signal for us alone is not pending there,
+// and we must pass it on to the command. Without a witness, the command would get each signal for the
+// group twice: once directly, and once from us.
 //
 // The witness is the program cat, which reads from a pipe of ours. It needs 1 MB of memory. It ends
 // when we end, even if we are killed.

@@ -29,7 +29,7 @@ func Check(p Process) Verdict {
 	if err == unix.ESRCH {
 		return Dead
 	}
-	// The kernel is older than 5.3, descriptors have run out, or the number is a thread's.
+	// The kernel is older than 5.3, descriptors have run out, or p.PID is the id of a thread.
 	return checkWithoutPidfd(p)
 }
 
@@ -52,8 +52,8 @@ func checkWithoutPidfd(p Process) Verdict {
 }
 
 // replaced reports whether another process certainly has p's pid now. It returns false if p.Start
-// is not known, or /proc/PID/stat is unreadable. A caller that needs a pidfd for p must open it
-// before it calls replaced. If the start time then still matches, the pidfd cannot refer to a
+// is not known, or /proc/PID/stat is unreadable. A caller that needs a pidfd for p must open the pidfd
+// first, and then call replaced. If the start time still matches, the pidfd cannot refer to a
 // process that has reused the pid.
 func (p Process) replaced() bool {
 	if p.Start == 0 {

@@ -52,8 +52,9 @@ func foreignStart(first byte) *Foreign {
 }
 
 // foreignLine recognises a line of an HTTP, RTSP or SIP request. Such a line begins with GET, ends
-// with a version such as HTTP/1.1, or is a Host header, which browsers always send. Our settings
-// user, lock, locks and boot are exempt, because a lock or a user may be called "HTTP/1.1".
+// with a version such as HTTP/1.1, or is a Host header, which browsers always send. A line of our
+// protocol that sets user, lock, locks or boot may end with such a version, because a lock or a user
+// may be called "HTTP/1.1".
 func foreignLine(line []byte) *Foreign {
 	line = bytes.TrimRight(line, " \t\r")
 	n := len(line)

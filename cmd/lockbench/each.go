@@ -11,8 +11,8 @@ import (
 const parallelDials = 256
 
 // each calls f for 0 to n-1 in parallel, at most limit calls at a time, and waits for all of
-// them. The first error ends the context of the other calls, and is returned. If ctx itself has
-// ended, context.Cause(ctx) is returned instead.
+// them. The first error ends the context of the other calls, and is returned unless it is or wraps
+// context.Canceled. If ctx itself has ended, context.Cause(ctx) is returned instead.
 func each(ctx context.Context, n, limit int, f func(ctx context.Context, i int) error) error {
 	inner, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

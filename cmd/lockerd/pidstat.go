@@ -28,14 +28,14 @@ func (o *options) pidstatPort(ctx context.Context) (uint16, error) {
 	return port, nil
 }
 
-// hostNamespace is the suffix of pidprobe.Here's result outside a container. It is the inode number of
-// the initial pid namespace, which is the same on every host (PROC_PID_INIT_INO in
+// hostNamespace is how the result of pidprobe.Here ends outside a container. The number is the inode
+// of the initial pid namespace, and is the same on every host (PROC_PID_INIT_INO in
 // include/linux/proc_ns.h).
 const hostNamespace = "/4026531836"
 
 // listenPidstat opens the port on which the node answers pidstat's questions. If --pidstat-port
 // is not given and the port cannot be opened, most likely a pidstatd uses the port. listenPidstat
-// then only warns, and returns nil. The parameter here is the result of pidprobe.Here.
+// then only warns, and returns nil. The argument "here" is the result of pidprobe.Here.
 //
 // In a container, listenPidstat opens the port only if the option is given. A container may share the
 // IP address of its host while it has its own pid namespace. If the node answered there, it would
@@ -59,8 +59,8 @@ func (o *options) listenPidstat(ctx context.Context, port uint16, here string, l
 	case errors.Is(err, syscall.EADDRINUSE):
 		advice := fmt.Sprintf("leave %s out, or give another port", given)
 		if usual, _ := pidprobe.Port(ctx, ""); port != usual {
-			// This site uses an unusual port. Just leaving the option out would make the node ask other
-			// hosts on the default port, so the default must change too.
+			// This site uses an unusual port. Without the option, the node would ask other hosts on the
+			// default port. So advise the user to change the default too, which comes from /etc/services.
 			advice = fmt.Sprintf("make %d/udp the port of pidstatd in /etc/services, and leave %s out", port, given)
 		}
 		return nil, fmt.Errorf("%w (does a pidstatd or another lockerd run here? It already answers for this host: %s)", err, advice)

@@ -28,7 +28,7 @@ func prepareLostHook(command string) (*lostHook, error) {
 }
 
 // lostVariables returns the environment variables that describe a loss to the hook of
-// --on-lost-run. The parameter pid identifies the main command, which has lost the lock.
+// --on-lost-run. pid is the pid of the command that has lost the lock, not of the hook.
 func lostVariables(l *client.Locker, cause string, pid int) []string {
 	return append(lockVariables(l.LockNames(), l.Fence()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }

@@ -16,8 +16,8 @@ import (
 // systemd-tmpfiles(8), or at the next boot.
 var tempDirs = []string{"/tmp", "/var/tmp", "/dev/shm"}
 
-// risks lists things that a restart may lack, for [Manifest.Advice]. The list is made during
-// the checkpoint, and is not stored in the file.
+// risks lists things that the job needs and that may be missing at a restart, for [Manifest.Advice].
+// The list is made during the checkpoint, and is not stored in the file.
 type risks struct {
 	tmpdirs []string // the values of TMPDIR in the job; see the function tmpdirs
 	local   []string // files that other hosts lack; see localFiles
@@ -70,8 +70,8 @@ func (m *Manifest) Advice() string {
 // maxEnviron is the largest size of an environment that execve(2) accepts, in bytes.
 const maxEnviron = 6 << 20
 
-// tmpdirs returns the values of TMPDIR that the processes were started with. They are
-// absolute and without symbolic links, like the paths in the images.
+// tmpdirs returns the values of TMPDIR that the processes were started with. The returned paths
+// are absolute and without symbolic links, like the paths in the images.
 func tmpdirs(members []process) (dirs []string) {
 	for _, p := range members {
 		proc := "/proc/" + strconv.Itoa(p.pid)

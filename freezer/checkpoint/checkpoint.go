@@ -31,8 +31,8 @@ type Order struct {
 	Target Target
 	File   string    // the file to write; if it exists, it is replaced in one step
 	Writer io.Writer // the destination, if File is empty
-	// With Exclusive, an existing File is an error. If Backup is set, an existing File is kept
-	// under that name.
+	// With Exclusive, an existing File is an error. Backup, if set, is the path under which an
+	// existing File is kept.
 	Exclusive bool
 	Backup    string
 	// Signal is sent to all processes when the file is on the disk. If Signal is 0 or SIGCONT,
@@ -53,19 +53,19 @@ type Order struct {
 	// disk yet. If Signal is 0 or SIGCONT, the processes are running again.
 	Copied func()
 	Locks  []Lock // recorded in the manifest
-	// Reconnect allows processes whose standard streams are pipes from or to processes that
-	// are not saved. The restart has to give them new streams (Plan.Streams).
+	// Reconnect allows the checkpoint even if a standard stream of the job is a pipe whose other end
+	// is outside the job. The restart then has to give the job new streams (Plan.Streams).
 	Reconnect bool
 	// Suspended is recorded in the manifest. It says that the processes end after the checkpoint,
 	// and that the cluster keeps their locks until they are restarted from File.
 	Suspended bool
 	// User is the owner of the new file; nil means root. If User is set, all processes must belong
-	// to this user, and the file is written with this user's rights. The images are then in
-	// Scratch, and the unfinished file is named File + ".part".
+	// to this user, and the file is written with this user's rights. CRIU then writes its images
+	// to Scratch, and the unfinished file is named File + ".part".
 	User *User
-	// Scratch is a directory with room for the processes' memory. Users other than root must
-	// not be able to rename or remove root's files in it. "" means os.TempDir. Scratch is not
-	// used if File is set and User is nil.
+	// Scratch is the directory for CRIU's images, so it needs room for the processes' memory. Users
+	// other than root must not be able to rename or remove root's files in it. "" means os.TempDir.
+	// If File is set and User is nil, the directory of File is used instead.
 	Scratch string
 	Asker   *Asker // the process that asked for its own checkpoint; nil if none did
 	// Safe is called when the file is complete, before the signal is sent. If Safe returns an
@@ -316,9 +316,9 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 	}
 	switch o.TCP {
 	case TCPRestore:
-		// CRIU can block the connections' packets with nftables. That needs no other program,
-		// but takes kernel time while the processes are frozen. So it is done only if
-		// connections are to be restored.
+		// With --network-lock nftables, CRIU blocks the connections' packets without running another
+		// program. But this costs kernel time while the processes are frozen, so the option is given
+		// only if connections are to be restored.
 		args = append(args, "--tcp-established", "--network-lock", "nftables")
 	case TCPClose:
 		args = append(args, "--tcp-close")
@@ -355,7 +355,8 @@ func signalAll(m *Manifest, sig syscall.Signal) {
 		if err != nil {
 			continue
 		}
-		// The pidfd always means the same process, even if the pid is reused.
+		// Check the start time only after opening the pidfd. If it matches, the pidfd refers to the saved
+		// process, even if the pid is reused before the signal is sent.
 		if now, err := readProcess(p.PID); err == nil && now.start == p.Start {
 			send := sig
 			if sig == syscall.SIGTERM && catches(p.PID, sig) {

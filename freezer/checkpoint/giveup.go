@@ -27,7 +27,7 @@ func (m *Manifest) temporaryPIDs() (pids []int) {
 	}
 	for _, p := range m.Processes {
 		for _, leader := range []int{p.Group, p.Session} {
-			if !seen[leader] && !exists(leader) { // a process that exists already is not CRIU's
+			if !seen[leader] && !exists(leader) { // CRIU has not started yet, so an existing process is not its own
 				pids = append(pids, leader)
 			}
 			seen[leader] = true

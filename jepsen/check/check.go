@@ -52,7 +52,7 @@ type Input struct {
 type End struct {
 	Workload string        `json:"workload"`
 	Loses    bool          `json:"loses,omitempty"`   // holds may end without a release by their owners
-	Guard    bool          `json:"guard,omitempty"`   // the protected set refuses old fences
+	Guard    bool          `json:"guard,omitempty"`   // the set that clients write under the lock refuses old fences
 	Hasten   float64       `json:"hasten,omitempty"`  // clocks ran fast or slow by at most this factor; 0 means 1
 	Nemesis  bool          `json:"nemesis,omitempty"` // faults were requested
 	Healed   time.Duration `json:"healed"`            // when the last fault was healed
@@ -60,7 +60,7 @@ type End struct {
 	Fence    uint64        `json:"fence"`             // the last fence granted
 	Kept     []string      `json:"kept,omitempty"`    // holds and waiters that are left in the table
 	Digests  []Digest      `json:"digests,omitempty"`
-	Set      []int         `json:"set,omitempty"`   // content of the protected set
+	Set      []int         `json:"set,omitempty"`   // content of the set that clients write under the lock
 	Ended    []string      `json:"ended,omitempty"` // processes that ended unexpectedly
 	Logs     []string      `json:"logs,omitempty"`  // log lines of panics and data races
 	Growth   []Growth      `json:"growth,omitempty"`
@@ -101,7 +101,8 @@ func purpose(workload string) func(history.Op) bool {
 	return nil
 }
 
-// purposeMet counts the operations that match purpose. A run without any is undecided.
+// purposeMet counts the operations that match purpose. If there are none, Check.needsData turns the
+// verdict Pass into Undecided.
 func purposeMet(in Input) Result {
 	return Result{Verdict: Pass, Looked: countPurpose(in.End.Workload, in.Ops)}
 }

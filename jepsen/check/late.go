@@ -14,7 +14,7 @@ import (
 //
 // endsFarWithin applies to a host without a node, where a death is noticed later. The
 // leader polls such hosts once a second. It ignores answers about holds younger than five
-// seconds, and a new leader polls nobody for three seconds.
+// seconds, and it begins to poll only three seconds after its election.
 const (
 	endsWithin    = 5 * time.Second
 	endsFarWithin = 15 * time.Second
@@ -26,8 +26,8 @@ const (
 
 	// maxExcuse limits the total delay that a series of faults can excuse. Without a limit,
 	// frequent faults would excuse any delay, although the cluster has a leader between two faults
-	// and can end the hold then. A fault that lasts longer than longFault raises the limit by the
-	// excess.
+	// and can end the hold then. If a fault lasts longer than longFault, the time beyond longFault
+	// is added to the limit.
 	maxExcuse = 30 * time.Second
 	longFault = 5 * time.Second
 )
@@ -153,9 +153,9 @@ func stopped(ops []history.Op) map[string][]interval {
 	return all
 }
 
-// lateEnds checks that a hold ends soon after its limit, after the death of its process, or after
-// the lease of an owner that was stopped. The end may be late by some seconds, plus the delay that
-// faults can excuse.
+// lateEnds checks that a hold ends soon after any of these events: its limit is reached, its process
+// dies, or its lease runs out while its owner is stopped. The end may be late by some seconds, plus the
+// delay that faults can excuse.
 func lateEnds(s *runData) Result {
 	r := Result{Verdict: Pass}
 	died, stops := deaths(s.Ops), stopped(s.Ops)

@@ -13,9 +13,10 @@ import (
 //	{:index 4, :time 1200, :process 3, :type :ok, :f :acquire, :value ["l1" 42], :owner "u3"}
 //	{:index 7, :time 1500, :process 4, :type :ok, :f :read, :value ["l1" "u3"]}
 //
-// Each :value is a pair, as in Jepsen's namespace jepsen.independent. Its first element is the
-// lock, or a vector of several locks. A write is the exception: its first element is the number
-// that it adds to the set. The second element is:
+// The :value of an operation on locks, or of a write, is a pair, as in Jepsen's namespace
+// jepsen.independent. Other lines have a string or nil. The pair's first element is the lock, or a
+// vector of several locks. For a write, it is the number that the write adds to the workload's set.
+// The second element is:
 //   - the fence, for an acquire, a release, a break or a write;
 //   - the name under which the client broke the lock, for a break without a fence;
 //   - the owner, for a read;

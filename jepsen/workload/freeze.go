@@ -21,7 +21,7 @@ import (
 )
 
 // Site is a node as the workload "freeze" sees it. Each site has two targets that orders can
-// freeze: the node's volume, and a prober process.
+// freeze: the node's volume, and a helper process that runs [Prober].
 type Site struct {
 	Node   string
 	Admin  string // the admin socket
@@ -95,7 +95,8 @@ func (c *Client) freeze(ctx context.Context, a gen.Action) error {
 	return nil
 }
 
-// target chooses what to freeze: the volumes of all nodes or of one, or a process of one node.
+// target chooses what to freeze: the volumes of all nodes or of one, or a process of one node. roll
+// is a random number in [0, 1).
 func (c *Client) target(roll float64) (action string, spec any, nodes, targets []string) {
 	sites := c.env.Sites
 	if roll >= 0.5 {

@@ -44,7 +44,8 @@ func (h *help) roff(version string) string {
 }
 
 // paragraphs writes text. Indented lines are tables or examples, so they keep their layout. roff
-// fills the other lines. If flush is true, indented lines keep their breaks but lose their indent.
+// joins and wraps the other lines. If flush is true, indented lines keep their line breaks, but are
+// moved to the left margin.
 func paragraphs(b *strings.Builder, lines []string, flush bool) {
 	fixed, written, gap := false, false, false
 	for _, line := range lines {

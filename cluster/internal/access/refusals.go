@@ -16,7 +16,7 @@ const (
 	Handshake  Reason = "handshake"  // a missing or untrusted certificate, or a TLS version that is too old
 	Plaintext  Reason = "plaintext"  // no TLS where it is required
 	WrongRole  Reason = "role"       // a node's certificate does not allow what the node tries
-	Gossip     Reason = "gossip"     // gossip without the right key, or about a server that cannot prove itself
+	Gossip     Reason = "gossip"     // gossip without the right key, or that gives a wrong id or address for a server
 	BadToken   Reason = "token"      // a token that is wrong, expired or revoked, or that came without TLS
 	Permission Reason = "permission" // the caller may not do this
 	Origin     Reason = "origin"     // a request that a foreign web page may have sent

@@ -20,7 +20,7 @@ import (
 
 // Node is the part of a node that a session uses. For the methods without a comment, see
 // cluster.Node. Each session calls the node from its own goroutine. The node may call notify from
-// any goroutine, but for each claim it makes only one of these calls at a time.
+// any goroutine, but two calls of notify for the same claim never overlap.
 type Node interface {
 	Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (Claim, fsm.Result, error)
 	Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (Claim, fsm.Result, error)
@@ -49,9 +49,9 @@ type Claim = interface {
 // slowLock to answer a LOCK, a second goroutine reads the connection until the answer comes.
 //
 // The session's goroutine blocks only in a call of the node, or in a read or write of the
-// connection. It also reads while a LOCK waits, to notice when the client hangs up. A CANCEL
-// during the wait takes effect at once. Other requests are kept until the LOCK is answered.
-// When a lock is granted or a hold is lost, a goroutine of the node adds the event to notices,
+// connection. While a LOCK waits in the queue, the session keeps reading, to notice when the client
+// hangs up. A CANCEL during the wait takes effect at once. Other requests are kept until the LOCK is
+// answered. When a lock is granted or a hold is lost, a goroutine of the node adds the event to notices,
 // and interrupts the session's read by moving the read deadline into the past.
 //
 // Invariant: a request is executed only when the one before it has been answered.
@@ -111,7 +111,8 @@ type notice struct {
 // ErrClosed is for requests to a node that is stopping.
 var ErrClosed = errors.New("the node is stopping")
 
-// ErrUnsure says that a hold has ended, and that the cause is unknown.
+// ErrUnsure answers a release or a break that the node had to send again, if the hold was gone by then.
+// The node cannot tell whether the first copy of the request ended the hold.
 var ErrUnsure = errors.New("the hold has ended, and this node was disconnected: this request may or may not have ended it")
 
 // errWoken ends a read because there is something else to do.
@@ -275,8 +276,8 @@ func (s *session) takeNotices() []notice {
 	return notices
 }
 
-// mustStop reports whether the server stops and the client must be told. It returns true only
-// once.
+// mustStop reports whether the server is stopping and the client has not been told yet. It returns
+// true only once.
 func (s *session) mustStop() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -360,10 +361,10 @@ func (s *session) sendFinalError(f *transport.Fault) {
 	s.closeGracefully()
 }
 
-// sendMoved tells the client that this node stops. A proto 2 client gets the list of other
-// servers. A proto 1 client gets an error, which makes it give up. If the connection ended
-// without that error, an IPC::Locker client would assume "not locked", and an old lockersh would
-// run its command without the lock.
+// sendMoved tells the client that this node is stopping. A proto 2 client gets the list of other
+// servers. A client of proto 1, IPC::Locker's protocol, gets an error, which makes it give up. If the
+// connection ended without that error, an IPC::Locker client would assume "not locked", and an old
+// lockersh would run its command without the lock.
 func (s *session) sendMoved() {
 	if s.proto >= 2 {
 		s.out = transport.AppendMoved(s.out, s.otherServers)

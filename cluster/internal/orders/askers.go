@@ -9,14 +9,14 @@ import (
 
 // Askers lets the leader detect nodes that have gone silent during an order. A node that has a part
 // in an open order keeps asking the leader for the order's state (see [Duties]). Askers records
-// when each node last asked. Until a node's first question, it uses the time when [Askers.Silent]
-// first saw the order.
+// when each node last asked. If a node has not asked yet, its silence counts from the time when
+// [Askers.Silent] first saw the order.
 //
 // Suppose that the network works in one direction only: a node's messages reach the leader, but the
 // leader's heartbeats do not reach the node. The leader still counts the node as connected. The
-// node, however, knows no leader, so it stops asking. One Config.Grace after its last answered
-// question it thaws, and cannot report that. So the leader can be sure that a node has thawed if it
-// has been silent for twice that time.
+// node, however, knows no leader, so it stops asking. When it has had no answer for Config.Grace,
+// it thaws its host, but cannot report the thaw. So if a node has been silent for twice Config.Grace,
+// the leader can be sure that the node has thawed.
 type Askers struct {
 	mu sync.Mutex
 	at map[asker]time.Time

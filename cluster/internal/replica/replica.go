@@ -152,8 +152,8 @@ func (r *Replica) View(f func(*fsm.Machine)) {
 // Capture returns the replicated time and a copy of the table, which can be read while the
 // table changes.
 func (r *Replica) Capture() (fsm.Millis, *fsm.Snapshot) {
-	// A snapshot changes no hold or waiter. But it may mark pointers in the table as shared,
-	// so it needs the writer's lock, like Snapshot.
+	// RLock is not enough, here or in Snapshot. Taking a snapshot changes no hold or waiter, but it
+	// writes to the table, to mark its pages as shared.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.machine.Now(), r.machine.Snapshot()
@@ -187,7 +187,8 @@ func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
 	return r.ended.Cause(f)
 }
 
-// HasEnded reports whether a hold was granted, and has ended or is suspended.
+// HasEnded reports whether the hold with fence f is over: it was granted, and has since ended or is
+// now suspended.
 func (r *Replica) HasEnded(f fsm.Fence) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -227,8 +228,8 @@ func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
 }
 
 // tableSnapshot is the table at one index, on its way to disk. The index is stored before the
-// table, because Raft does not pass it to Restore. Without it, WaitFor would wait for entries that
-// the snapshot already contains.
+// table, because Raft does not tell Restore the index. Without the index, WaitFor would wait for
+// entries that the snapshot already contains.
 type tableSnapshot struct {
 	index uint64
 	table *fsm.Snapshot
