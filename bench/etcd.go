@@ -16,8 +16,8 @@ import (
 
 // etcd is a client of an etcd cluster. The members run with default options.
 type etcd struct {
-	// All lockers share one connection to each member. With 256 lockers, 4 or 16 connections
-	// were slower.
+	// All lockers share one connection to each member. More connections (4 or 16) were slower in a
+	// measurement with 256 lockers.
 	*clientv3.Client
 }
 
@@ -69,7 +69,7 @@ func (e *etcd) mutex(_ context.Context, _ int, lock string) (locker, error) {
 	return concurrency.NewMutex(s, lock), nil
 }
 
-// waiting counts the clients that wait for the shared lock. etcd stores one key for each waiter, and
+// waiting counts the clients that wait for sharedLock. etcd stores one key for each waiter, and
 // one for the holder.
 func (e *etcd) waiting(ctx context.Context) (int, error) {
 	r, err := e.Get(ctx, sharedLock+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())

@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockerd is a cluster. Its clients use autounlock, so a lock ends when its client dies. In etcd,
-// a lease has the same effect.
+// lockerd is a lockerd cluster under test. Its clients use autounlock, so a lock ends when its
+// client dies. In etcd, a lease has the same effect.
 type lockerd struct {
 	*farm.Farm
 	name                 string
@@ -42,7 +42,7 @@ func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
 	return client.New(client.Options{Hosts: hosts, Locks: []string{lock}, User: fmt.Sprint("client-", i), Autounlock: true, KeyFile: l.clientKey})
 }
 
-// waiting counts the clients that wait for the shared lock. It uses the cluster's total number of
+// waiting counts the clients that wait for sharedLock. It uses the cluster's total number of
 // waiters, because no other lock has waiters.
 func (l lockerd) waiting(ctx context.Context) (int, error) {
 	s, err := l.Nodes[0].Status(ctx)

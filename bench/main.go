@@ -57,7 +57,7 @@ func parse(args []string) (*options, error) {
 	f := pflag.NewFlagSet("versus", pflag.ContinueOnError)
 	f.SortFlags = false
 	f.IntVar(&o.servers, "servers", 3, "start `N` servers of each system; Redis needs 1")
-	f.IntVar(&o.rounds, "rounds", 5, "measure every system `N` times, in turns")
+	f.IntVar(&o.rounds, "rounds", 5, "measure every system `N` times; the systems take turns")
 	f.DurationVar(&o.length, "for", time.Second, "the `time` of one measurement")
 	f.IntSliceVar(&o.clients, "clients", []int{1, 16, 256}, "measure with each of these `numbers` of clients")
 	f.IntVar(&o.waiters, "waiters", 100, "hand one lock through a queue of `N` clients")

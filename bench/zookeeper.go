@@ -16,7 +16,8 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// zooKeeper is an ensemble of servers. They have no admin server, and no limit on connections.
+// zooKeeper is an ensemble of servers. Their configuration turns off ZooKeeper's AdminServer, and the
+// limit on connections.
 type zooKeeper struct{ servers []string }
 
 func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error) {
@@ -120,7 +121,7 @@ func (l zkLock) Unlock(ctx context.Context) error {
 	return l.lock.Unlock()
 }
 
-// waiting counts the clients that wait for the shared lock. The lock has a child znode for each
+// waiting counts the clients that wait for sharedLock. The lock has a child znode for each
 // waiter, and one for the holder.
 func (z zooKeeper) waiting(ctx context.Context) (int, error) {
 	c, err := z.connect(ctx)

@@ -10,7 +10,7 @@ import (
 )
 
 // watchDisk stops the node when its disk hangs. While the disk is nearly full, a leader
-// refuses new holds and tries to hand over.
+// refuses new holds and tries to hand leadership to another server.
 func (n *Node) watchDisk() {
 	t := time.NewTicker(raftstore.CheckEvery)
 	defer t.Stop()

@@ -14,7 +14,7 @@ const (
 	CauseDeadline = "deadline" // the timeout has passed
 	CauseQuorum   = "quorum"   // the lease has run out; lockerd renews it only while a Raft leader answers
 	CauseGuard    = "guard"    // the guard was killed, or received SIGTERM
-	CauseLocal    = "local"    // another program on this host, such as thawfs, has thawed all or a part
+	CauseLocal    = "local"    // another program on this host, such as thawfs, has thawed some or all targets
 	CauseFailed   = "failed"   // Freeze has failed, or the guard could not thaw
 )
 
@@ -29,7 +29,7 @@ type Prepared struct {
 
 	asked atomic.Bool // Thaw was called
 	done  chan struct{}
-	err   error  // set before done is closed, as is cause
+	err   error  // err and cause are set before done is closed
 	cause string // one of the Cause constants
 }
 
@@ -186,7 +186,7 @@ func (p *Prepared) unregister() {
 
 // isThawed reports whether the final error of a guard means that everything is thawed.
 func isThawed(err error) bool {
-	// A plain ErrGuardLost means that another process has thawed everything in place of the
-	// guard. If that failed, ErrGuardLost is wrapped together with the reason.
+	// ErrGuardLost itself, not wrapped, means that another process has thawed everything in place
+	// of the guard. If that thaw has failed, the error wraps both ErrGuardLost and the reason.
 	return err == ErrGuardLost || !errors.Is(err, ErrGuardLost) && !errors.Is(err, ErrNotThawed)
 }

@@ -5,7 +5,7 @@ import "slices"
 // Table lists all holds and waiters at one moment. Its values must not be changed.
 type Table struct {
 	Now   Millis
-	Holds []*Hold         // by first lock name, then fence
+	Holds []*Hold         // sorted by the name of their first lock, and then by fence
 	Waits []*Wait         // in the order of the queues: by ticket, unless some have a priority
 	Away  map[Ticket]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
 
@@ -15,7 +15,7 @@ type Table struct {
 }
 
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
-// the time of the snapshot. Callers count ages and remaining times from it.
+// the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now Millis) Table {
 	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Settled: s.settled}
 	slices.SortFunc(t.Waits, waitsByRank)

@@ -17,7 +17,7 @@ import (
 //
 //	root PID        the command's process
 //	file TEXT       the inherited file (see [Job.Open]); TEXT is the target of its link in /proc/PID/fd
-//	mark ID         another mark that the command's processes may have
+//	mark ID         a mark (see [Mark]) of the command's processes, besides the one given to [StartGuard]
 //	until NANOS     the deadline, on CLOCK_BOOTTIME, which keeps counting while the host sleeps
 //	done            the guard exits, and kills nothing
 //
@@ -42,7 +42,7 @@ const guardName = "job-guard"
 func (g *Guard) Gone() <-chan struct{} { return g.gone }
 
 // Watch tells the guard the pid of the command and, if not nil, the file that the command
-// inherits. Both processes keep a copy of this file open until Dismiss. Call Watch only once.
+// inherits. We and the guard each keep a copy of this file open until Dismiss. Call Watch only once.
 func (g *Guard) Watch(pid int, inherited *os.File) error {
 	text := "root " + strconv.Itoa(pid) + "\n"
 	if inherited == nil {
@@ -90,8 +90,8 @@ func (g *Guard) Dismiss() {
 // Strike makes the guard kill the command and all its descendants at once, and waits until the
 // guard has ended.
 func (g *Guard) Strike() {
-	// Use Shutdown here, because the guard would not notice a Close: the goroutine that reads
-	// from the socket keeps it open until the guard ends.
+	// Use Shutdown here, because the guard would not notice a Close. One of our goroutines is
+	// reading from the socket, and that read keeps the socket open until the guard ends.
 	if unix.Shutdown(int(g.file.Fd()), unix.SHUT_WR) == nil {
 		<-g.gone
 	}

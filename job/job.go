@@ -65,8 +65,8 @@ const killPatience = 5 * time.Second
 // signals them one by one.
 const groupSignalTime = 100 * time.Millisecond
 
-// A signal to the process group may reach the [witness] before it reaches us. noticeTime bounds
-// that delay.
+// A signal to our process group may reach the [witness], an idle process in that group, before it
+// reaches us. noticeTime bounds that delay.
 const noticeTime = 20 * time.Millisecond
 
 // killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
@@ -102,9 +102,10 @@ type change struct {
 	err    error
 }
 
-// Prepare starts the process that will execute the command, so that its pid is known. The
-// caller must then call Open or Abandon. main must have called [AtGate]. Prepare fails if the
-// command is not in PATH. [StartCode] turns the error into an exit status.
+// Prepare starts the process that will execute the command, so that its pid is known. That process
+// waits ("at the gate") until the caller calls Open or Abandon, and the caller must call one of them.
+// The program's main function must have called [AtGate]. Prepare fails if the command is not in
+// PATH. [StartCode] turns the error into an exit status.
 func Prepare(o Options) (*Job, error) {
 	if len(o.Argv) == 0 || o.Argv[0] == "" {
 		return nil, &StartError{Name: "", Err: errors.New("empty command")}
@@ -262,7 +263,7 @@ func (j *Job) run() {
 		running = j.running      // nil once received
 		ended   bool             // the command itself has been reaped
 		signals <-chan os.Signal // signals to pass on; nil before the command runs
-		halts   chan os.Signal   // the signals in stops; nil before the command runs
+		halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops); nil before the command runs
 		lost    = j.lost         // nil after Lost
 		kill    <-chan time.Time // when to send SIGKILL next
 		giveUp  time.Time        // when to stop sending SIGKILL; zero before the first one

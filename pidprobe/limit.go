@@ -13,7 +13,7 @@ const (
 )
 
 // limiter limits the questions per second, in total and from each source address. It uses token
-// buckets. A bucket's capacity is a tenth of its rate per second, but at least 64 tokens.
+// buckets. A bucket holds the tokens of a tenth of a second, but at least 64 tokens.
 //
 // The limiter remembers a fixed number of sources. The hash of an address selects a set of
 // limitWays slots. A new source evicts the least recently used source of that set. If the

@@ -16,9 +16,9 @@ import (
 // name. Other requests get no answer.
 //
 // We add an extension that other implementations ignore. The flag with the value 8 asks for a
-// notice when the process ends; FLAGS 10 below is that flag plus IfDead. BIRTH distinguishes
-// processes with the same pid (see birth.go). Words after FLAGS have no meaning for other
-// implementations:
+// notice when the process ends. BIRTH distinguishes processes with the same pid (see birth.go). In a
+// question, BIRTH comes after FLAGS, where words have no meaning for other implementations. In these
+// datagrams of the extension, FLAGS is 10, which is 8 plus IfDead:
 //
 //	PIDR PID HOST 10             question
 //	EXIS PID 1 HOST BIRTH        it exists, and the server will send a notice when it ends

@@ -10,7 +10,7 @@ import (
 // Words in the answer to FEATURES. If a server lacks a feature, it ignores the settings and verbs
 // of that feature.
 const (
-	FeatureDeadlock = "deadlock" // the settings inside and deadlock
+	FeatureDeadlock = "deadlock" // the settings "inside" and "deadlock"
 	FeaturePriority = "priority"
 	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
 	FeatureWhy      = "why"
@@ -28,8 +28,9 @@ type Extras struct {
 
 	Record bool // the cluster remembers the hold as a run
 
-	// Once, if not 0, limits how often a job runs. With 10 minutes, the cluster skips the LOCK if
-	// another run with Once began in the last 10 minutes, or begins while the LOCK waits.
+	// Once, if not 0, limits how often a job runs. For example, if Once is 10 minutes, the cluster
+	// skips the LOCK if another run with Once began in the last 10 minutes, or begins while the LOCK
+	// waits.
 	Once  time.Duration
 	Retry bool          // with Once: only a run that has succeeded counts
 	Age   time.Duration // with Once: time since the client's first attempt

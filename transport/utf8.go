@@ -8,7 +8,8 @@ import (
 
 // ToUTF8 returns a name of any bytes in a form that JSON can carry. Each byte that is not valid
 // UTF-8 becomes a private-use character from U+EF80 to U+EFFF. A name in UTF-8 stays as it is,
-// unless it contains one of these characters. [FromUTF8] turns the result back into the same name.
+// unless it already contains one of these characters: the bytes of that character are then encoded
+// in the same way. [FromUTF8] turns the result back into the same name.
 func ToUTF8(name string) string { return jsonname.Encode(name) }
 
 // FromUTF8 returns the name from which [ToUTF8] made the text.

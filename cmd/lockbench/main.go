@@ -50,8 +50,9 @@ func main() {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	// Signals after the first one are ignored, so that the short cleanup always finishes. A second
-	// signal does not always mean that the user is impatient: when the parent dies, the kernel may send
-	// SIGTERM to the child of isolate more than once (Pdeathsig).
+	// signal does not always mean that the user is impatient. This process may be the child of another
+	// lockbench (see isolate). When that parent dies, the kernel may send SIGTERM more than once
+	// (Pdeathsig).
 	go func() { cancel(interrupted{(<-signals).(syscall.Signal)}) }()
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }
@@ -107,8 +108,10 @@ func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
 		Long: `lockbench measures a lock cluster. It starts the servers by itself, on loopback
 with their data in a temporary directory, and removes them afterwards.
 
-With --keys, these servers get a new cluster key, and the clients use TLS. With
---connect, the clients use TLS if IPCLOCKER_KEY_FILE names a key file, or if
+With --keys, these servers get a new cluster key, and the clients use TLS.
+
+With --connect, pairs and handoff measure servers that are already running. The
+clients then use TLS if IPCLOCKER_KEY_FILE names a key file, or if
 IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and IPCLOCKER_TLS_CA name PEM files.
 
 Exit status:

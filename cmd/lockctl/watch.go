@@ -74,10 +74,11 @@ func (p *program) watch(ctx context.Context, lock string) error {
 func (p *program) readLines(ctx context.Context, cancel context.CancelCauseFunc, stream io.Reader, f func(line []byte) error) error {
 	lines := bufio.NewScanner(stream)
 	lines.Buffer(nil, maxEvent)
-	// Two kinds of delay in lockctl itself must not count as silence of the node. First, lockctl may be
-	// stopped for a while. Silence is therefore counted in ticks and not by the clock, because the
-	// ticker drops all missed ticks but one. Second, f may block. While f runs, checks is therefore set
-	// to busy, which is too negative to ever reach silenceChecks.
+	// Two kinds of delay in lockctl itself must not count as silence of the node:
+	//   - lockctl may be stopped for a while. So silence is measured in ticks, and not by the clock.
+	//     A ticker drops the ticks that were missed, so even a long stop counts as one tick.
+	//   - f may block. So while f runs, the counter of ticks is set to the constant busy. From that
+	//     far below zero, it never reaches silenceChecks.
 	const busy = math.MinInt32
 	var checks atomic.Int32 // ticks since the wait for the next line began
 	done := make(chan struct{})

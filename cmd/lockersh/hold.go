@@ -110,7 +110,7 @@ func (h *lockedCommand) start() (code int, err error) {
 	if h.settings.job.WaitAll || h.locker.Retry {
 		// The hold has to outlast the command. With --wait-all, it lasts until the command's
 		// descendants have ended. With --once-retry, it lasts until the cluster has the command's
-		// exit status. So the hold belongs to the lockersh process, which ends last.
+		// exit status. So tie the hold to the lockersh process, which ends last.
 		h.locker.PID = os.Getpid()
 	}
 	if h.lock, err = client.New(h.locker); err != nil {
@@ -163,17 +163,17 @@ func takeAnchor(l *client.Locker) *os.File {
 }
 
 // withoutAutounlock requests the same hold again, this time without Autounlock. After that, only
-// the lease or a release ends the hold. This is needed if there is a guard but no anchor. Suppose
-// the guard kills the command's process. With Autounlock, the lock would be free at once, although
-// the guard may still be killing the command's descendants.
+// the lease or a release ends the hold. This is needed if there is a guard but no anchor. With
+// Autounlock, the lock would be free as soon as the guard had killed the command's process, although
+// the guard might still be killing the command's descendants.
 func withoutAutounlock(s *settings, l *client.Locker) (*client.Locker, error) {
 	o := s.locker
 	o.Autounlock, o.Try = false, true
 	o.User, o.Request = l.User(), l.Grant().ID
 	o.Locks = l.LockNames()
 	o.All = len(o.Locks) > 1
-	// A pause lasts at most 2*ConnectDelay, so the seven pauses between eight tries fit into the
-	// lease.
+	// The client sleeps at most 2*ConnectDelay between two tries. Eight tries have seven such sleeps,
+	// which together take at most 14/16 of the lease.
 	o.ConnectTries, o.ConnectDelay = 8, o.Lease/16
 	ctx, cancel := context.WithTimeoutCause(context.Background(), o.Lease,
 		fmt.Errorf("%w has answered since the grant, and the lease of %v is over", client.ErrNoServer, o.Lease))

@@ -24,9 +24,10 @@ const usage = `thawfs - thaw file systems
 Usage: thawfs [OPTION]... MOUNT...
        thawfs [--json] --id ID...
 
-thawfs thaws file systems that freezefs has frozen. File systems that were frozen
-together also thaw together. This works even if the guard process of the freeze was
-killed. It also thaws what other programs have frozen, such as fsfreeze and xfs_freeze.
+thawfs thaws file systems that freezefs has frozen, even if the guard process
+of the freeze was killed. File systems that were frozen together also thaw
+together. thawfs also thaws file systems that another program has frozen, such
+as fsfreeze or xfs_freeze.
 
 Examples:
   thawfs /oracle

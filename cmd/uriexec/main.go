@@ -36,7 +36,7 @@ shells and remote shells unchanged.
 Options:
       --cd DIR        change to this directory first; DIR is URI-encoded
       --shell SHELL   the shell and its arguments, URI-encoded; the command
-                      follows them (default "/bin/sh -c")
+                      becomes the last argument (default "/bin/sh -c")
       --show          print what would be executed, and show the levels of
                       nested uriexec; for people, not for scripts
       --version       print the version

@@ -29,7 +29,7 @@ func outputFile(log string) (*os.File, error) {
 	return os.OpenFile(log+outputSuffix, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
-// readLog reads a log. A missing log counts as an empty one.
+// readLog reads CRIU's output (see outputSuffix), and then its log. A missing file counts as empty.
 func readLog(path string) (l criuLog) {
 	for _, name := range []string{path + outputSuffix, path} {
 		if f, err := os.Open(name); err == nil {
@@ -45,7 +45,7 @@ func (l *criuLog) scan(log io.Reader) {
 		m := logLine.FindStringSubmatch(lines.Text())
 		switch {
 		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"):
-			// If CRIU may not raise that limit, it logs a harmless message and goes on.
+			// If CRIU is not allowed to raise RLIMIT_NOFILE, it logs a harmless message and goes on.
 		case m[1] == "Error" && len(l.errors) < maxLog:
 			l.errors = append(l.errors, m[2])
 		case m[1] == "Warn" && len(l.warnings) < maxLog:

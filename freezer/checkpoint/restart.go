@@ -35,14 +35,16 @@ type Plan struct {
 	// join ours. If our session began outside of our pid namespace (getsid(2) returns 0),
 	// processes that join it cannot be checkpointed again.
 	KeepGroups, KeepSessions bool
-	// Signal is sent to all processes before they run on. There are three special values. 0 sends
-	// nothing. SIGSTOP leaves all processes stopped. SIGCONT is sent after the processes have
-	// started to run, and wakes those that were stopped at the checkpoint.
+	// Signal is sent to all restored processes before they begin to run. Three values are special:
+	//   - 0 sends nothing.
+	//   - SIGSTOP leaves all processes stopped.
+	//   - SIGCONT is sent after the processes have begun to run, and wakes those that were stopped
+	//     at the checkpoint.
 	Signal syscall.Signal
-	// OurTime leaves the job in our time namespace, so that CRIU can checkpoint this process
-	// and the job together. The job then has the monotonic clock of this host. That clock
-	// starts again at each boot, so it may be behind the job's old clock. See
-	// time_namespaces(7).
+	// OurTime restores the job in our time namespace (time_namespaces(7)). Set it if this process
+	// and the job may later be checkpointed together: CRIU cannot save processes of two time
+	// namespaces at once. The job then has the monotonic clock of this host. That clock starts
+	// again at each boot, so it may be behind the job's old clock.
 	OurTime bool
 	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
 	Streams [3]*os.File
@@ -153,7 +155,7 @@ func (p *Plan) withFileName(err error) error {
 }
 
 // ErrSuspended says that the cluster keeps locks for the job in this file. A plain restart would
-// run the job without them.
+// run the job without them. The error's text is the middle of a sentence: see checkSuspended.
 var ErrSuspended = errors.New("is kept for this job")
 
 func (m *Manifest) checkSuspended(allowed bool) error {

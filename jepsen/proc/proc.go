@@ -27,8 +27,9 @@ type Proc struct {
 	unexpected []string      // descriptions of the unexpected ends; see EndedAlone
 }
 
-// Start starts the program by calling enter(start), and enter must call start. This lets enter
-// switch to another network namespace first, as netns.Host.Within does.
+// Start starts the program. It passes enter a function that starts the process, and enter must call
+// that function. Before the call, enter can switch to another network namespace, as
+// netns.Host.Within does.
 func (p *Proc) Start(enter func(func() error) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

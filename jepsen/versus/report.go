@@ -36,9 +36,9 @@ const (
 	Undecided         // the test is incomplete, or could not have found a fault
 )
 
-// Verdict judges lockersh alone. Pass also requires that the run without a lock lost updates, which
-// proves that the test can detect a loss. The results of the other lockers do not affect the
-// verdict.
+// Verdict judges lockersh alone. For a Pass, updates must also have been lost in the run that uses no
+// lock. That proves that the test can detect a loss. The results of the other lockers do not affect
+// the verdict.
 func (r CounterReport) Verdict() (Verdict, string) {
 	lost := func(c CounterColumn) (n int) {
 		n = c.Control.Lost
@@ -135,7 +135,8 @@ file compares nothing.
 	return err
 }
 
-// aligned writes a table. The first left columns are left-aligned, and the others right-aligned.
+// aligned writes a table. The parameter "left" says how many columns, from the first one on, are
+// left-aligned. The others are right-aligned.
 func aligned(w io.Writer, rows [][]string, left int) error {
 	var widths []int
 	for _, row := range rows {

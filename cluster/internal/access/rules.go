@@ -19,13 +19,16 @@ import (
 // apply to that action.
 //
 // If several rules apply to a lock and an action, the rule with the longest prefix decides. If none
-// applies, the default is that everybody may take and list the lock. The default for a break is
-// that operators may break the lock, and so may the callers that may take it. Administrators may do
-// everything.
+// applies, the defaults are:
+//   - Everybody may take and list the lock.
+//   - Operators may break the lock, and so may the callers that may take it.
 //
-// A caller must match one entry of the list. An entry is either "*" or up to three conditions
-// separated by blanks, which must all be true: "role:NAME", "user:NAME" and "host:HOST". HOST is an
-// address, NETWORK/BITS or a host name. For example: "user:ann host:192.0.2.0/24".
+// Administrators may do everything, whatever the rules say.
+//
+// A caller must match at least one entry of the list. An entry is either "*" or up to three
+// conditions, which must all be true: "role:NAME", "user:NAME" and "host:HOST". Blanks separate the
+// conditions. HOST is an address, NETWORK/BITS or a host name. For example:
+// "user:ann host:192.0.2.0/24".
 type Rule struct {
 	Prefix            string
 	Take, Break, List []string

@@ -67,13 +67,13 @@ type Config struct {
 	ID        string
 	Agent     bool
 	Bind      string // HOST:PORT, or :PORT
-	Advertise string // HOST, or HOST:PORT, whose PORT is ignored; if empty, the host of Bind
+	Advertise string // HOST or HOST:PORT; only HOST is used; if empty, the host of Bind
 	Join      []string
 	Names     map[string]string // names of servers by id, saved before this node restarted
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // whether two clusters have a common ancestor; may be nil
+	Related   func(a, b string) bool     // whether restores or recoveries link two clusters; may be nil
 	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
 	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
 	Heard     func(gone fsm.ProcessGone) // called when gossip reports an ended process; must tolerate repeats
@@ -355,10 +355,11 @@ func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
 // broadcasts in the same datagram.
 const maxBroadcast = 1000
 
-// Spread tells the other members by a broadcast that a process has ended. If its holds and
-// waiters do not fit into one broadcast, Spread leaves some of them out. The broadcast is a
-// fallback for the node's own report to the leader. That report has to wait while an election runs,
-// or while this node cannot connect to the leader.
+// Spread tells the other members by a broadcast that a process has ended. The broadcast lists the
+// holds and waiters of that process. If they do not all fit, Spread leaves some of them out.
+//
+// The broadcast is a fallback for the node's own report to the leader. That report has to wait while
+// an election runs, or while this node cannot connect to the leader.
 func (g *Gossip) Spread(gone fsm.ProcessGone) {
 	b := encoded(gone)
 	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {

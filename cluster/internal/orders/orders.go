@@ -20,8 +20,8 @@ const maxFinished = 4096
 // askPause is the pause before the node repeats a question that the leader has not answered.
 const askPause = 20 * time.Millisecond
 
-// MaxWords is the largest number of Words that a node may send in one request. A node sends one
-// [Word] per order, and MaxWords is larger than the limit on open orders.
+// MaxWords is the largest number of questions (see [Word]) that a node may send to the leader in one
+// request. A node asks one question per order, and MaxWords is larger than the limit on open orders.
 const MaxWords = 16 * fsm.MaxOpenOrders
 
 // Config is what Duties need from their node.
@@ -71,7 +71,8 @@ func New(c Config) *Duties {
 	return &Duties{Config: c, duties: make(map[fsm.OrderID]*duty), idle: make(chan struct{}), heard: make(chan struct{})}
 }
 
-// Note updates the duties from the events of orders, and wakes the callers that wait on Heard.
+// Note updates the duties from those events that concern an order. If there are any, it wakes the
+// callers that wait on Heard.
 func (s *Duties) Note(events []fsm.Event) {
 	some := false
 	for _, e := range events {

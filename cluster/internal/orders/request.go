@@ -31,7 +31,8 @@ func OpenCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
 	return c, nil
 }
 
-// NotFound says why a request to thaw an order by its id matches none of the known orders.
+// NotFound returns the error for a thaw request that names an id, but matches no known order. Either
+// the id is unknown, or the order with this id has another action.
 func NotFound(r api.ThawRequest, all []api.OrderInfo) error {
 	for _, o := range all {
 		if o.ID == r.ID {

@@ -2,7 +2,7 @@ package raftnet
 
 import "github.com/hashicorp/raft"
 
-// SetHeartbeatHandler implements raft.Transport. It ignores Raft's handler, which is not safe.
+// SetHeartbeatHandler implements raft.Transport. Raft's handler is not safe, so this method ignores it.
 //
 // That handler would run Raft.appendEntries concurrently with Raft's main loop, and change the term
 // without a lock. A server that has just won an election could then write entries with the term of

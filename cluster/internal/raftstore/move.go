@@ -13,8 +13,9 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
 
-// openLog opens the log in raft.db or in segments, as o.Bolt says, and first moves it there if
-// necessary. The parameter old is the log in raft.db, and spans lists its entries.
+// openLog opens the log: in raft.db if o.Bolt is set, and otherwise in the segment files of raft-wal.
+// If the log is in the other place, openLog first moves it. The parameter old is the log in raft.db,
+// and spans lists its entries.
 //
 // The log is in the segments if the file segments.json (the list) exists, and otherwise in raft.db.
 // A move to the segments writes the list only after the segments have all entries. A move back
@@ -119,8 +120,8 @@ func (o *Options) toSegments(old *checkedLog, spans logSpans, list *segmentMeta)
 	if err != nil {
 		return err
 	}
-	// Copy only the last span. The entries of earlier spans are below the snapshot that Raft
-	// starts from: see logSpans.
+	// Copy only the last span. Raft does not need the earlier spans, because they are older than
+	// the snapshot that it starts from: see logSpans.
 	if n := len(spans); n > 0 {
 		err = copyLog(s, old.LogStore, spans[n-1])
 	}

@@ -54,7 +54,8 @@ func (s *Space) Set(free int64, low bool) bool {
 }
 
 // MayHandOver reports whether a leader may soon hand over to a server with more disk space. The
-// parameter from is the time when the leader's term began.
+// parameter "from" is the time when the leader's term began. HandOverTime counts from that time, or
+// from when the disk became nearly full, whichever is later.
 func (s *Space) MayHandOver(from time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -36,7 +36,7 @@ func Locks(t fsm.Table, lock string) (l api.Locks) {
 }
 
 // Select is like Locks, but can also choose the locks by a prefix. It also adds the pauses. If
-// lock is not "", it leaves out the pauses of other locks and prefixes.
+// lock is not "", it adds only the pauses that cover this lock's name, and the pauses of hosts.
 func Select(t fsm.Table, lock, prefix string) api.Locks {
 	l := Locks(t, lock)
 	if prefix != "" {
@@ -101,8 +101,8 @@ func (v *View) Waiter(i int) api.Waiter {
 }
 
 // Of returns a View of a table. It counts the waiters of all holds in one pass over the queues.
-// Only a hold of several locks costs more: Of visits it once for each waiter that wants one of
-// those locks.
+// A hold of several locks takes extra work: the pass visits that hold for each waiter that wants one
+// of its locks.
 func Of(t fsm.Table) *View {
 	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits))}
 	queued := make(map[string]int)

@@ -3,7 +3,7 @@
 //
 //	restored, err := self.Checkpoint(ctx, "/var/jobs/state.ckpt", self.Stay)
 //	switch {
-//	case err != nil: // it runs on, and there is no new file
+//	case err != nil: // the program continues, and there is no new file
 //	case restored: // a restart: open connections again, look at the time
 //	default: // the file is safe
 //	}
@@ -37,8 +37,8 @@
 // it did, and that a new pipe got the same descriptor number. A slow server would then write its
 // late answer into the new pipe.
 //
-// The line "restored" is written by the process that restarts the program. The file does not
-// contain the server, and a restart does not need it.
+// The line "restored" is written by the process that restarts the program. WORD differs for each
+// restart. The server is not saved in the file, and a restart needs no server.
 //
 // # Permissions
 //
