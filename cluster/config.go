@@ -94,7 +94,7 @@ type Config struct {
 	// ClientIdle is how long a client connection may go without a complete request while it
 	// has no hold, no anchor and no pending request. After that the node closes the
 	// connection. Default 5 min. A lower value frees the descriptors of forgotten connections
-	// sooner, but disconnects people who type slowly.
+	// sooner, but disconnects a person who types a request by hand, and is slow.
 	ClientIdle time.Duration
 
 	// HeartbeatTimeout is how long a follower waits for a message of the leader before it starts an
@@ -103,9 +103,9 @@ type Config struct {
 	// without this timeout.
 	HeartbeatTimeout time.Duration
 
-	// NodeGrace is how long the waiters of a node's clients are kept after the node is lost.
+	// NodeGrace is how long the waiters of a node's clients are kept after the node is disconnected.
 	// Within that time the clients can ask at another node and keep their places in the queue.
-	// Default: transport.PlaceKept.
+	// Default 30 s (transport.PlaceKept).
 	NodeGrace time.Duration
 
 	// NoLeaderGrace is how long a request waits for a leader before it fails with
@@ -132,8 +132,8 @@ type Config struct {
 
 	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks them
 	// whether processes there are alive, at most 100 times a second in all. Default 1752. If the port
-	// is negative, the leader does not ask, and a hold on such a host does not end with its process. It
-	// has to be broken by hand, unless it has a lease or a time limit.
+	// is negative, the leader does not ask, and a hold on such a host does not end with its process.
+	// Such a hold has to be broken by hand, unless it has a lease or a time limit.
 	PidstatPort int
 
 	// Remote opens the transport to the pidstatds. Nil: UDP. Only tests and simulations set it.

@@ -34,13 +34,13 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 }
 
 // trackConnections keeps the table's record of connected nodes up to date while this node leads. When a
-// connection ends, it marks the node disconnected, after all requests that came over that connection.
+// connection ends, its node is marked disconnected. The mark follows all requests from that connection.
 // The node's waiters are then passed over until it reconnects. One log entry can cover many nodes, and
 // nothing is written while no connection changes. Each round also resends open orders, so a node that
 // connects gets its parts.
 //
 // A round starts when peers.changed is signalled. The signal can come too early, for example before the
-// node is in the table, so a ticker also starts rounds. For the parameter before, see
+// node is in the table, so a ticker also starts rounds. The parameter "before" is explained at
 // connectionChanges.
 //
 // Marking a node disconnected ends the orders that need it, and all nodes of those orders thaw.
@@ -101,12 +101,12 @@ func (n *Node) tellGivenUp() {
 // connectionChanges returns the commands that tell the table which nodes have connected or
 // disconnected.
 //
-// The parameter before is the newest incarnation at the start of this term. A later incarnation belongs
-// to a node that has just joined, and may not have sent the new number over its connection yet. Such a
-// node has no waiters so far. It counts as disconnected only if this server has seen the incarnation
-// connected before.
+// The parameter "before" is the newest incarnation at the start of this term. A later incarnation belongs
+// to a node that has just joined. Perhaps that node has not sent its new number over its connection yet.
+// It has no waiters so far, and counts as disconnected only if this server has already seen the
+// incarnation connected.
 //
-// The parameter awaited contains the nodes that are given time to reconnect. Such a node is marked
+// The parameter "awaited" contains the nodes that are given time to reconnect. Such a node is marked
 // disconnected only if its process is known to have ended.
 func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
 	var nodes []fsm.Node
@@ -145,7 +145,7 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 }
 
 // nodesInOrders returns the nodes that open orders need. An order needs the nodes that have a
-// part in it. An attached order also needs the node that requested it.
+// part in it. An attached order ends when its requester's node is disconnected, so it needs that node too.
 func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })

@@ -21,8 +21,8 @@ var (
 
 // probe asks the kernel whether a file system is frozen. The kernel has no call for this
 // question. But if the file system is frozen, the kernel refuses a change of its options with
-// EBUSY, before it looks at the options. So probe asks for an empty change (fspick(2),
-// fsconfig(2)).
+// EBUSY, before it looks at the options. So probe asks for an empty change, one that names no
+// option (fspick(2), fsconfig(2)).
 func (f *fileSystem) probe() (bool, error) {
 	if !f.canProbe() {
 		if !needsDevice(f.fstype) {
@@ -53,8 +53,8 @@ func (f *fileSystem) probe() (bool, error) {
 		return true, nil
 	case nil, unix.EINVAL, unix.EROFS:
 		// The kernel checks for a freeze before it looks at the options, so any of these
-		// results means that the file system is not frozen. XFS refuses the options here, and
-		// so does any file system that an error has made read-only.
+		// results means that the file system is not frozen. The two errors come from XFS, which
+		// refuses norecovery, and from any file system that an error has made read-only.
 		return false, nil
 	default:
 		return false, fmt.Errorf("check whether this %s is frozen: %w", f.fstype, err)

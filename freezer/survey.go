@@ -74,9 +74,9 @@ const ActionDryRun = "-dry-run"
 const maxSurvey = 800
 
 // Survey returns a short text that says what an order would freeze on this host now. action
-// may end in [ActionDryRun]. Survey returns most of the errors of Prepare. It starts no guard,
-// and does not check whether another guard has frozen a cgroup. Nothing is frozen, and no hook
-// is run. Survey returns when ctx ends, even if a system call is still blocked.
+// may end in [ActionDryRun]. Survey fails in most of the cases in which Prepare would fail. But it
+// starts no guard, and does not check whether another guard has frozen a cgroup. Nothing is frozen,
+// and no hook is run. Survey returns when ctx ends, even if a system call is still blocked.
 func (x *Executor) Survey(ctx context.Context, action string, spec []byte) (string, error) {
 	var text string
 	var err error

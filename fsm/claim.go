@@ -2,7 +2,7 @@ package fsm
 
 import "cmp"
 
-// claimant is an owner with a request id. Different claimants exclude each other.
+// claimant is an owner with a request id. Two claimants compete for a lock, even if they have the same owner.
 type claimant struct {
 	owner string
 	id    RequestID
@@ -145,8 +145,8 @@ func (m *Machine) addSeats(c *claim, names []string) {
 	}
 }
 
-// index enters a claim in the indexes by request, node, process, outer hold and deadline. These
-// keys can change, so replaceHold and replaceWait unindex the claim and index it again.
+// index enters a claim in the indexes by request, node, process, outer hold (Extras.Inside) and deadline.
+// These keys can change, so replaceHold and replaceWait unindex the claim and index it again.
 func (m *Machine) index(c *claim) {
 	if ask := c.ask(); ask.Node != 0 {
 		m.asks[ask] = c

@@ -206,8 +206,8 @@ func (m *Machine) holdEnded(f Fence) {
 	m.eachOrder(under, func(o *Order) { m.endOrder(m.editOrder(o), OrderLock, "", "") })
 }
 
-// nodeLost ends the orders that need a node which is disconnected, or has gone. The part of a
-// disconnected node counts as frozen until the node reports the thaw or is gone.
+// nodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
+// may still be frozen, so its part stays open until the node reports the thaw or is gone.
 func (m *Machine) nodeLost(n Node, reason OrderReason) {
 	gone := reason == OrderNodeGone
 	needs := func(o *Order) bool {

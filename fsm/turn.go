@@ -11,7 +11,7 @@ const (
 type turn struct {
 	who      claimant
 	last     uint64 // the highest Acquire.Turn that has arrived
-	released bool   // the claimant has released by ID: all its requests are outdated
+	released bool   // a Release with its ID and no fence has arrived: all its requests are outdated
 	at       Millis
 }
 
@@ -33,7 +33,7 @@ func (t *turns) get(who claimant) (turn, bool) {
 }
 
 // late reports whether request number n of the claimant is outdated, because a request with a
-// higher number or a release by ID has arrived before it.
+// higher number or a Release without a fence has arrived before it.
 func (t *turns) late(who claimant, n uint64) bool {
 	if n == 0 {
 		return false

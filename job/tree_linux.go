@@ -143,7 +143,7 @@ func hasEnded(pid int) bool {
 // stopSelf stops this process, and returns when it has been continued. It signals the calling
 // thread (tgkill(2)), so that the caller stops at once. With kill(2), another thread could take the
 // signal while the caller keeps running for a moment. If the caller called stopSelf again in that
-// moment, the second stop could take effect after the SIGCONT.
+// moment, the second stop could take effect after the SIGCONT, and stop the process again.
 func stopSelf() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -32,8 +32,8 @@ func Check(p Process) Verdict {
 	return Alive
 }
 
-// Await waits until a process of this host has ended, and then returns nil. Otherwise it returns
-// [ErrPID] or the context's error.
+// Await waits until a process of this host has ended, and then returns nil. It returns [ErrPID] if
+// the pid is below 1, and the context's error if the context ends first.
 func Await(ctx context.Context, p Process) error {
 	if p.PID < 1 {
 		return ErrPID
@@ -73,6 +73,6 @@ func readStat(pid int32) (stat, bool) {
 var bootID = sync.OnceValue(bsdproc.Boot)
 
 // Here returns a name for the scope in which our pids are valid: the boot id, or "" if it is
-// not known. Here returns a different name on every machine. So a node can compare names to find
+// not known. The name is different on every machine. So a node can compare names to find
 // out whether it can watch our processes.
 func Here() string { return bootID() }

@@ -23,8 +23,8 @@ type ServerConfig struct {
 	Name string
 	// Rate is the largest number of valid questions per second that are handled in total.
 	// Questions that need no answer count too. SourceRate is the largest number per second
-	// from one address (IPv6: one /64 network). 0 means DefaultRate and DefaultSourceRate, a
-	// negative number no limit. Questions over the limit are dropped; clients ask again.
+	// from one address (IPv6: one /64 network). Questions over a limit are dropped; clients ask
+	// again. 0 means DefaultRate or DefaultSourceRate. A negative number means no limit.
 	Rate, SourceRate int
 	// Workers is the number of goroutines that answer; 0 means 1. It limits the processor time
 	// that a flood of questions can use. More workers help only on hosts with many processors,
@@ -61,7 +61,7 @@ type Stats struct {
 	Answered uint64 // answers sent
 	Refused  uint64 // datagrams that are not valid questions
 	Limited  uint64 // questions dropped because of ServerConfig.Rate or SourceRate
-	Pushed   uint64 // death notices sent
+	Pushed   uint64 // notices sent, each to tell a subscriber that a process has ended
 }
 
 // Listen opens a socket for a [Server]; an empty host means all addresses of this host, IPv4

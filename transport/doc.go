@@ -20,7 +20,7 @@
 // A client that sends "proto 2" gets the answer "proto 2 NODE". It may then also use these
 // settings:
 //
-//	request HEX32 [TURN]   distinguishes several requests of one user; all zeros = the user has only one
+//	request HEX32 [TURN]   an id that distinguishes the requests of one user; all zeros = the user has only one
 //	choice any|all         take the first free lock of the list, or all locks at once
 //	mode exclusive|shared|slots N
 //	lease SECONDS          the hold ends unless renewed within this time; 0 = none
@@ -31,7 +31,7 @@
 //
 // and the verbs
 //
-//	RENEW    renews the lease of the hold with this fence; this connection then gets its "lost" line
+//	RENEW    renews the lease of the hold that "fence" names; a later "lost" line comes on this connection
 //	CANCEL   ends the waiting LOCK, or releases the hold that the last LOCK got
 //	HOLDS    "hold JSON" and "waiter JSON" lines, and a blank line
 //	PING     "pong"
@@ -44,10 +44,12 @@
 // TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered with
 // "superseded" if it arrives after a LOCK with the same request id and a higher turn, even if that
 // LOCK's hold has ended meanwhile. It is also superseded if it arrives after an UNLOCK with the
-// same request id and no fence. The cluster remembers the turn of a request only if the request was
-// sent more than once, or if an UNLOCK without a fence named it. It keeps each turn for an hour,
-// and keeps at most the latest 16,384. A client that numbers its turns must use a new request id
-// for its next lock. With the old id, the new LOCK could be answered with "superseded".
+// same request id and no fence. So a client that numbers its turns must use a new request id for
+// its next lock. With the old id, the new LOCK could be answered with "superseded".
+//
+// The cluster remembers the turn of a request only if the request was sent more than once, or if an
+// UNLOCK without a fence named it. The cluster keeps each turn for an hour, and keeps at most the
+// latest 16,384.
 //
 // CANCEL is the only verb that the server executes while a LOCK waits. Its answer is a status block
 // with the error "cancelled". This block is also the answer to the LOCK that CANCEL ends. However,
@@ -68,13 +70,15 @@
 // it cannot be used for ANCHOR. A server that does not know "streams" answers VERSION as usual,
 // and the connection stays an ordinary one.
 //
-// In proto 2, a status block has the names of all locks, and then "fence N". An error line has
-// a text after its error word. If the waiter's place in the queue is known, "place N" follows
-// "print_waiting". These lines may come between blocks:
+// In proto 2, a status block for a hold names all locks of the hold, and then has "fence N". An error
+// line has a text after its error word. A LOCK that must wait gets the line "print_waiting", and then
+// "place N" if its place in the queue is known. These lines may come between blocks:
 //
 //	lost FENCE CAUSE [BY]  the hold is over; CAUSE is limit, lease, broken, process, undelivered, owner,
-//	                       suspended or unknown. Also precedes the answer to an UNLOCK of an ended hold's fence
+//	                       suspended or unknown; BY is the user who broke or suspended the hold
 //	moved HOST:PORT ...    the node is stopping; a waiter keeps its place if it soon retries at one of these
+//
+// If an UNLOCK names the fence of a hold that has already ended, a "lost" line also precedes its answer.
 //
 // The error words are no_leader, too_long, too_many, bad_request, no_user, refused, timeout,
 // cancelled, lost, superseded, stopping, elsewhere, skipped and deadlock. After no_leader and

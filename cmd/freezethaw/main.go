@@ -21,8 +21,8 @@ var program = getopt.Program{
 	Name: "freezethaw", Version: product.Version, Usage: usage, UsageEnd: usageEnd, Statuses: freezing.Statuses,
 }
 
-// grace is the time between SIGTERM and SIGKILL when the command must end because the thaw came
-// too early.
+// grace is the time between SIGTERM and SIGKILL for a command that must end because the freeze has
+// ended while the command still runs.
 const grace = 10 * time.Second
 
 func main() {
@@ -52,7 +52,7 @@ func run(args []string) int {
 // lasts, because the terminal may be frozen too.
 func freeze(o *options) int {
 	signals := job.Notify()
-	pipe := make(chan os.Signal, 1) // not passed on: SIGPIPE is about a pipe of this process
+	pipe := make(chan os.Signal, 1) // SIGPIPE is about a pipe of this process, so it is not passed on to the command
 	signal.Notify(pipe, syscall.SIGPIPE)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

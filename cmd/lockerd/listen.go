@@ -20,8 +20,8 @@ import (
 // a port is in use.
 type listeners struct {
 	client, peer, http net.Listener // peer is nil on an agent; http is nil if turned off
-	pidstat            *net.UDPConn // nil if the node does not answer: see listenPidstat
-	pidstatPort        uint16       // the port of pidstat on all hosts; 0 if turned off
+	pidstat            *net.UDPConn // nil if the node answers no pidstat questions: see listenPidstat
+	pidstatPort        uint16       // the UDP port for pidstat questions, here and on other hosts; 0 if turned off
 	admin              *adminPort   // nil if turned off
 }
 

@@ -62,8 +62,8 @@ func (c *CRIU) Preflight(ctx context.Context) (err error) {
 	return conn.Close()
 }
 
-// startProbe starts the process that Preflight checkpoints, and returns the address that the
-// process listens at. If the process has not reported it by the deadline, startProbe kills it.
+// startProbe starts the probe: the process that Preflight checkpoints. It returns the address that
+// the probe listens at. If the probe has not reported it by the deadline, startProbe kills it.
 func startProbe(deadline time.Time) (cmd *exec.Cmd, address string, err error) {
 	port, theirs, err := os.Pipe()
 	if err != nil {

@@ -17,7 +17,7 @@ const (
 )
 
 // Encode returns a name in a form that JSON can carry. A name in UTF-8 stays as it is, unless it
-// contains one of these private-use characters. [Decode] turns the result back into the same name,
+// contains a character from U+EF80 to U+EFFF. [Decode] turns the result back into the same name,
 // for every name.
 func Encode(name string) string {
 	// In UTF-8, U+EF80 to U+EFFF begin with one of these two pairs of bytes. If a name already has

@@ -25,9 +25,9 @@ var patience = 2 * time.Minute
 // with 10,000 processes, each search takes seconds, and the tests would run out of time. Also call
 // it if the tests need a free pid to stay free.
 //
-// Enter returns true only in the program that it has started again, and not in that program's
-// children. In many containers, root may not create a namespace. Then Enter prints a line and
-// returns false.
+// The restarted program calls Enter again, and only that call returns true. In that program's
+// children, Enter returns false. In many containers, root is not allowed to create a namespace.
+// Then Enter prints a line and returns false.
 func Enter() bool {
 	if os.Getenv(insideVariable) != "" {
 		return os.Getppid() == 1
@@ -38,8 +38,8 @@ func Enter() bool {
 	// --kill-child implies --fork (unshare(1)). The shell is the init of the namespace, and
 	// reaps orphans. The final exit keeps the shell from replacing itself with the tests.
 	argv := []string{"unshare", "--pid", "--mount-proc", "--kill-child", "sh", "-c", `"$@"; exit $?`, "sh"}
-	// Test unshare with the command "true" first, because a failure after Exec could not be
-	// handled.
+	// Test unshare with the command "true" first. Exec replaces this program, so if unshare failed
+	// after that, nothing would be left to run the tests.
 	trial := exec.Command(argv[0], append(argv[1:], "true")...)
 	trial.Stderr = os.Stderr
 	err := trial.Run()

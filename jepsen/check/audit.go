@@ -204,8 +204,8 @@ type fenceRange struct{ first, last uint64 }
 
 // passedOverRanges finds the fences that were granted while a waiter's node was disconnected. These
 // grants are allowed to overtake the waiter. The event "away" opens a range, and the range closes
-// when the node is back or the waiter leaves the queue. The range is dropped if the stream has a
-// gap between the last grant before "away" and the end of the range.
+// when the node is back or the waiter leaves the queue. The range starts after the stream's last
+// grant before "away". If the stream has a gap between that grant and the close, the range is dropped.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string

@@ -18,7 +18,7 @@ func linearizable(in Input, pairs []history.Pair, a *audit) Result {
 	return judge(parts(Operations(pairs, a, in.End.Loses)), a.missing)
 }
 
-// judge checks each part by itself. missing is the number of fences that no stream reported.
+// judge checks each part by itself. missing is the number of fences that no server's event stream reported.
 func judge(all []part, missing int) Result {
 	r := Result{Verdict: Pass}
 	var undecided []string
@@ -59,9 +59,9 @@ func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok 
 // If a server's event shows what became of an operation with an unknown outcome, Operations uses
 // that outcome. The operation took effect no later than the earliest such event.
 //
-// If loses is true, a hold may end without a release. If all streams have a gap at that time, no
-// event shows the end. For each hold that may have ended unseen, Operations adds an Expire with an
-// unknown outcome.
+// If loses is true, a hold may end without a release. If it ends during a gap in the event streams of
+// all servers, no event shows the end. For each hold that may have ended unseen, Operations adds an
+// Expire with an unknown outcome.
 func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
 	var ops []porcupine.Operation
 	add := func(p history.Pair, locks []string, in model.Input, out model.Output, end time.Duration) {

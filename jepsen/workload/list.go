@@ -58,8 +58,8 @@ var All = []Workload{
 			return c.hold(ctx, a, func(o *client.Options) {
 				o.HoldLimit = 400 * time.Millisecond
 				if a.Roll < 0.5 {
-					// A long limit lets the check detect a hold that ends too early, even if the
-					// event of its end arrives a second late.
+					// The event of a hold's end may arrive a second late. That would hide an early
+					// end under the short limit, but the check still detects one under this limit.
 					o.HoldLimit = 4 * time.Second
 				}
 			})
@@ -191,7 +191,7 @@ func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Opti
 
 // breakLock breaks all holds of a lock.
 func (c *Client) breakLock(lock string) {
-	// The name is unique, so that the checks can match this break with its events.
+	// The breaker's name is unique, so that the checks can match this break with its events.
 	by := c.user + "-" + time.Duration(c.rng.Int64N(1<<40)).String()
 	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Break, Locks: []string{lock}, Value: by}
 	ctx, cancel := context.WithTimeout(context.Background(), opTime)

@@ -43,7 +43,7 @@ func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
 }
 
 // HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse,
-// MayRelease, Sees and Visible allow everything, so a port need not find out who the caller is.
+// MayRelease, Sees and Visible allow everything, so the code that serves a request need not identify the caller.
 func (a *Control) HasRules() bool { return a.rules.Load().any() }
 
 // HidesLocks reports whether Sees can return false.
@@ -64,8 +64,8 @@ func (a *Control) may(c Caller, act action, locks []string) error {
 // MayTake returns an error if the caller may not take or release one of the locks.
 func (a *Control) MayTake(c Caller, locks []string) error { return a.may(c, take, locks) }
 
-// MayAsk returns an error if the caller may not learn who holds one of the locks. If a rule lets
-// the caller take a lock, it may learn the holder too: the answer to its LOCK would name the holder.
+// MayAsk returns an error if the caller may not learn who holds one of the locks. A caller that a
+// rule allows to take a lock may also learn the holder: the answer to its LOCK would name the holder.
 func (a *Control) MayAsk(c Caller, locks []string) error {
 	return a.may(c, list, a.withoutTakeable(c, locks))
 }
@@ -86,7 +86,7 @@ func (a *Control) withoutTakeable(c Caller, locks []string) []string {
 // caller is an administrator, or if there are no rules for Take, MayUse checks nothing, and exists
 // is always true.
 //
-// If exists is false, the port must not submit the request. The table could grant a hold with this
+// If exists is false, the node must not submit the request. The table could grant a hold with this
 // fence a moment later, and the request would then act on a hold that was never checked.
 func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {

@@ -33,7 +33,8 @@ const (
 // Node is what the HTTP port needs of a node. Every call may be made from
 // many goroutines at once, and ends with its context.
 type Node interface {
-	// Report works without a leader. If digest is true, it costs as much as a snapshot.
+	// Report works without a leader. If digest is true, it also hashes the whole table, which costs
+	// as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
@@ -88,8 +89,9 @@ type webPort struct {
 // identifies the user, so administrators need no key.
 //
 // To prevent DNS rebinding (see hosts.go), the server checks the Host header before it serves lock
-// data. The header must be an IP address, a name without a public domain, this host's name, or one
-// of the given names. A program that uses any other name must send [transport.ProgramHeader].
+// data. The header must be an IP address, a name without a public domain (lock1, lock1.internal),
+// this host's name, or one of the given names. A program that uses any other name must send
+// [transport.ProgramHeader].
 func New(node Node, control *access.Control, log hclog.Logger, names ...string) *http.Server {
 	if control == nil {
 		control = access.Open(access.Cluster{Submit: node.Submit}, log)

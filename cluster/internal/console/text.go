@@ -59,8 +59,8 @@ func shorten(s string, n int) string {
 	return s[:end] + "…"
 }
 
-// action is a button that sends a request to the HTTP API. The node encodes the request's body,
-// because a JavaScript number cannot represent every fence exactly.
+// action is a button that sends a request to the HTTP API. The node encodes the request's body.
+// The page's script must not, because a JavaScript number cannot represent every fence exactly.
 type action struct{ Label, Question, Path, Body string }
 
 // action returns a button for an administrator, and nil for any other viewer.

@@ -26,7 +26,7 @@ const (
 	nodeHostsKeep = time.Second
 )
 
-// remoteHost is a host with processes to poll. Its name is the host name in their requests.
+// remoteHost is a host with processes to poll. Its name is the host name that their lock requests gave.
 type remoteHost struct {
 	name         string
 	addrs        []netip.Addr
@@ -96,8 +96,8 @@ func (p *Polls) address(q fsm.Process) (at netip.Addr, ok bool) {
 	return at, true
 }
 
-// queueLookup puts a host into the queue for lookups of addresses. Only hosts without a node
-// are looked up, since there may be thousands of hosts with a node.
+// queueLookup puts a host into the queue for lookups of addresses. A host with a node is never
+// queued: its pidstatd is not asked, and there may be thousands of such hosts.
 func (p *Polls) queueLookup(h *remoteHost) {
 	if !h.lookupQueued {
 		h.lookupQueued = true

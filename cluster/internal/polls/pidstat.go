@@ -64,10 +64,11 @@ func (p *pidstats) Lookup(ctx context.Context, host string) ([]netip.Addr, error
 // /etc/hosts. Each host resolves such a name to itself, so this node might ask the wrong
 // pidstatd. The result is errThisHost, as it is for an unspecified or multicast address.
 //
-// A name may also resolve to a non-loopback address of this host. That address may be asked only if
-// watches is false; otherwise the result is errThisHost. If the name is one of this host's known
-// names, the node already watches the process. Any other name may belong to a container that shares
-// the host's address but has its own pids, so the host's pidstatd would check the wrong process.
+// A name may also resolve to a non-loopback address of this host. If watches is false, that address
+// may be asked. If watches is true, the result is errThisHost, because a question is needless or unsafe.
+// It is needless for one of this host's known names: the node already watches the process. It is unsafe
+// for any other name, which may belong to a container that shares the host's address but has its own
+// pids. The host's pidstatd would then check the wrong process.
 func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.Addr, error) {
 	var v4, v6 []netip.Addr
 	for _, a := range found {
@@ -86,7 +87,7 @@ func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.A
 			}
 		}
 	}
-	// If a host has both, use IPv4, because IPC::Locker's pidstatd has IPv4 only.
+	// If a host has IPv4 and IPv6 addresses, use IPv4, because IPC::Locker's pidstatd has IPv4 only.
 	if len(v4) > 0 {
 		return v4, nil
 	}

@@ -17,7 +17,7 @@ type logSpans []logSpan
 
 type logSpan struct{ First, last uint64 }
 
-// note adds the next key of the log's bucket.
+// note adds the next entry's index. key is that index, as bbolt stores it in the log's bucket.
 func (s *logSpans) note(key []byte) error {
 	if len(key) != 8 {
 		return fmt.Errorf("the log has a key of %d bytes, want 8", len(key))
@@ -97,9 +97,9 @@ func startIndex(snaps raft.SnapshotStore) (index uint64, damaged, err error) {
 
 // FollowingLog is a log without gaps: each entry directly follows the previous one. After another
 // server has sent a snapshot, the index of the next entry may be much higher than that of the last
-// old entry. FollowingLog then deletes the old entries. They may never have been committed. If this
-// server kept them and became the leader, it could send them to a follower whose log ends in that
-// range.
+// old entry. FollowingLog then deletes the old entries. It is possible that they were never committed.
+// If this server kept them and became the leader, it could send them to a follower whose log ends
+// before the gap.
 type FollowingLog struct{ *raft.LogCache }
 
 // IsMonotonic implements raft.MonotonicLogStore. It returns false, so that Raft does not delete the

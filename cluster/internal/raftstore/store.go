@@ -33,8 +33,8 @@ type Stores struct {
 	Snapshot raft.SnapshotStore
 	ID       string // the node's Raft id
 
-	// Skipped lists the directories of damaged snapshots whose last entries are neither in the log nor
-	// in an undamaged snapshot.
+	// Skipped lists the directories of some damaged snapshots. Each of them ends with entries that this
+	// server now lacks: they are neither in the log nor in an undamaged snapshot.
 	Skipped []string
 }
 
@@ -53,7 +53,7 @@ type Options struct {
 	Moved    bool
 	SetMoved func(bool) error
 
-	// AllowSegments(true) marks the directory, so that releases without segments refuse it.
+	// AllowSegments(true) marks the directory, so that a lockerd too old to read segments refuses it.
 	// Open makes this call before it moves the log to segments. When the log is in raft.db, Open
 	// calls AllowSegments(false). During these calls, no other process uses the directory.
 	AllowSegments func(bool) error
@@ -80,8 +80,8 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 	}
 	bolt, err := raftboltdb.New(raftboltdb.Options{
 		Path: path,
-		// Not writing the free list saves a page per commit. As a map, the free list stays
-		// fast even in old, large files.
+		// NoFreelistSync saves writing one page per commit. FreelistMapType keeps bbolt's list
+		// of free pages fast even in old, large files.
 		BoltOptions: &bbolt.Options{
 			Timeout:        boltWait,
 			NoFreelistSync: true,

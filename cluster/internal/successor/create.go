@@ -86,9 +86,9 @@ func wipe(dir string) error {
 }
 
 // store writes Raft's first state: a term, and a snapshot with the table and the only server.
-// The log has no first entry, so Raft sends the snapshot to every server that joins.
+// The snapshot takes the place of log entry 1, so Raft must send it to every server that joins.
 func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err error) {
-	ignore := func(bool) error { return nil } // Create updates the identity afterwards, in one step
+	ignore := func(bool) error { return nil } // Create records the log's format later, with Identity.Begin
 	stores, closeStores, err := raftstore.Open(raftstore.Options{Dir: dir, Log: hclog.NewNullLogger(), Bolt: true, SetMoved: ignore, AllowSegments: ignore})
 	if err != nil {
 		return err

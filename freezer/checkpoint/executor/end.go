@@ -53,7 +53,7 @@ func (x *Executor) suspend(ctx context.Context, s *suspension) error {
 		}
 	case <-ctx.Done():
 		err = context.Cause(ctx)
-		// The job runs on now. If the table suspends the lock later, the job has to be ended.
+		// The checkpoint fails, so the job continues. If the table suspends the lock later, the job must be ended.
 		x.work.Go(func() {
 			if err := <-answer; err == nil {
 				x.log("the lock was suspended after the order had ended: ending the job", "order", s.order, "locks", s.hold.Locks, "file", s.file)

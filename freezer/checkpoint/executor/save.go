@@ -81,7 +81,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if o.CRIU, err = checkpoint.Find(ctx); err != nil {
 		return nil, err
 	}
-	for _, h := range holds { // recorded so that findSuspended refuses a restart without these locks
+	for _, h := range holds { // the file lists the locks, so that findSuspended refuses a restart without them
 		for _, name := range h.Locks {
 			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence})
 		}
@@ -192,7 +192,7 @@ func countProcesses(n int) string {
 
 // findHold returns the hold that a checkpoint is about. If the order names a lock, that is the
 // lock's hold. If the order names a process and has Suspend, it is a hold of the process or of a
-// descendant. For a process without Suspend, findHold returns nil.
+// descendant. If the order names a process and lacks Suspend, findHold returns nil.
 func findHold(ctx context.Context, s CheckpointSpec, locks Locks) (*Hold, error) {
 	if s.Lock == "" && !s.Suspend {
 		return nil, nil
@@ -241,10 +241,10 @@ func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err err
 	return list, err
 }
 
-// jobOf returns the eldest process to save. If the process pid is a lockersh, jobOf returns its
-// command, because the connection of lockersh cannot be saved. A hold usually names the
-// command's process. It names lockersh itself if the hold must outlast the command, as with
-// lockersh --wait-all.
+// jobOf returns the root of the process tree to save, which is normally pid. If pid is a lockersh,
+// the root is its child, the command, because the connection of lockersh cannot be saved. A hold
+// usually names the command's process. It names lockersh itself if the hold must outlast the
+// command, as with lockersh --wait-all.
 func jobOf(pid int, hold *Hold) (int, error) {
 	start, err := startOf(pid)
 	if err != nil {

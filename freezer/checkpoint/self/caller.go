@@ -26,7 +26,7 @@ type caller struct {
 	pid   int
 	uid   int
 	root  int              // the eldest process of its job
-	user  *checkpoint.User // nil for root
+	user  *checkpoint.User // nil if uid is 0
 	pidfd int              // -1 for none
 	asker checkpoint.Asker
 	pipe  uint64 // the inode of the pipe for the answer
@@ -185,7 +185,7 @@ func (c *caller) pipeInode() (uint64, error) {
 	return n, nil
 }
 
-// awaitClose accepts the request, and waits until the caller has closed the connection.
+// awaitClose tells the caller that its request is accepted, and waits until it has closed the connection.
 func (c *caller) awaitClose() error {
 	_, err := io.WriteString(c.conn, accepted)
 	if err == nil {
@@ -207,7 +207,7 @@ func (c *caller) awaitClose() error {
 // checkWaiting returns an error if the caller no longer waits for a checkpoint.
 func (c *caller) checkWaiting() error {
 	n, err := unix.Poll([]unix.PollFd{{Fd: int32(c.pidfd), Events: unix.POLLIN}}, 0)
-	if err != nil && err != unix.EINTR || n > 0 { // poll returns EINTR only if the process has not ended
+	if err != nil && err != unix.EINTR || n > 0 { // after EINTR the process lives, or poll would have reported its end
 		return fmt.Errorf("process %d, which asked for the checkpoint, has ended: %w", c.pid, syscall.ESRCH)
 	}
 	if inode, err := c.pipeInode(); err != nil || inode != c.pipe {

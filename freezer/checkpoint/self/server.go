@@ -42,15 +42,15 @@ type Event struct {
 	Root   int    // the job's eldest process; 0 if the caller was refused before its request was read
 	Path   string // as requested, even if invalid; "" if no request could be parsed
 	Mode   Mode
-	Report *checkpoint.Report // nil with an error
+	Report *checkpoint.Report // nil if the checkpoint was refused or failed
 	Err    error
 }
 
 // maxCallers is the largest number of callers that are served at a time. Others wait.
 const maxCallers = 16
 
-// refusalTimeout is the timeout for sending a refusal. It is short, because the line fits into
-// the socket's buffer.
+// refusalTimeout is the timeout for sending a refusal. It is short, because a refusal is one line,
+// which fits into the socket's buffer.
 const refusalTimeout = time.Second
 
 const defaultPatience = 10 * time.Second

@@ -1,4 +1,4 @@
-// Package keystest makes key files, and the certificates of a site's own authority, for tests.
+// Package keystest makes key files and certificates for tests.
 package keystest
 
 import (
@@ -44,13 +44,13 @@ func Load(t testing.TB, role keys.Role, list ...keys.Key) *keys.Credentials {
 	return c
 }
 
-// Site is the authority of a site.
+// Site is a site's own certificate authority (CA).
 type Site struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// NewSite makes an authority.
+// NewSite makes a certificate authority.
 func NewSite(t testing.TB) *Site {
 	t.Helper()
 	s := &Site{}

@@ -45,8 +45,8 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	o.commonFlags(fs)
 }
 
-// commonFlags defines the options that jx selftest shares with the other commands. The options that
-// choose the cluster are in flags.
+// commonFlags defines the options that jx selftest shares with the other commands. The method flags
+// adds the options that choose the cluster.
 func (o *options) commonFlags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Clients, "clients", o.Clients, "`number` of clients")
 	fs.IntVar(&o.Locks, "locks", o.Locks, "`number` of locks")
@@ -232,8 +232,8 @@ func runOne(c run.Config, out io.Writer) (int, error) {
 	return sandbox(out, insideCommand, c.Store)
 }
 
-// sandbox runs this program again in a sandbox, and returns its exit status. If the status is none
-// of jx's own, sandbox returns an error. For example, a Go program exits with 2 after a panic.
+// sandbox runs this program again in a sandbox, and returns its exit status. It returns an error
+// for a status that jx does not use, such as the 2 with which a Go program exits after a panic.
 func sandbox(out io.Writer, args ...string) (int, error) {
 	code, err := run.Sandbox(out, args...)
 	if err == nil && !slices.Contains([]int{exitPass, exitFail, exitUndecided, exitUsage, exitHarness}, code) {
