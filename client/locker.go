@@ -16,7 +16,7 @@ import (
 // closeTime is the longest time that Close waits for servers.
 const closeTime = 5 * time.Second
 
-// Locker takes one lock for one owner, or several locks as [Options] say. Its methods may be
+// Locker takes a lock for one owner. Its [Options] may also name several locks. Its methods may be
 // called from several goroutines. Lock, Unlock and Close wait for each other.
 type Locker struct {
 	opts    Options
@@ -248,8 +248,8 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		case repeated && loss.Cause == CauseOwner:
 			return nil // our own earlier request has released the lock
 		case loss.Cause == CauseSuspended:
-			// Our hold was suspended, and the job has since been resumed under a new fence. So only
-			// the reply "lost" reports the suspension, and the status block does not.
+			// Our hold was suspended, and the job has since been resumed under a new fence. So
+			// st.Fault says only that the hold is lost. The separate reply "lost" gives the cause.
 			return ErrSuspended
 		case loss.Cause != "":
 			return fmt.Errorf("%w: %v", ErrLost, loss)

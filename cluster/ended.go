@@ -22,6 +22,6 @@ func (n *Node) Ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
 
 // Subscribe returns a channel with the events that this node's replica applies from now on,
 // and a function that cancels the subscription. The parameter buffer is the channel's capacity. The
-// channel is closed when the subscription is cancelled, when the channel is full and another event
-// comes, when a snapshot replaces the table and skips events, and when the node stops.
+// channel is closed when the subscription is cancelled, or the node stops. It is also closed if it
+// would miss an event: because it is full, or because a snapshot replaces the table.
 func (n *Node) Subscribe(buffer int) (<-chan fsm.Event, func()) { return n.events.Subscribe(buffer) }

@@ -79,8 +79,8 @@ func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 	return list
 }
 
-// Members lists the live nodes of the cluster, and those that have no cluster yet, sorted by
-// name.
+// Members lists the live nodes that belong to this cluster, or to no cluster yet. The list is sorted
+// by name.
 func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	list := []api.Member{}
 	if n.gossip == nil {
@@ -136,8 +136,8 @@ func (ps *peers) ids() map[string]bool {
 	return ids
 }
 
-// notes returns a note for each server that has lost its data, is being removed or was
-// removed, by id.
+// notes maps the ids of servers to remarks for Members. A server has a remark if it has lost its
+// data, is being removed, or was removed.
 func (n *Node) notes() map[string]string {
 	notes := make(map[string]string)
 	for id, old := range blockedServers(n.raftServers(), n.liveServers()) {
@@ -152,7 +152,7 @@ func (n *Node) notes() map[string]string {
 	return notes
 }
 
-// isConnected reports whether this node is connected to a server, or is that server.
+// isConnected reports whether this node is connected to the server with this id, or is that server itself.
 func (n *Node) isConnected(id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

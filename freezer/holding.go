@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// A holding freezes and thaws a part of an order by one mechanism. An order has one
-// processHolding for all its processes, one cgroup for each of its cgroups, and one fsHolding
-// for all its file systems. The guard calls the methods in the sequence in which they are
+// A holding freezes and thaws a part of an order by one mechanism. Three types implement it. An order
+// has one processHolding for all its processes, one value of type cgroup for each of its cgroups, and one
+// fsHolding for all its file systems. The guard calls the methods in the sequence in which they are
 // declared, from one goroutine at a time. The exception is await: it starts after freeze, and
 // runs concurrently with the others.
 //
@@ -58,7 +58,7 @@ type host struct {
 	dir       string // the directory for journals
 	order     *Order
 	requester int              // the requester's pid
-	others    []record         // the journals of all living guards; includes ours from the second open on
+	others    []record         // the journals of all living guards; ours too, except in the first guard.open
 	named     map[int32]uint64 // start times of the processes that the order names, by pid; nil before the first open
 }
 

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Guard is a connection to a guard process. The requester gets it from [Start], and other
-// programs from [Adopt]. Its methods may be called from any goroutine.
+// Guard is a connection to a guard process. The requester, the program that asks for the freeze, gets
+// it from [Start]. Other programs get it from [Adopt]. Its methods may be called from any goroutine.
 type Guard struct {
 	dir         string
 	sock        *packets
@@ -174,9 +174,9 @@ func connect(path string) (*packets, error) {
 
 // List returns the freezes of all living guards whose journals are in a directory; "" means
 // [Dir]. Report.Processes counts the processes that are stopped now. Report.Running counts the
-// processes that got SIGSTOP but run: they did not stop in a partial freeze, or another program
-// has continued them. For a guard in another pid namespace, Report.Processes counts all
-// processes that got SIGSTOP.
+// processes that got SIGSTOP but are running: either the freeze is partial and they never stopped, or
+// another program has continued them. For a guard in another pid namespace, Report.Processes counts
+// all processes that got SIGSTOP.
 func List(dir string) ([]State, error) {
 	if dir == "" {
 		dir = Dir()
@@ -398,8 +398,8 @@ func (g *Guard) Prepare(ctx context.Context, o Order) error {
 // partial freeze. After an error nothing is frozen, unless the error is also [ErrNotThawed].
 // After an error, the Report may list the processes that did not stop. The usual errors are
 // [ErrOrder], [ErrNoTarget], [ErrSelf], [ErrHeld], [ErrUnstoppable], [ErrRestless],
-// [ErrDeadline], [ErrGuardLost], those of file systems, and the context's. A guard freezes
-// once.
+// [ErrDeadline], [ErrGuardLost], those of file systems, and the context's. Each guard can carry out
+// only one freeze.
 func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 	if err := o.Validate(); err != nil {
 		return Report{}, err
@@ -413,8 +413,8 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 		return *m.Report, nil
 	}
 	if o.Detach && !g.staysFrozen.Load() {
-		// Suppose that the guard completed the freeze just as ctx ended. A detached freeze
-		// survives Close, although we return an error. So ask for the thaw explicitly.
+		// The guard may have completed the freeze just as ctx ended. A detached freeze would
+		// then survive Close, although we return an error. So ask for the thaw explicitly.
 		_ = g.sock.trySend(message{Op: opThaw})
 	}
 	g.Close()
@@ -464,12 +464,12 @@ func (g *Guard) thaw(patience time.Duration) error {
 	return g.err
 }
 
-// Extend sets a new deadline, counted from now. Less than 0 removes the deadline.
+// Extend sets a new deadline, counted from now. A negative timeout removes the deadline.
 func (g *Guard) Extend(timeout time.Duration) (State, error) {
 	return g.askState(message{Op: opExtend, Timeout: timeout})
 }
 
-// Renew restarts the Lease of an order: it tells the guard that the requester still works. It
+// Renew tells the guard that the requester still works, so that Order.Lease begins anew. Renew
 // does not wait. If the socket's buffer is full, Renew drops the message. That is harmless,
 // because earlier renewals still wait in the buffer. To learn whether the guard has ended, use
 // Done.

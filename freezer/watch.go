@@ -12,9 +12,9 @@ import (
 )
 
 // A watch supervises, for an Executor, all guards whose journals are in one directory. If a
-// guard is killed, the watch thaws everything in that guard's journal. If a guard was stopped
-// by a signal, the watch continues it at its deadline. Other programs may start guards too, so
-// the watch learns of new journals from inotify(7). Pidfds report when guards end.
+// guard is killed, the watch thaws everything in that guard's journal. A guard that a signal has
+// stopped cannot thaw, so the watch sends it SIGCONT at its deadline. Other programs may start guards
+// too, so the watch learns of new journals from inotify(7). Pidfds report when guards end.
 type watch struct {
 	dir     string
 	log     func(string, ...any)
@@ -51,7 +51,7 @@ func newWatch(dir string, log func(string, ...any)) (*watch, error) {
 	return w, nil
 }
 
-// wake continues guards whose deadline has passed, in case a signal has stopped them. If some
+// wake sends SIGCONT to guards whose deadline has passed, in case a signal has stopped them. If some
 // guards are in pid namespaces that we cannot see, wake also checks every second whether one of
 // them was killed.
 func (w *watch) wake() {

@@ -7,10 +7,10 @@ import "fmt"
 // snapshots, results and events. A new cluster uses format 1, the one of the first release. It uses
 // a later format when all its nodes know that format: see [UseFormat].
 //
-// Format 2 has UseFormat, and snapshots with the number of the format.
-// Format 3 has [RevokeToken], and snapshots with the list of revoked tokens.
-// Format 4 has [Pause], [Unpause], and snapshots with pauses and the effects of [Machine.Recover].
-// Format 5 has [Extras], Release.Exit, Entry.Unix, and snapshots with runs.
+// Format 2 adds UseFormat. Its snapshots include the number of the format.
+// Format 3 adds [RevokeToken]. Its snapshots include the list of revoked tokens.
+// Format 4 adds [Pause] and [Unpause]. Its snapshots include pauses and the effects of [Machine.Recover].
+// Format 5 adds [Extras], Release.Exit and Entry.Unix. Its snapshots include runs.
 const LatestFormat = 5
 
 // FormatTokens is the first format in which tokens can be revoked.

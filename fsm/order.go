@@ -20,7 +20,7 @@ const (
 	MaxOpenOrders  = 64
 	MaxClosed      = 100 // how many closed orders are remembered: the latest ones
 
-	// MaxOrderTimeout is 365 days, so that no clock and no time unit can overflow.
+	// MaxOrderTimeout is 365 days, so that a deadline cannot overflow on any clock, in any time unit.
 	MaxOrderTimeout = Millis(365 * 24 * 60 * 60 * 1000)
 
 	maxOpenParts   = 16_384 // parts of all open orders together
@@ -57,7 +57,7 @@ const (
 	OrderOpenStill OrderReason = iota // the order has not ended
 	OrderThawed                       // the user Order.Who has asked for the thaw
 	OrderDeadline                     // the deadline passed; if a node's own clock showed this first, Who names it
-	OrderRequester                    // the requester has gone, or the requester's node is disconnected or gone
+	OrderRequester                    // the requester has gone; or its node, which Who names, is disconnected or gone
 	OrderFailed                       // Text says why; Who is the node that failed, or empty if nodes were too slow
 	OrderNodeAway                     // a node is disconnected from the leader; Who names it
 	OrderNodeGone                     // a node is gone ([NodeGone]), or was restarted; Who names it
@@ -115,9 +115,9 @@ type Order struct {
 	By          string
 	Action      string
 	Spec        []byte
-	Timeout     Millis      // counted from the time Went, when all nodes were ready; 0 = none
+	Timeout     Millis      // counted from when all nodes were ready (the field Went); 0 = none
 	Within      Millis      // longest time from Went to Frozen; 0 = orderFreeze
-	Requester   Incarnation // the order ends when this node is disconnected or gone; 0 = not attached
+	Requester   Incarnation // the order ends when this node is disconnected or gone; 0 without OrderOpen.Attached
 	Fence       Fence       // the order ends when the hold with this fence ends; 0 = none
 	ReleaseLock bool        // the hold with this fence is released when the order is closed
 
@@ -125,11 +125,11 @@ type Order struct {
 	Reason OrderReason
 	Who    string // see OrderReason
 	Text   string
-	Parts  []*OrderPart // sorted as the request names the nodes; with AllNodes, by incarnation
+	Parts  []*OrderPart // in the sequence of OrderOpen.Nodes; with AllNodes, sorted by incarnation
 
 	// The times of the order's steps. Went is when all nodes were ready, First when the first node
-	// was frozen, and Frozen when all were. A time is zero if its step has not happened. (Zero can
-	// also be a real time.)
+	// was frozen, and Frozen when all were. A time is zero if its step has not happened, but a step
+	// can also happen at time zero.
 	Opened, Went, First, Frozen, Ended, Closed Millis
 }
 
@@ -200,9 +200,9 @@ func (o *Order) within() Millis {
 	return o.Within
 }
 
-// OrderOpen asks nodes to do something. Either all of them do it, or none. Result.Order is the id
-// of the order. A repeated Nonce gets the same order. A name in Nodes refers to the node that
-// joined last under that name. If that node is not connected, the request is refused.
+// OrderOpen asks nodes to do something. Either all of them do it, or none. The answer has the order's
+// id in Result.Order. A request that repeats a Nonce gets the same order. A name in Nodes refers to the
+// node that joined last under that name. If that node is not connected, the request is refused.
 type OrderOpen struct {
 	Nonce       [16]byte
 	By          string // the user who asks

@@ -20,7 +20,8 @@ const maxGuardLine = 256
 
 // StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its
 // mark; see [Mark]. The id is a word without commas. The guard's name in the process table ends
-// with title. Call StartGuard before Prepare, or the guard would become our child: see [Detach].
+// with title. Call StartGuard before Prepare. Prepare makes us a subreaper, so we would adopt a
+// guard that starts later, and the guard must not be our child: see [Detach].
 func StartGuard(id, title string) (*Guard, error) {
 	file, err := Detach(guardName, id, title)
 	if err != nil {
@@ -53,7 +54,7 @@ func guardMain(sock int, id string) int {
 		k.since = self.Start // the guard starts before the command
 	}
 	k.findWrapper(sock)
-	over := make(chan bool, 2) // true after "done", and false if the command has to be killed
+	over := make(chan bool, 2) // true if the wrapper has sent "done", false if the command has to be killed
 	go func() {
 		var ticks [8]byte
 		_, _ = io.ReadFull(alarm, ticks[:])
@@ -93,8 +94,8 @@ func (k *descendantFinder) findWrapper(sock int) {
 	k.wrapperFD, k.wrapperPID = fd, int(peer.Pid)
 }
 
-// socketReader is an io.Reader for a socket. It never closes a descriptor that arrives on the socket,
-// so the guard keeps the inherited file open until it exits.
+// socketReader is an io.Reader for a socket. It never closes a descriptor that arrives on the socket.
+// So the guard keeps its copy of the command's inherited file open until the guard exits: see [Guard].
 type socketReader int
 
 func (m socketReader) Read(p []byte) (int, error) {

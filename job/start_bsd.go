@@ -25,8 +25,8 @@ var ownProgram, errOwnProgram = os.Executable()
 // only on Linux, because they need a node on the same host.
 const receiveFlags = 0
 
-// dieWithParent makes the kernel kill this process when its parent dies. On macOS, a tether
-// does that instead: see startTether.
+// dieWithParent makes the kernel kill this process when its parent dies. On macOS it does nothing.
+// There, a separate process called the tether kills this one: see startTether.
 func dieWithParent() error {
 	if !bsdproc.FollowsDescendants {
 		return nil
@@ -34,8 +34,8 @@ func dieWithParent() error {
 	return bsdproc.DieWithParent()
 }
 
-// adoptOrphans does nothing here. On FreeBSD, Job.fork makes us a subreaper instead, because
-// Job.fork can return an error.
+// adoptOrphans does nothing here. On FreeBSD, becoming a subreaper can fail, and adoptOrphans
+// cannot return an error. So Job.fork does that step.
 func adoptOrphans() {}
 
 // wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
@@ -62,8 +62,8 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 				time.Sleep(killInterval)
 			}
 		case !c.status.Exited() && !c.status.Signaled():
-			// On these systems, WaitStatus.Stopped returns false after SIGSTOP. The stop would then
-			// count as the command's end. So report every stop as one by SIGTSTP.
+			// Report every stop as one by SIGTSTP. On these systems, WaitStatus.Stopped returns false
+			// for a stop by SIGSTOP, so that stop would otherwise count as the command's end.
 			c.status = syscall.WaitStatus(syscall.SIGTSTP)<<8 | 0x7f
 		}
 		j.changes <- c
@@ -135,7 +135,8 @@ func closeOthersOnExec(sock int) error {
 
 // descriptorLimit returns a number above all our descriptors, which it reads from /dev/fd. But
 // without fdescfs(5), FreeBSD lists only 0 to 2 there. So if the list lacks the open descriptor
-// sock, the result is a guess. A descriptor above the guess stays open in the detached process.
+// sock, the result is a guess. A descriptor above the guess leaks into the process that
+// [Detach] starts.
 func descriptorLimit(sock int) (limit int) {
 	var names []string
 	if dir, err := os.Open("/dev/fd"); err == nil {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A birth is a text that distinguishes a process from others with the same pid. Servers send it
-// to clients. A birth has two parts: the start time in clock ticks, and a hash. The hash covers
+// A birth is a text that distinguishes a process from others with the same pid. A [Server] sends it
+// to a [Client]. A birth has two parts: the start time in clock ticks, and a hash. The hash covers
 // the boot id, the pid namespace and the time namespace, because a start time and a pid are
 // valid only within one boot and these namespaces.
 //

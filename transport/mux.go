@@ -18,9 +18,9 @@ import (
 // Invariant: [Mux.Close] closes every accepted connection that is still open, even if a
 // protocol already uses it.
 type Mux struct {
-	// FirstByteTimeout is how long a connection may take to send its first byte. A lower value
-	// cuts off slow links. With a higher value, silent connections count against MaxPending
-	// for longer.
+	// FirstByteTimeout is how long a connection may take to send its first byte. Too low a value
+	// would cut off slow links. The higher it is, the longer silent connections count against
+	// MaxPending.
 	FirstByteTimeout time.Duration
 
 	// MaxPending limits the number of connections that have not sent their first byte, or that

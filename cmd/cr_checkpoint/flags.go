@@ -29,8 +29,8 @@ until the file is on disk. If the checkpoint fails, or is killed, they run on, a
 is no new file.
 
 Examples:
-  cr_checkpoint 4711                               to context.4711
-  cr_checkpoint --kill -f job.ckpt --zstd 4711     and kill it when the file is on disk
+  cr_checkpoint 4711                               save 4711 in context.4711
+  cr_checkpoint --kill -f job.ckpt --zstd 4711     save 4711, and then kill it
   cr_checkpoint --session --backup 4700
   cr_checkpoint --tcp=close 4711
   cr_checkpoint --fd 1 4711 | ssh store 'cat >job.ckpt'
@@ -44,10 +44,11 @@ If options exclude each other, the last one counts. But --file and --fd together
 an error. A process can only be saved with all its descendants. So a group or session
 is refused unless it consists of one process and all its descendants.
 
---self saves the job that runs this cr_checkpoint. The server at the socket
-$LOCKERD_CHECKPOINT_SOCKET makes the checkpoint, so this needs no root rights.
-cr_checkpoint itself is saved with the job. In each restarted copy of the job, it exits
-with status 10. With --self, only --exit and --quiet can be used.
+--self saves the job that runs this cr_checkpoint. It needs no root rights,
+because another program makes the checkpoint: the one that serves the socket
+$LOCKERD_CHECKPOINT_SOCKET, for example lockersh --checkpointable.
+cr_checkpoint itself is saved with the job. In each restarted copy of the job,
+it exits with status 10. With --self, only --exit and --quiet can be used.
 
 Environment:
   LOCKERD_CRIU  path of the program criu (default: from scripts/install-criu, or in PATH)
@@ -89,8 +90,9 @@ type options struct {
 	self, exit     bool
 	help, version  bool
 
-	// For each of the groups --save-*, --ptraced-* and --ptracer-*: the error if the last option of
-	// the group is one that only BLCR supports, and nil otherwise.
+	// One field for each of the option groups --save-*, --ptraced-* and --ptracer-*. In a group, the
+	// last option on the command line counts. The field is an error if only BLCR (Berkeley Lab
+	// Checkpoint/Restart) supports that option, and nil otherwise.
 	saveErr, ptracedErr, ptracerErr error
 }
 

@@ -67,9 +67,10 @@ func (p *program) route() (route, error) {
 	if err != nil {
 		return route{}, err
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: plain.DialContext} // without a proxy
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: plain.DialContext} // uses no proxy
 	r := route{scheme: "http", host: p.addr, web: &http.Client{Transport: transport}, token: t.Text()}
-	r.web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could drop TLS
+	// Follow no redirect, because it could lead to an address without TLS.
+	r.web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	if p.socket != "" {
 		r.host = "lockerd"
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -108,7 +108,8 @@ func (h *heldLock) handOver(ctx context.Context) error {
 	if h == nil {
 		return nil
 	}
-	// Ask for the same hold again, without autounlock.
+	// Repeat the request without autounlock. It has the same owner and id, so it gets the existing
+	// hold, which then no longer ends with this process.
 	o := h.options
 	o.Autounlock, o.Try, o.Request = false, true, h.locker.Grant().ID
 	ctx, cancel := context.WithTimeout(ctx, releaseTime)

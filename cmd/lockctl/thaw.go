@@ -34,12 +34,14 @@ func (p *program) newThawCommand(name, action, short, example string) *cobra.Com
 	c := &cobra.Command{
 		Use:   name + " [ID...|--node NODE|--all]",
 		Short: short,
-		Long: name + ` ends orders of ` + action + `: those with the given numbers, all orders for a node, or
-all orders. It thaws on all nodes of these orders, and returns when that is done.
+		Long: name + ` ends orders that lockctl ` + action + ` has given: those with the given
+numbers, all orders for a node, or all orders. It thaws every node of these
+orders, and returns when that is done.
 
-Exit status 0 means that everything stayed frozen on all nodes until now. A copy made during
-the freeze is then consistent. The status is 76 if a freeze had already ended, even on just one
-node, and 1 if there is no such order. --node and --all ignore orders that have already ended.`,
+Exit status 0 means that everything stayed frozen on all nodes until now. A
+copy made during the freeze is then consistent. The status is 76 if a freeze
+had already ended, even on just one node, and 1 if there is no such order.
+--node and --all ignore orders that have already ended.`,
 		Example: example,
 		RunE: func(cmd *cobra.Command, ids []string) error {
 			given := 0
@@ -138,9 +140,13 @@ func (p *program) ordersCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "orders",
 		Short: "List the freezes and other orders on the nodes",
-		Long: `orders lists the orders that have not ended, with the state of each node. LEFT is the time
-until the order's timeout, or - if it has none or has ended. Each node also counts this time
-itself, from its own freeze. So a node that froze early may thaw a little before the others.`,
+		Long: `orders lists the open orders, with the state of each node. An order stays open
+until it has ended and all its nodes have thawed.
+
+LEFT is the time until the order's timeout, or - if it has none or has ended.
+Until all nodes are frozen, LEFT is the time that they have left to get ready
+or to freeze. Each node also counts the timeout itself, from its own freeze.
+So a node that froze early may thaw a little before the others.`,
 		Example: `  lockctl orders
   lockctl orders --all --json`,
 		Args: cobra.NoArgs,

@@ -68,7 +68,7 @@ func (p *program) runsCommand() *cobra.Command {
 		Short: "List the last runs of a lock: host, start, duration and exit status",
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
+			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
 			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args}, nil, p.printRuns)
 			return err
 		},

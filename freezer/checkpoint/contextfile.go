@@ -54,7 +54,8 @@ func copyPart(w io.Writer, path string, buf []byte) (size int64, err error) {
 	return io.CopyBuffer(onlyWriter{w}, onlyReader{f}, buf)
 }
 
-// writeContext writes a context file of the images in a directory.
+// writeContext writes a context file: a tar archive whose members are the manifest, and then CRIU's
+// images from dir. The manifest calls these images parts.
 func writeContext(w io.Writer, m *Manifest, dir string, compress bool) error {
 	if compress {
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest))

@@ -14,14 +14,14 @@ import (
 )
 
 // A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The job
-// would see a false end of its input, or die of SIGPIPE. So such a job is refused before any of its
-// processes is ended. There are two exceptions.
+// would see a false end of its input, or die of SIGPIPE. So the checkpoint of such a job is refused,
+// before it has ended any of the job's processes. There are two exceptions.
 //
 // With Order.Reconnect, the standard streams may be such pipes, because the restart replaces them.
 //
 // Above descriptor 2, programs often inherit pipes that they never use, for example from a CI
 // system. A pipe there is refused only if it probably carries the job's data (see
-// outerPipe.carriesData). [Manifest.Advice] names the others.
+// outerPipe.carriesData). [Manifest.Advice] warns of the pipes that are accepted there.
 
 // pipeEnd is one end of a pipe or FIFO, which is identified by its inode.
 type pipeEnd struct {
@@ -69,7 +69,7 @@ func pipeEnds(pid int) map[pipeEnd]int {
 // outerPipe is a pipe end of the job whose opposite end is open outside the checkpoint.
 type outerPipe struct {
 	pipeEnd
-	pid, fd  int   // the job's lowest descriptor for this end, and its process
+	pid, fd  int   // fd is the job's lowest descriptor for this end, and pid the process that has it
 	both     bool  // the job has the opposite end too
 	peers    []int // the outside processes that have the opposite end
 	sharers  []int // the outside processes that have the same end, except lockersh and its children
@@ -152,8 +152,8 @@ func (p *outerPipe) carriesData(all table) bool {
 		return false
 	}
 	if p.write {
-		// Jobs often inherit a write end by accident, and SIGPIPE is a visible failure. But if
-		// the job is the only writer of a FIFO, it has probably opened the FIFO on purpose.
+		// Assume that a write end is unused: jobs often inherit one by accident, and a wrong guess fails
+		// visibly, with SIGPIPE. But the only writer of a FIFO has probably opened it on purpose.
 		return p.isNamed() && len(p.sharers) == 0
 	}
 	// The job has the read end, but may only have inherited it. For example, a CI runner writes

@@ -56,7 +56,7 @@ func newImage(name string) (*os.File, error) {
 
 // format makes a file system in the image and mounts it.
 func (d *Disk) format() error {
-	// Reserve no blocks for root: the nodes run as root, so they could still write after Fill.
+	// Reserve no blocks for root: the nodes run as root, and would use such blocks to write after Fill.
 	// Write all inode tables and the journal now, not later in a kernel thread.
 	cmd := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0", "/proc/self/fd/3")
 	cmd.ExtraFiles = []*os.File{d.image}
@@ -193,10 +193,10 @@ func (d *Disk) seal() error {
 
 // unplug unmounts the file system, and replaces the image by a copy.
 //
-// Suppose that another process has created a mount namespace, which inherits all mounts
-// (mount_namespaces(7)). The old file system stays mounted there, and its loop device writes its
-// cached blocks much later. If the new file system used the same image, these blocks would
-// overwrite newer data.
+// The copy protects the next mount from late writes of the old one. Another process may have
+// created a mount namespace, which inherits all mounts (mount_namespaces(7)). The old file system
+// then stays mounted there, and its loop device writes its cached blocks much later. If the next
+// mount used the same image, these blocks would overwrite newer data.
 func (d *Disk) unplug() error {
 	if err := d.unmount(); err != nil {
 		return err

@@ -14,7 +14,7 @@ const MostJoint = 8
 // JointEntry is one lock of a joint state.
 type JointEntry struct {
 	Owner string // empty when free
-	Token uint64 // 0 with Owner set: not known yet
+	Token uint64 // the hold's fence; 0 if the lock is free, or if the fence is not known yet
 }
 
 // Joint is the common state of a group of locks. The locks are checked together because one request
@@ -31,7 +31,7 @@ type Joint struct {
 // A request for any of several locks takes one of them. It may be told "busy" only if other
 // clients hold all of them at the same moment. A request for all takes all at the same moment.
 // It may be told "busy" only if another client holds at least one. If Input.Queue is set,
-// "busy" is always allowed.
+// "busy" is always allowed, because earlier requests may be waiting for the locks.
 func StepJoint(s Joint, in Input, out Output) (bool, Joint) {
 	switch in.Kind {
 	case Acquire:

@@ -92,8 +92,8 @@ func replace(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 // member removes one server, or a minority of the servers, from the cluster. The leader may be
 // among them. In a third of the cases, each server is killed before its removal and started again
 // afterwards. A removed server may end when it learns of its removal. It keeps its data until the
-// heal, which wipes the disk and starts a new server there. The remaining voters can always elect a
-// leader.
+// fault is healed: the returned function wipes the disk, and starts a new server there. The remaining
+// voters can always elect a leader.
 func member(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	gone := []*db.Node{e.pickNode(ctx, rng)}
 	if n := len(e.Cluster.Nodes); n > 3 && rng.IntN(2) == 0 {

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// The lock clients run this program as their command, with one of these words as its first
-// argument. The command talks to the test over a socket, line by line.
+// A lock client (lockersh or etcdctl) runs this same program as its command under the lock, with
+// one of these words as the first argument. The command talks to the test over a socket, line by line.
 const (
 	IncrementCommand = "versus-increment" // arguments: SOCKET FILE
 	HoldCommand      = "versus-hold"      // arguments: SOCKET

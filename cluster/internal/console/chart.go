@@ -16,8 +16,8 @@ const (
 
 // minute contains the totals of one minute.
 type minute struct {
-	number                  int64 // minutes since 1970
-	grants, queued, waiters uint64
+	number                  int64  // minutes since 1970
+	grants, queued, waiters uint64 // queued counts new waiters; waiters is the peak number of all waiters
 }
 
 // totals contains the numbers for the charts. They come from the table's counters and not from

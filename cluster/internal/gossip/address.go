@@ -44,7 +44,7 @@ func newAddressing(ctx context.Context) addressing {
 	}
 }
 
-// advertised returns the address that other hosts use for this host, given its name. Debian
+// advertised resolves name, a name of this host, to an address that other hosts can use. Debian
 // and others map a host's own name to 127.0.1.1, which other hosts cannot use. In that case,
 // advertised returns this host's address on the route to one of the join addresses. Without such a
 // route, this host must have exactly one usable address, or the result is an error.
@@ -104,7 +104,7 @@ func (a addressing) bindAddress(host string) (string, error) {
 	if net.ParseIP(host) != nil {
 		return host, nil
 	}
-	ip, err := a.advertised(host, "127.0.0.1", nil)
+	ip, err := a.advertised(host, "127.0.0.1", nil) // this bind argument makes advertised accept a loopback address
 	if err != nil {
 		return "", err
 	}

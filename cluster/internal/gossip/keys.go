@@ -33,12 +33,12 @@ const (
 	settleTime      = 2 * time.Second
 	settlePerMember = 100 * time.Millisecond
 
-	// rejoinCount is how many members a node joins after it has replaced its memberlist (see
-	// replaceList).
+	// After a node has replaced its memberlist (see replaceList), it joins the gossip again. It
+	// contacts at most rejoinCount members for that.
 	rejoinCount = 5
 
-	// staleAfter is how long after replaceList a node keeps the members that the new memberlist has
-	// not reported (see dropStale).
+	// staleAfter is how long the new memberlist has to report a member that the old one knew. After
+	// that time, the node forgets the member (see dropStale).
 	staleAfter = time.Minute
 
 	// choosePause is the least time between two choices of the key. A choice looks at all members.
@@ -84,7 +84,7 @@ func (m Member) reads(id string) bool {
 	return slices.Contains(m.KeyIDs(), id)
 }
 
-// others returns all other members, including the servers that have not proved themselves yet.
+// others returns all other members, including servers whose address is not verified yet (see proof.go).
 func (g *Gossip) others() []Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()

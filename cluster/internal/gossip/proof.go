@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// proveEvery is the longest pause between two attempts to prove a server. The first pause is a
-	// tenth as long.
+	// To prove a server is to check that it answers at the peer address that it announces. proveEvery
+	// is the longest pause between two attempts. The first pause is a tenth as long.
 	proveEvery = time.Second
 
 	// maxProofs is how many servers are asked at the same time.
@@ -17,8 +17,8 @@ const (
 )
 
 // needsProof reports whether a member announces a peer address other than the last one that this
-// node has verified for it. An empty address counts too. Otherwise forged gossip could erase a
-// known server's address, by announcing that server as an agent. The caller holds g.mu.
+// node has verified for it. A change to an empty address needs proof too. Otherwise forged gossip could
+// erase a known server's address, by announcing that server as an agent. The caller holds g.mu.
 func (g *Gossip) needsProof(m Member) bool {
 	return g.Prove != nil && m.ID != g.ID && m.Addr != g.lastAddr[m.ID]
 }

@@ -8,8 +8,8 @@ import "github.com/lockerd/lockerd/fsm"
 // the anchor.
 //
 // Only the node that accepted the connection knows of the anchor. When that lockerd ends, the
-// connection ends too. After a restart, the node finds the hold without an anchor, and ends the
-// hold if its process is dead.
+// connection ends too. After the node's restart, the hold therefore has no anchor, and the node ends
+// the hold if its process is dead.
 type anchor struct {
 	over func() // called when the hold has ended; must not block
 }

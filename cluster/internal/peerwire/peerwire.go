@@ -31,7 +31,7 @@ const (
 	FramePong         = 'o' // the answer to FramePing: a health.Report
 	FrameResults      = 'r' // the answers to proposals, each with incarnation, request number and result
 	FrameBounced      = 'b' // the server could not commit a proposal, usually because it does not lead: send it again
-	FrameEvents       = 'e' // events that concern the node's clients, or the processes of an agent's host
+	FrameEvents       = 'e' // events about the node's clients; for an agent, also about its host's processes
 	FrameReply        = 'y' // id, status, payload
 	FrameRemoved      = 'x' // id of the cluster from which the node was removed
 	FrameGivenUp      = 'g' // an incarnation of the node that the leader has ended
@@ -60,7 +60,7 @@ type Hello struct {
 	Host     string         `json:"host"`
 	Agent    bool           `json:"agent,omitempty"`
 	Version  string         `json:"version"`
-	Format   uint64         `json:"format,omitempty"` // the latest format that the node knows: see fsm.UseFormat. The first release sends none
+	Format   uint64         `json:"format,omitempty"` // its fsm.LatestFormat; the first release omits it
 	Place    liveness.Place `json:"place"`
 }
 
@@ -92,12 +92,12 @@ type Leader struct {
 const (
 	AskIndex       = 'i' // -> index for a linearizable read, and the replicated time; answered by the leader
 	AskStatus      = 's' // StatusQuery -> fsm result
-	AskTable       = 't' // stale flag -> snapshot of the table
+	AskTable       = 't' // whether a stale table will do -> snapshot of the table
 	AskClaimStates = 'k' // []claimState -> []claimState, filled in from the table
 	AskEnded       = 'e' // fsm.Fence -> fsm.Cause: why that hold has ended
 	AskVoters      = 'o' // -> ids of the servers with a vote
 	AskDead        = 'd' // fsm.Process: a client reports that this process has ended
-	AskOwned       = 'c' // liveness.Place -> []liveness.Hold: the Autounlock holds and waiters of processes there
+	AskOwned       = 'c' // liveness.Place -> []liveness.Hold: Autounlock holds and waiters of processes at that place
 	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
 	AskInvite      = 'v' // Invitation to form a new cluster
 	AskHealth      = 'h' // -> logState: the state of the disk and of the log
@@ -114,7 +114,7 @@ const (
 	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
 	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo
 	AskAbsent    = 'b' // -> names of the servers that are disconnected; answered by the leader
-	AskFollow    = 'u' // orderQuery -> OrderInfo once the order has reached a later state; null after followFor
+	AskFollow    = 'u' // orderQuery -> OrderInfo once the state is a later one; null on timeout (cluster.followFor)
 )
 
 // Status bytes of FrameReply.

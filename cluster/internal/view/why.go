@@ -44,7 +44,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	return l
 }
 
-// Why describes the lock. The function commands returns the command lines of processes.
+// Why describes the lock. It calls the parameter commands to get the command lines of the holders.
 func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
@@ -122,7 +122,7 @@ func Program(line string) string {
 	if end := strings.IndexFunc(line, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }); end >= 0 {
 		line = line[:end]
 	}
-	if line == "" || strings.ContainsAny(line, "=@") { // a program may have put a URL or a setting into its title
+	if line == "" || strings.ContainsAny(line, "=@") { // a program may have overwritten its argv with a URL or a setting
 		return ""
 	}
 	return path.Base(line)

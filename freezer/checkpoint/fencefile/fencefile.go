@@ -123,7 +123,7 @@ const (
 // Hold waits until the job has unlocked its file, and then locks the file until release is called.
 // It fails if the file stays locked for 10 seconds.
 func Hold(ctx context.Context, path string) (release func(), err error) {
-	// The path may name something else, such as a FIFO.
+	// The path may name another kind of file. Without O_NONBLOCK, opening a FIFO would block.
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
