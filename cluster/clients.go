@@ -20,8 +20,8 @@ func (n *Node) openClients() {
 }
 
 // clientAddr returns the address at which clients reach this node. Gossip spreads the address, so that
-// other nodes can redirect their clients to it when they stop. The result is empty without a TCP client
-// port, or if that port listens on loopback while Config.Advertise names another address.
+// a node that stops can redirect its clients here. The result is empty without a TCP client port, or if
+// that port listens on loopback while Config.Advertise names a host other than loopback.
 func (n *Node) clientAddr() string {
 	for _, ln := range n.cfg.Clients {
 		if a, ok := ln.Addr().(*net.TCPAddr); ok {

@@ -119,8 +119,8 @@ func (c *cgroup) openFiles(excluded []int32) error {
 
 func (c *cgroup) prepare(*host) error { return nil }
 
-// freeze returns when all processes are frozen. It waits for Order.Patience or one second,
-// whichever is longer. After that, it adds the processes in uninterruptible sleep to r, and
+// freeze returns when all processes are frozen. Its time limit is Order.Patience or one second,
+// whichever is longer. If the limit passes, it adds the processes in uninterruptible sleep to r, and
 // fails unless Order.Partial is set.
 func (c *cgroup) freeze(ctx context.Context, note func(...entry) error, r *Report) error {
 	running, err := c.isSetToRun()
@@ -222,8 +222,8 @@ func (c *cgroup) isSetToRun() (bool, error) {
 // another program thaws and freezes the cgroup between two of our checks, we do not notice.
 func (c *cgroup) detectThaw() string {
 	// The poll(2) in await reports only changes since the last read of cgroup.events, so read
-	// that file first. Otherwise a thaw between the two reads would be lost: it would come too
-	// late for our check of cgroup.freeze, and too early for the poll.
+	// that file before cgroup.freeze. In the opposite order, a thaw between the two reads would be
+	// lost: it would come too late for our check of cgroup.freeze, and too early for the poll.
 	if _, err := isFrozen(c.event); err != nil {
 		return "" // the cgroup was removed, so it had no processes
 	}

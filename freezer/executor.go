@@ -350,10 +350,10 @@ func readSpec(spec []byte, into any) error {
 	return nil
 }
 
-// addExceptions fills in the order's Protect and Except. It adds the file systems that this
-// process writes to, and the processes of ExecutorConfig.Except with their ancestors. If the
-// target is the whole machine, it also adds the readers of our output. It need not add this
-// process, its ancestors and other guards, because a guard never stops these.
+// addExceptions fills in the order's Protect and Except. Protect gets the file systems that this
+// process writes to, and ExecutorConfig.Protect. Except gets the processes of ExecutorConfig.Except
+// with their ancestors and, if the target is the whole machine, the readers of our output. This
+// process, its ancestors and other guards need no entry, because a guard never stops them.
 func (x *Executor) addExceptions(o *Order) error {
 	if err := checkProc(); err != nil {
 		return err

@@ -28,9 +28,9 @@ var (
 	// ErrHeld is returned when another guard has already frozen a process or a cgroup of the
 	// order, or has kept the directory for journals locked for too long.
 	ErrHeld = errors.New("already frozen by another guard")
-	// ErrGuardLost is returned when the guard has been killed. If the error is ErrGuardLost
-	// itself, everything is thawed. If the error wraps ErrGuardLost, something may still be
-	// frozen, and the text says why.
+	// ErrGuardLost is returned when the guard has been killed. If err == ErrGuardLost, everything
+	// is thawed. If err only wraps ErrGuardLost, something may still be frozen, and the text of
+	// err says why.
 	ErrGuardLost = errors.New("the guard was killed")
 	// ErrDeadline is returned when the guard has thawed because the deadline had passed.
 	ErrDeadline = errors.New("thawed because the timeout has passed")
@@ -71,15 +71,15 @@ var codes = map[string]error{
 }
 
 const (
-	// DefaultTimeout is the time from an order to the thaw if the order has no timeout.
+	// DefaultTimeout is the time from an order until the thaw, if Order.Timeout is 0.
 	DefaultTimeout = time.Minute
 	// DefaultPatience is how long a process may stay in uninterruptible sleep after SIGSTOP.
 	// A wait for a disk normally ends sooner.
 	DefaultPatience = 500 * time.Millisecond
 
 	// DefaultWithin limits how long it may take to stop all processes. It is long enough for a
-	// machine whose processors are all busy. It is not longer, because a half-frozen machine
-	// is unusable.
+	// machine whose processors are all busy. A longer limit would do harm, because a
+	// half-frozen machine is unusable.
 	DefaultWithin = 10 * time.Second
 
 	// maxWithin is the largest Patience and Within of an order.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Kinds of commands on the wire and in the log. They are never reused. Kinds up to 31 are for
+// Kinds of commands on the wire and in the log. A number is never reused. Kinds up to 31 are for
 // locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders.
 const (
 	kindAcquire byte = iota + 1

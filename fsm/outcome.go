@@ -32,10 +32,10 @@ type Result struct {
 	// Release, Break: the locks of the claims that ended, at most 1024 names and 64 KiB together.
 	Locks []string
 
-	// Owner is the owner of the first named lock that is busy after the command: the lock's oldest
-	// holder or, if there is none, its first waiter. It is empty if no named lock is busy. After
-	// Resume, and in a repeated answer to a granted request, it may name the requester instead. For
-	// other exceptions, see Skipped and OwnerPaused.
+	// Owner is about the first of the command's locks that is busy afterwards. It names that lock's
+	// oldest holder or, if there is none, its first waiter. It is empty if none of the locks is busy.
+	// After Resume, and in a repeated answer to a granted request, it may name the requester instead.
+	// For other exceptions, see Skipped and OwnerPaused.
 	Owner string
 
 	Ticket Ticket      // Queued
@@ -47,7 +47,7 @@ type Result struct {
 	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock
 }
 
-// Check names a holder that may be dead (autounlock_check on the wire).
+// Check names a holder that may be dead. The client gets it as the reply autounlock_check.
 type Check struct {
 	Lock    string
 	Process Process
@@ -68,7 +68,7 @@ const (
 	EventSuperseded
 
 	// EventRenewed: a later request of the same claimant has taken over its hold or waiter.
-	// Ask and Process come from the later request.
+	// Ask and Process come from the later request. The command Renew does not cause this event.
 	EventRenewed
 
 	EventAway // a waiter is set aside, and others may pass it: its node is disconnected, or its host is drained

@@ -7,13 +7,13 @@ const fencesPerSecond = 1 << 20
 // The table may be old: the lost cluster may have granted more locks since. Recover is not a
 // command, since the new cluster has no log yet. unix is the present Unix time, in seconds.
 //
-// The holds, the runs, the pauses and the revoked tokens stay. All nodes are gone, so their
-// waiters and orders end; an order with ReleaseLock releases its hold.
+// The holds, the runs, the pauses and the revoked tokens stay. Recover treats all nodes as gone, so
+// their waiters and orders end; an order with ReleaseLock releases its hold.
 //
 // New fences, tickets and incarnations are above unix × 2^20, and new order ids are above unix. So
 // they are above every number that the lost cluster gave out, even if that cluster also began with
-// a Recover. This assumes that, on average, each of its three counters grew by less than 2^20 per
-// second, and that it opened less than one order per second.
+// a Recover. This assumes that, on average, the lost cluster gave out fewer than 2^20 numbers of
+// each kind (fences, tickets, incarnations) per second, and opened less than one order per second.
 //
 // The table then settles: it grants nothing for the duration settle. Holds that the lost cluster
 // granted last may be missing from an old table. The delay gives their holders time to learn that

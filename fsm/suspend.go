@@ -23,8 +23,8 @@ type Suspension struct {
 // Suspend lets a hold continue without its holder. The hold no longer ends with its process, lease
 // or connection. Its owner can neither renew nor release it. A [Resume] gives its locks to a new
 // holder. The hold's limit still counts. A repeated Suspend changes nothing, except that it can set
-// Ended, which then stays set. It is refused if By, Context or ContextID differ from the first
-// Suspend.
+// Ended, which then stays set. A repeated Suspend is refused if its By, Context or ContextID
+// differs from the first one's.
 //
 // Saving a job takes two Suspends. The first comes before the job's processes are ended, so that
 // the hold outlives them. The second, with Ended, confirms that they have ended. Only then can the
@@ -39,9 +39,9 @@ type Suspend struct {
 
 // Resume gives the locks of a suspended hold to a new holder, with a new fence. If several programs
 // try to resume the same suspension, only one succeeds. The locks, their mode and their slots stay
-// what they were. Result is Granted, with the new fence. The first [Renew] says that the new
-// holder's process runs. With Autounlock, if the process ends before that, the hold is suspended
-// again, under the new fence.
+// what they were. Result is Granted, with the new fence. The new holder then sends a [Renew] to
+// confirm that its process runs. With Autounlock, if the process ends before that Renew, the hold is
+// suspended again, under the new fence.
 type Resume struct {
 	Fence      Fence  // of the suspended hold
 	ContextID  string // must be the ContextID of the suspension, or Resume is refused

@@ -29,6 +29,7 @@
 //
 // Nothing but its results. A run has its own network, mount and pid namespaces. Its disks are files
 // in memory without a directory entry. Its other temporary files are on a tmpfs that only the run
-// has mounted. So the kernel removes everything together with the process. Only a frozen file
-// system could survive. The parent process thaws it. If the parent was killed too, "jx sweep" does.
+// has mounted. So the kernel removes everything when the run's process ends. Only a frozen file
+// system could survive. The jx process that started the run thaws it. If that process was killed too,
+// "jx sweep" does.
 package jepsen

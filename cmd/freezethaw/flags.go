@@ -36,8 +36,10 @@ freeze stays stopped after it.
 
 The command should do little. For example, if it writes to a terminal, the process
 that shows the terminal may be frozen. The command then hangs until the timeout has
-passed. freezethaw passes signals on to the command. SIGPIPE is the exception:
-freezethaw then thaws, and ends the command.
+passed.
+
+freezethaw passes signals on to the command, except SIGPIPE. If freezethaw gets
+SIGPIPE, it thaws, and ends the command.
 
 Options:
 `
@@ -58,8 +60,9 @@ Exit status: that of the command, 128+n if signal n ended it, or
    75  cannot freeze now, because a process does not stop, or another guard has frozen
        it; the command was not run
    76  thawed too early. freezethaw ends the command if the timeout passes, if the guard
-       is killed, or if another program thaws. If another program continues a stopped
-       process, freezethaw notices that only after the command has ended
+       is killed, or if another program thaws a target. But if another program
+       only continues a stopped process, freezethaw does not notice that until
+       the command has ended
    77  only root may freeze, thaw, and see what is frozen
   126  the command cannot be executed
   127  there is no such command
@@ -91,7 +94,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.partial, "partial", false, "run the command even if some processes do not stop")
 	fs.BoolVar(&o.ancestors, "ancestors", false, "also stop the ancestors of freezethaw, if they belong to a target")
 	o.timeout = getopt.SignedSeconds(freezer.DefaultTimeout)
-	fs.Var(&o.timeout, "timeout", "thaw after this time, and end the command; 0 means 60, less than 0 means no timeout")
+	fs.Var(&o.timeout, "timeout", "thaw after this time, and end the command; 0 means 60 seconds, less than 0 means no timeout")
 	o.patience = getopt.SignedSeconds(freezer.DefaultPatience)
 	fs.Var(&o.patience, "patience", "how long to wait for a process in uninterruptible sleep to stop, for example one that waits for a disk")
 	fs.BoolVar(&o.dryRun, "dry-run", false, "print which processes would be stopped, and run nothing")

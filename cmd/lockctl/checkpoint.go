@@ -29,7 +29,7 @@ afterwards, unless --stop or --kill is given.
 
 With --suspend the job is killed, and the cluster keeps its lock for it. No other process can
 get the lock until lockctl restart has started the job again, on this node or another one, or
-until lockctl break gives the job up. If the job was the command of a lockersh, that lockersh
+until lockctl break frees the lock. If the job was the command of a lockersh, that lockersh
 ends with status 79. The cluster can keep only one hold for a job, so it refuses a job that has
 several holds. One hold may cover several locks (lockersh --all).
 
@@ -65,7 +65,7 @@ lockersh, start that lockersh with --checkpointable.`,
 	f.StringVar(&node, "node", "", "the `node` on which the job runs, as lockctl members names it")
 	f.IntVar(&s.PID, "pid", 0, "the `process` to save, with all its descendants")
 	f.StringVar(&s.Lock, "lock", "", "save the process that holds the lock of this `name`")
-	f.StringVar(&s.File, "file", "", "absolute path of the `file` on the node; an existing file is replaced, but with --suspend it is an error")
+	f.StringVar(&s.File, "file", "", "absolute path of the `file` on the node; an existing file is replaced, but with --suspend the file must be new")
 	f.BoolVar(&s.Suspend, "suspend", false, "kill the job, and keep its lock for it")
 	f.BoolVar(&run, "run", false, "keep the job running (default)")
 	f.BoolVar(&stop, "stop", false, "leave the job stopped")

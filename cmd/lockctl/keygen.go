@@ -20,7 +20,8 @@ func (p *program) keygenCommand() *cobra.Command {
 encrypt their traffic, and accept only nodes that have the key. keygen needs no node.
 
 The server key allows everything. Hosts that need less can get a derived key, from which the
-server key cannot be computed. If FILE has several keys, keygen derives one from each.`,
+server key cannot be computed. If the file given to --agent or --client has
+several keys, keygen derives one from each.`,
 		Example: `  lockctl keygen >server.key
   lockctl keygen --agent server.key >agent.key
   lockctl keygen --client server.key >client.key

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// Class tells what has to change before a retry can succeed. The classes are those of
-// cr_restart(1).
+// Class is the kind of an [Error]. It tells what has to change before a retry can succeed.
+// The classes are those of cr_restart(1).
 type Class uint8
 
 const (

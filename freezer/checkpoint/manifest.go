@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Format is the version of the context files that are written. Older ones can be read.
+// Format is the version of the context files that this release writes. It also reads older versions.
 const Format = 1
 
 // Manifest describes a context file.
@@ -31,7 +31,7 @@ type Manifest struct {
 	Features  []string   `json:"cpu_features"`
 	CRIU      string     `json:"criu"`
 	Target    string     `json:"target"`
-	Root      int        `json:"root"` // the eldest process
+	Root      int        `json:"root"` // the pid of the eldest process, the root of the saved tree
 	Processes []Process  `json:"processes"`
 	Terminals []Terminal `json:"terminals,omitempty"`
 	Files     []File     `json:"files,omitempty"`

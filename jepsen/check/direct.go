@@ -283,8 +283,8 @@ func deaths(ops []history.Op) map[string]time.Duration {
 	return died
 }
 
-// faults counts the faults that were injected and healed. If faults were requested and there is
-// none, the run is undecided.
+// faults counts the faults that were injected and healed, in Result.Looked. If faults were requested
+// and the count is 0, the run is undecided: see Check.needsData.
 func faults(in Input) Result {
 	r := Result{Verdict: Pass}
 	if !in.End.Nemesis {

@@ -6,7 +6,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Write is an input of Register: a write of a value with a token, or a read.
+// Write is an input of Register: a write of a value with a fencing token, or a read.
 type Write struct {
 	Value int
 	Token uint64
@@ -37,8 +37,8 @@ func StepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
 	return in.Token < s.MaxToken, s
 }
 
-// Register is the model of one register. Package check does not use it: the check "no element is
-// lost" compares the final set with the writes instead.
+// Register is the model of one register. Package check does not use it: in real runs the protected
+// data is a set, and the check "no element is lost" compares its final content with the writes.
 var Register = porcupine.Model{
 	Init: func() any { return Cell{} },
 	Step: func(st, in, out any) (bool, any) {

@@ -130,7 +130,7 @@ func Run(ctx context.Context, e *Env, faults []gen.Fault) error {
 }
 
 // Supervise starts all nodes that do not run, as an init system does. A node may end long after
-// a fault: for example, it takes a while to give up on a full disk.
+// a fault: for example, a node with a full disk exits only after a while.
 func Supervise(c *db.Cluster) error { return startAll(c.Nodes)() }
 
 func (e *Env) inject(ctx context.Context, f gen.Fault) error {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// opTime is how long a client tries one operation. A fault is scheduled for at most five
-	// seconds, an election takes two, and a client notices a partition within nine.
+	// opTime is how long a client tries one operation. It allows for a fault (scheduled to last at
+	// most 5 s), an election (2 s), and the time until a client notices a partition (at most 9 s).
 	opTime = 20 * time.Second
 
 	retryDelay     = 50 * time.Millisecond
@@ -117,8 +117,8 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		c.env.Rec.Add(done)
 		return nil, nil
 	case errors.Is(err, client.ErrTimeout):
-		// The client library must withdraw the request by itself, so the janitor leaves this user
-		// alone.
+		// The client library must withdraw the request by itself. So do not abandon this user: the
+		// janitor would break a hold that the library has left behind.
 		done.Type, done.Error = history.Info, "gave up"
 		c.env.Rec.Add(done)
 		c.newIdentity()

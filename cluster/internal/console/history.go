@@ -84,7 +84,7 @@ func (h *history) addBatch(first fsm.Event, more <-chan fsm.Event) (changed bool
 func (h *history) add(e *fsm.Event) (changed bool) {
 	h.latest = e.At
 	if e.Kind == fsm.EventRenewed {
-		return false // renewals would soon fill the ring
+		return false // repeated requests would soon fill the ring
 	}
 	r := record{Locks: e.Locks, Owner: e.Owner, Host: e.Process.Host, By: e.By, Fence: e.Fence, At: e.At, PID: e.Process.PID, Kind: e.Kind, Cause: e.Cause}
 	for _, name := range e.Locks {

@@ -57,8 +57,8 @@ func (l *memberlistLog) isRoutine(line []byte) bool {
 	return slices.ContainsFunc(routineLines, func(part string) bool { return bytes.Contains(line, []byte(part)) })
 }
 
-// logGone logs that a node has left or no longer answers. memberlist does not tell which: it
-// never sets Node.State (nodeState in its state.go hides that field).
+// logGone logs that a node has left or no longer answers. memberlist does not tell which, because it
+// never sets Node.State: its type nodeState (state.go) has a field State that shadows that one.
 func (g *Gossip) logGone(m Member) {
 	g.log.Warn("node has stopped, or does not answer any more", "name", m.Name, "host", m.Host, "addr", m.Addr)
 }
@@ -70,8 +70,8 @@ func (g *Gossip) logBack(m Member) {
 	}
 }
 
-// logsAbout reports whether this node logs that m was lost or is back. An agent logs this only
-// for servers.
+// logsAbout reports whether this node logs that m was lost or is back. If this node is an agent, it
+// logs only about servers.
 func (g *Gossip) logsAbout(m Member) bool {
 	return m.Name != "" && m.ID != g.ID && !(m.Agent && g.Agent)
 }

@@ -11,7 +11,7 @@ import (
 type Report struct {
 	DiskLow   bool
 	DiskWrite time.Duration // recent average
-	Ahead     time.Duration // how far its clock is ahead of this node's
+	Ahead     time.Duration // how far the server's clock is ahead of the receiver's; the receiver computes it
 }
 
 // Append encodes a report. The first byte is 1 if the disk is nearly full, and otherwise 0. Two

@@ -41,8 +41,8 @@ type Prepared interface {
 	// error nothing is frozen, unless the error says that a part could not be thawed.
 	Freeze(ctx context.Context) (text string, err error)
 
-	// Renew renews the lease. The node calls it each time the leader has answered. It does not
-	// wait, and may be called at any time.
+	// Renew renews the lease. The node calls it each time the leader has answered. Renew does not
+	// block, and may be called at any time.
 	Renew()
 
 	// Thaw undoes the task, and returns when that is complete. It may be called at any time,

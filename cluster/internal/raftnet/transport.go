@@ -29,9 +29,9 @@ import (
 // The transport connects to the address that gossip reports for a server, because the server
 // may have moved.
 //
-// The transport repeats a vote request that fails on a stale connection. If a peer has restarted,
-// the transport notices only when it next uses an idle connection to that peer. Raft would not
-// repeat the request, and would lose a whole election timeout. It is safe to ask for a vote twice,
+// The transport repeats a vote request that fails on a stale connection. An idle connection becomes
+// stale when its peer restarts, and the transport notices that only at the next use. Raft itself would
+// not repeat the request, and would lose a whole election timeout. It is safe to ask for a vote twice,
 // because the voter gives the same answer.
 type Transport struct {
 	*raft.NetworkTransport

@@ -22,8 +22,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // flipped bit in an entry went unnoticed, this server's lock table would differ from the
 // others.
 //
-// An entry without a checksum is always damaged. It cannot come from a release before the checksums,
-// because package datadir refuses such a data directory by the version in node.json.
+// An entry without a checksum is always damaged. Early releases wrote no checksums, but their entries
+// never get here: package datadir refuses such a data directory, by the version in node.json.
 type checkedLog struct {
 	raft.LogStore
 	path string

@@ -56,8 +56,8 @@ type Hold struct {
 	Host      string
 	PID       int
 	Start     uint64 // clock ticks since boot; 0 if not known
-	Here      bool   // the process is on this host, and PID is its pid here
-	Over      bool   // the hold is from an earlier boot of this host
+	Here      bool   // the process is in this node's pid namespace, or from an earlier boot of this host
+	Over      bool   // the process is from an earlier boot of this host, and so has ended
 	Suspended bool
 	By        string // the user who suspended the hold
 	Context   string // if Suspended: the path of the job's context file
@@ -189,7 +189,7 @@ type Prepared struct {
 // before, unless the error says otherwise.
 func (p *Prepared) Freeze(ctx context.Context) (text string, err error) { return p.run(ctx) }
 
-// Renew does nothing: a checkpoint or restart has no lease. It ends with Freeze's context.
+// Renew does nothing: a checkpoint or restart has no lease. Only Freeze's context limits its time.
 func (p *Prepared) Renew() {}
 
 // Thaw ends the order.

@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// longestBuild is how long a build or jx versus may leave its temporary directory unchanged. After
-// that time, jx sweep removes the directory with all its files.
+// longestBuild is the age at which jx sweep takes the temporary directory of a build or of jx versus
+// for abandoned, and removes it with all its files. The age counts from the directory's last change.
 const longestBuild = time.Hour
 
 // maxStored limits the number of stored runs on a command line.
