@@ -206,6 +206,52 @@ func TestWaitAllWaitsForDescendants(t *testing.T) {
 	}
 }
 
+// openSlowly is Open on a busy host. It calls meanwhile when the command runs, but before Job.run
+// has learned of that.
+func openSlowly(t *testing.T, j *Job, meanwhile func(*witness)) {
+	t.Helper()
+	t.Cleanup(func() { j.Lost(); j.Wait() })
+	j.opened <- struct{}{}
+	var w *witness
+	defer func() { j.running <- w }()
+	defer j.gate.Close()
+	if err := openGate(j.gate, nil, nil, func() { w = j.takeOver() }); err != nil {
+		t.Fatal(err)
+	}
+	meanwhile(w)
+}
+
+// awaitReaped waits until the Job has reaped a child.
+func awaitReaped(t *testing.T, pid int) {
+	t.Helper()
+	await(t, "the Job to reap a child", func() bool { return syscall.Kill(pid, 0) == syscall.ESRCH })
+}
+
+func TestWaitAllPassesSignalsOnAfterAShortCommand(t *testing.T) {
+	signals := make(chan os.Signal, 1)
+	j, err := Prepare(Options{Argv: Shell([]string{"sleep 1000 &"}), WaitAll: true, Signals: signals})
+	if err != nil {
+		t.Fatal(err)
+	}
+	openSlowly(t, j, func(*witness) {
+		awaitReaped(t, j.PID())
+		await(t, "Job.run to handle the command's end", func() bool {
+			select {
+			case j.opened <- struct{}{}: // Job.run is still idle
+				return false
+			default:
+				return true
+			}
+		})
+	})
+	signals <- syscall.SIGTERM
+	select {
+	case <-j.Done():
+	case <-time.After(testTimeout):
+		t.Fatalf("the command's child still runs %v after SIGTERM", testTimeout)
+	}
+}
+
 func TestRemainsCountsOnlyProcessesOfAKilledShell(t *testing.T) {
 	dir := t.TempDir()
 	for _, tc := range []struct {

@@ -276,6 +276,10 @@ func (j *Job) run() {
 		}
 	}
 	defer end()
+	begin := func(w *witness) {
+		j.witness, running = w, nil
+		signals, halts = j.opts.Signals, notifyStops()
+	}
 	for {
 		select {
 		case c := <-j.changes:
@@ -293,7 +297,7 @@ func (j *Job) run() {
 				}
 			case c.pid == j.pid:
 				if running != nil {
-					j.witness, running = <-running, nil
+					begin(<-running)
 				}
 				j.exit.Code, j.exit.Signaled = exitCode(c.status), c.status.Signaled()
 				j.exit.Interrupted = (j.tty || j.groupInterrupted) && c.status.Signaled() && c.status.Signal() == syscall.SIGINT
@@ -311,10 +315,8 @@ func (j *Job) run() {
 			j.resume <- true
 		case <-j.opened:
 			opened = true
-		case j.witness = <-running:
-			running = nil
-			signals = j.opts.Signals
-			halts = notifyStops()
+		case w := <-running:
+			begin(w)
 		case s := <-signals:
 			if ended || j.opts.WaitAll && hasEnded(j.pid) {
 				// With WaitAll, the signal goes to the processes that the command has left behind.
