@@ -261,6 +261,7 @@ func (j *Job) run() {
 	var (
 		opened  bool
 		running = j.running      // nil once received
+		early   []int            // other children that were reaped before then; one may be the witness
 		ended   bool             // the command itself has been reaped
 		signals <-chan os.Signal // signals to pass on; nil before the command runs
 		halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops); nil before the command runs
@@ -279,6 +280,9 @@ func (j *Job) run() {
 	begin := func(w *witness) {
 		j.witness, running = w, nil
 		signals, halts = j.opts.Signals, notifyStops()
+		for _, pid := range early {
+			j.dropWitness(pid)
+		}
 	}
 	for {
 		select {
@@ -311,6 +315,10 @@ func (j *Job) run() {
 					return
 				}
 				end()
+			case running != nil:
+				early = append(early, c.pid)
+			default:
+				j.dropWitness(c.pid)
 			}
 			j.resume <- true
 		case <-j.opened:
@@ -384,6 +392,15 @@ func (j *Job) run() {
 			}()
 			return
 		}
+	}
+}
+
+// dropWitness forgets the witness if it is the child that has been reaped. Another process may get
+// that pid, and must not be killed in place of the witness.
+func (j *Job) dropWitness(reaped int) {
+	if j.witness != nil && j.witness.pid == reaped {
+		j.witness.close()
+		j.witness = nil
 	}
 }
 

@@ -23,6 +23,9 @@ import (
 // testTimeout is how long a test waits for one event before it fails.
 const testTimeout = time.Minute
 
+// ownPIDs says that the tests run in a pid namespace of their own.
+var ownPIDs bool
+
 // TestMain lets this test binary run as these helper programs:
 //
 //   - "wrap GRACE ARGV..." runs a command as cmd/lockersh does. If WRAP_NO_PIDFD is set,
@@ -47,7 +50,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "signals" {
 		os.Exit(printSignals())
 	}
-	testns.Enter()
+	ownPIDs = testns.Enter()
 	testsig.Default()
 	testns.Exit(m.Run())
 }

@@ -99,13 +99,16 @@ func (w *witness) has(s syscall.Signal) bool {
 	return w.got&(1<<(s-1)) != 0
 }
 
-// end sends SIGKILL to the witness's pid. It then reaps the witness, unless a wait for any child
-// has already done so.
+// end kills the witness and reaps it, unless Job.wait reaps it first. The pid must still belong to
+// the witness: after Job.wait has reported the end of the witness, call close instead.
 func (w *witness) end() {
 	if w == nil {
 		return
 	}
 	_ = unix.Kill(w.pid, unix.SIGKILL)
-	_ = w.socket.Close()
+	w.close()
 	_, _ = reap(w.pid)
 }
+
+// close closes our end of the socket.
+func (w *witness) close() { _ = w.socket.Close() }

@@ -110,12 +110,16 @@ func (w *witness) pending() uint64 {
 	return maskOf(strconv.Itoa(w.pid), "ShdPnd:")
 }
 
-// end kills the witness and reaps it, unless a wait for any child has already reaped it.
+// end kills the witness and reaps it, unless Job.wait reaps it first. The pid must still belong to
+// the witness: after Job.wait has reported the end of the witness, call close instead.
 func (w *witness) end() {
 	if w == nil {
 		return
 	}
-	_ = unix.Close(w.pipe)
+	w.close()
 	_ = unix.Kill(w.pid, unix.SIGKILL)
 	_, _ = reap(w.pid)
 }
+
+// close closes our end of the pipe.
+func (w *witness) close() { _ = unix.Close(w.pipe) }

@@ -1,0 +1,59 @@
+package job
+
+import (
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+	"testing"
+)
+
+// startWithPID starts an idle process with a free pid. It skips the test if a new thread keeps
+// that number.
+func startWithPID(t *testing.T, pid int) {
+	t.Helper()
+	for range 20 {
+		if err := os.WriteFile("/proc/sys/kernel/ns_last_pid", []byte(strconv.Itoa(pid-1)), 0); err != nil {
+			t.Skipf("cannot choose a pid: %v", err)
+		}
+		cmd := exec.Command("sleep", "1000")
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+		if cmd.Process.Pid == pid {
+			return
+		}
+	}
+	t.Skipf("no process got the pid %d in 20 tries", pid)
+}
+
+func TestProcessWithThePIDOfAKilledWitnessIsSpared(t *testing.T) {
+	if !ownPIDs {
+		t.Skip("run this test as root: it needs a new pid namespace")
+	}
+	for _, when := range []string{"during Open", "after Open"} {
+		t.Run(when, func(t *testing.T) {
+			j, _ := prepareScript(t, "exec sleep 1000")
+			var pid int
+			killWitness := func() {
+				_ = syscall.Kill(pid, syscall.SIGKILL)
+				awaitReaped(t, pid)
+			}
+			openSlowly(t, j, func(w *witness) {
+				if pid = w.pid; when == "during Open" {
+					killWitness()
+				}
+			})
+			if when == "after Open" {
+				killWitness()
+			}
+			startWithPID(t, pid)
+			_ = syscall.Kill(j.PID(), syscall.SIGKILL)
+			j.Wait()
+			if !running(pid) {
+				t.Error("the Job has killed the process that reused the pid of its witness")
+			}
+		})
+	}
+}
