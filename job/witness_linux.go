@@ -22,6 +22,7 @@ import (
 type witness struct {
 	pid, pipe int
 	before    uint64 // signals that earlier witnesses got, and that saw() has not reported yet
+	stale     uint64 // signals that stay pending in this witness only because replace has failed
 }
 
 const (
@@ -30,6 +31,9 @@ const (
 	groupSpread  = 3 * time.Millisecond
 	pendingPause = 500 * time.Microsecond
 )
+
+// witnessProgram is a variable so that tests can make newWitness fail.
+var witnessProgram = "/bin/cat"
 
 func newWitness() *witness {
 	var ends [2]int
@@ -52,7 +56,7 @@ func newWitness() *witness {
 		all.Val[i] = ^all.Val[i]
 	}
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &all, &old)
-	pid, err := syscall.ForkExec("/bin/cat", []string{"cat"}, &syscall.ProcAttr{Files: []uintptr{uintptr(r), uintptr(null), uintptr(null)}})
+	pid, err := syscall.ForkExec(witnessProgram, []string{"cat"}, &syscall.ProcAttr{Files: []uintptr{uintptr(r), uintptr(null), uintptr(null)}})
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 	if err != nil {
 		_ = unix.Close(w)
@@ -77,6 +81,9 @@ func (w *witness) saw(s syscall.Signal) bool {
 			return true
 		}
 		if time.Now().After(until) {
+			if w.stale&bit != 0 {
+				w.replace(^bit) // try again, so that the next such signal can be told apart
+			}
 			return false
 		}
 	}
@@ -95,9 +102,14 @@ func (w *witness) has(s syscall.Signal) bool {
 // replace starts a new witness in place of this one, because the pending signals of another process
 // cannot be cleared. The parameter keep is a signal mask: the old witness's signals in this mask
 // are carried over in w.before.
+//
+// If no process can be started, the old witness stays, and its other signals become stale. A stale
+// signal counts as sent to us alone: the command may get it twice, but never misses it.
 func (w *witness) replace(keep uint64) {
 	next := newWitness()
 	if next == nil {
+		w.before &= keep
+		w.stale |= w.pending() &^ keep
 		return
 	}
 	next.before = (w.before | w.pending()) & keep
@@ -105,9 +117,9 @@ func (w *witness) replace(keep uint64) {
 	*w = *next
 }
 
-// pending returns the mask of the signals that are pending in the witness.
+// pending returns the mask of the signals that are pending in the witness, without the stale ones.
 func (w *witness) pending() uint64 {
-	return maskOf(strconv.Itoa(w.pid), "ShdPnd:")
+	return maskOf(strconv.Itoa(w.pid), "ShdPnd:") &^ w.stale
 }
 
 // end kills the witness and reaps it, unless Job.wait reaps it first. The pid must still belong to
