@@ -281,6 +281,15 @@ func TestParsePID(t *testing.T) {
 }
 
 func TestSignal(t *testing.T) {
+	t.Run("with pidfds", testSignal)
+	t.Run("without pidfds", func(t *testing.T) {
+		pidfdOpen = func(int, int) (int, error) { return -1, unix.ENOSYS }
+		defer func() { pidfdOpen = unix.PidfdOpen }()
+		testSignal(t)
+	})
+}
+
+func testSignal(t *testing.T) {
 	c := start(t, "cat")
 	p := c.lookup()
 	stranger := p

@@ -24,6 +24,9 @@ func Signal(p Process, sig syscall.Signal) error {
 	return nil
 }
 
+// pidfdOpen is a variable so that tests can make it fail.
+var pidfdOpen = unix.PidfdOpen
+
 func signal(p Process, sig syscall.Signal) error {
 	if p.Start == 0 {
 		return ErrUnsure
@@ -31,7 +34,7 @@ func signal(p Process, sig syscall.Signal) error {
 	if p.ofAnotherBoot() {
 		return ErrDead
 	}
-	fd, err := unix.PidfdOpen(int(p.PID), 0)
+	fd, err := pidfdOpen(int(p.PID), 0)
 	switch err {
 	case nil:
 		defer unix.Close(fd)
@@ -46,7 +49,7 @@ func signal(p Process, sig syscall.Signal) error {
 	}
 	st, ok := readStat(p.PID)
 	switch {
-	case !ok && fd >= 0 && ended(fd):
+	case !ok && fd >= 0 && ended(fd), !ok && fd < 0 && unix.Kill(int(p.PID), 0) == unix.ESRCH:
 		return ErrDead
 	case !ok:
 		return ErrUnsure
