@@ -102,9 +102,9 @@ Exit status: that of the command, 128+n if signal n ended it, or
        minutes by default; or the cluster refused the request; or this host
        cannot make checkpoints
    70  lockersh itself failed; its message says why
-   71  the command's checkpoint cannot be restored on this host; or another
-       lockersh on this host has a lock of the same name, but in another
-       cluster
+   71  the command's checkpoint cannot be restored on this host; or, with
+       --checkpoint, another job with checkpoints on this host has a lock of
+       the same name, but in another cluster
    74  the output of --locklist, --help or --version cannot be written
    75  gave up waiting (--timeout), or the lock is busy (--try); or the
        command's checkpoint cannot be restored now
