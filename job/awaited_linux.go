@@ -24,7 +24,7 @@ func WaitsForUs(ancestor int) (state string) {
 	state = "waits"
 	for child := os.Getpid(); child != ancestor; {
 		s, err := procfs.Read(child)
-		if err != nil || s.Parent <= 1 {
+		if err != nil || s.Parent == 0 { // 0: the parent is outside our pid namespace, or there is none
 			return ""
 		}
 		parent := int(s.Parent)

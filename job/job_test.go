@@ -33,6 +33,7 @@ var ownPIDs bool
 //     set, the program calls Lost when the other end of descriptor 3 is closed.
 //   - "prepare ARGV..." prepares a command, and never runs it.
 //   - "end" calls EndBy, "stop" calls stopAndCount, and "signals" calls printSignals.
+//   - "awaited" calls awaitInit.
 func TestMain(m *testing.M) {
 	AtGate()
 	if len(os.Args) > 1 && os.Args[1] == "wrap" {
@@ -49,6 +50,9 @@ func TestMain(m *testing.M) {
 	}
 	if len(os.Args) > 1 && os.Args[1] == "signals" {
 		os.Exit(printSignals())
+	}
+	if len(os.Args) > 1 && os.Args[1] == "awaited" {
+		os.Exit(awaitInit())
 	}
 	ownPIDs = testns.Enter()
 	testsig.Default()
