@@ -79,12 +79,15 @@ func (h *hooks) list() (paths []string, err error) {
 		return nil, fmt.Errorf("%w: %w", ErrHook, err)
 	}
 	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), ".") { // before Stat: an editor's lock may be a dangling link
+			continue
+		}
 		path := filepath.Join(h.dir, e.Name())
 		st, err := os.Stat(path)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrHook, err)
 		}
-		if !st.Mode().IsRegular() || st.Mode()&0o111 == 0 || strings.HasPrefix(e.Name(), ".") {
+		if !st.Mode().IsRegular() || st.Mode()&0o111 == 0 {
 			continue
 		}
 		if err := checkTrusted(path); err != nil {

@@ -90,6 +90,10 @@ func TestHooks(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		// Emacs makes such a dangling link beside a file that has unsaved changes.
+		if err := os.Symlink("root@host.1234", filepath.Join(dir, ".#1")); err != nil {
+			t.Fatal(err)
+		}
 		x, l := newExecutor(t, func(e *ExecutorConfig) { e.HooksDir, e.HookTimeout = dir, cmp.Or(c.limit, time.Minute) })
 		p, err := x.Prepare(t.Context(), 42, ActionFreeze, []byte(treeSpec(v.pid())), 0, 0)
 		if err == nil {
@@ -193,6 +197,7 @@ func TestHooksWritableByOthersAreRefused(t *testing.T) {
 			return errors.Join(os.Symlink("hooks/", top+"/current"), os.Symlink("../current/../hooks/1", dir+"/2"))
 		}, ""},
 		{"a link to itself", func(dir string) error { return errors.Join(os.RemoveAll(dir), os.Symlink("hooks", dir)) }, "too many levels of symbolic links"},
+		{"a link to a missing hook", func(dir string) error { return os.Symlink("missing", dir+"/2") }, "no such file"},
 		{"no directory", func(dir string) error { return os.RemoveAll(dir) }, "no such file"},
 	} {
 		top, _ := newHooksDir(t, nil)
