@@ -163,8 +163,7 @@ func (u *User) create(path string) (f *userFile, err error) {
 			if err != unix.EEXIST {
 				return &os.PathError{Op: "create", Path: path + partSuffix, Err: err}
 			}
-			fd, err = unix.Openat(int(f.dir.Fd()), f.part(), unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-			if err == nil {
+			if fd, err = f.openLeftover(); err == nil {
 				if err = f.lock(fd); err == nil {
 					err = unix.Unlinkat(int(f.dir.Fd()), f.part(), 0)
 				}
@@ -181,6 +180,16 @@ func (u *User) create(path string) (f *userFile, err error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// openLeftover opens an existing unfinished file, so that it can be locked. On NFS, an exclusive
+// lock needs a file that is open for writing (flock(2)). Elsewhere, the right to read is enough.
+func (f *userFile) openLeftover() (fd int, err error) {
+	const flags = unix.O_NOFOLLOW | unix.O_NONBLOCK | unix.O_CLOEXEC
+	if fd, err = unix.Openat(int(f.dir.Fd()), f.part(), unix.O_RDWR|flags, 0); err == nil {
+		return fd, nil
+	}
+	return unix.Openat(int(f.dir.Fd()), f.part(), unix.O_RDONLY|flags, 0)
 }
 
 // lock locks the unfinished file that is open at fd. It returns ENOENT if that file has meanwhile

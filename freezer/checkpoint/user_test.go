@@ -1,12 +1,15 @@
 package checkpoint
 
 import (
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
 	"sync"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // Several checkpoints to the same path begin at once, and find the unfinished file of a killed
@@ -71,5 +74,48 @@ func TestDiscardKeepsTheFileOfTheNextCheckpoint(t *testing.T) {
 	first.discard()
 	if err := next.publish(false); err != nil {
 		t.Errorf("the next checkpoint lost its unfinished file: %v", err)
+	}
+}
+
+// dirForAll returns a temporary directory to which every user may write.
+func dirForAll(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o777)); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// On NFS, an exclusive lock needs a file that is open for writing (flock(2)). A local file system
+// accepts any mode, so this test asks inotify(7) how the leftover file was opened.
+func TestLeftoverFileIsOpenedForWritingIfPossible(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("only root can write files for other users")
+	}
+	u := &User{UID: 65534, GID: 65534}
+	for mode, want := range map[os.FileMode]uint32{0o600: unix.IN_CLOSE_WRITE, 0o400: unix.IN_CLOSE_NOWRITE} {
+		path := filepath.Join(dirForAll(t), "x")
+		if err := u.do(func() error { return os.WriteFile(path+partSuffix, nil, mode) }); err != nil {
+			t.Fatal(err)
+		}
+		fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+		if err != nil {
+			t.Fatal(err)
+		}
+		events := os.NewFile(uintptr(fd), "inotify")
+		defer events.Close()
+		if _, err := unix.InotifyAddWatch(fd, path+partSuffix, unix.IN_CLOSE); err != nil {
+			t.Fatal(err)
+		}
+		f, err := u.create(path)
+		if err != nil {
+			t.Fatalf("mode %o: %v", mode, err)
+		}
+		f.close()
+		var e unix.InotifyEvent
+		if err := binary.Read(events, binary.NativeEndian, &e); err != nil || e.Mask != want {
+			t.Errorf("mode %o: got the event %#x, error %v; want %#x", mode, e.Mask, err, want)
+		}
 	}
 }
