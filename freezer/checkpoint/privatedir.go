@@ -155,7 +155,16 @@ func (d *privateDir) remove() {
 // Sweep removes the private directories that killed checkpoints and restarts have left in a
 // directory. The next checkpoint or restart in that directory does the same. Sweep reports no
 // errors: a private directory that cannot be removed stays visible there.
-func Sweep(parent string) { sweep(parent, uint32(os.Geteuid())) }
+func Sweep(parent string) {
+	sweep(parent, uint32(os.Geteuid())) // this works on a full disk too
+	if left, _ := fs.Glob(os.DirFS(parent), privateDirPattern); len(left) == 0 {
+		return
+	}
+	// NFS may map root to another user. newPrivateDir finds out which one, and sweeps for that user.
+	if d, err := newPrivateDir(parent); err == nil {
+		d.remove()
+	}
+}
 
 // sweep is like Sweep, for the user with the given uid. It empties a directory only if the directory
 // and its lock file belong to that user, and no other user has rights on them. This rule protects other

@@ -119,3 +119,26 @@ func TestLeftoverFileIsOpenedForWritingIfPossible(t *testing.T) {
 		}
 	}
 }
+
+// With root_squash, root's files on NFS belong to another user. User.do has the same effect: our
+// euid stays 0, and new files belong to that user.
+func TestSweepWorksIfRootIsMappedToAnotherUser(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("only root can write files for other users")
+	}
+	dir := dirForAll(t)
+	err := (&User{UID: 65534, GID: 65534}).do(func() error {
+		d, err := newPrivateDir(dir)
+		if err != nil {
+			return err
+		}
+		err = os.WriteFile(filepath.Join(d.images(), "pages-1.img"), []byte("memory"), 0o600)
+		closeAll(d.handle, d.lock) // as if the process were killed
+		Sweep(dir)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkNoPrivateDirs(t, dir)
+}
