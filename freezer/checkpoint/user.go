@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"sync"
 	"syscall"
 	"unsafe"
 
@@ -82,21 +83,51 @@ func (u *User) do(f func() error) error {
 	result := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so no other goroutine runs with these rights
-		// When a thread changes its user, the kernel makes the whole process non-dumpable
-		// (PR_SET_DUMPABLE). So we restore the old setting afterwards.
-		dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
+		err := dumpable.save()
 		if err == nil {
 			if err = u.become(); err == nil {
 				err = f()
 			}
 			_, _ = unix.SetfsuidRetUid(os.Geteuid())
-			if dumpable == 1 {
-				err = errors.Join(err, unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0))
+			if failed := dumpable.restore(); failed != nil {
+				err = errors.Join(err, failed)
 			}
 		}
 		result <- err
 	}()
 	return <-result
+}
+
+// dumpableFlag preserves the setting PR_SET_DUMPABLE. When a thread changes its user, the kernel
+// makes the whole process non-dumpable. Calls of User.do may overlap, so the first one saves the
+// setting, and the last one restores it.
+type dumpableFlag struct {
+	mu    sync.Mutex
+	users int // how many calls of User.do are running
+	saved int
+}
+
+var dumpable dumpableFlag
+
+func (d *dumpableFlag) save() (err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.users == 0 {
+		if d.saved, err = unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0); err != nil {
+			return err
+		}
+	}
+	d.users++
+	return nil
+}
+
+func (d *dumpableFlag) restore() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.users--; d.users > 0 || d.saved != 1 {
+		return nil
+	}
+	return unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0)
 }
 
 // become changes the rights of this thread only. syscall.Setgroups and similar functions

@@ -142,3 +142,43 @@ func TestSweepWorksIfRootIsMappedToAnotherUser(t *testing.T) {
 	}
 	checkNoPrivateDirs(t, dir)
 }
+
+// Two checkpoints for users overlap, and the first one ends first. The process must be dumpable
+// again afterwards, and no earlier.
+func TestOverlappingUsersLeaveTheProcessDumpable(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("only root can write files for other users")
+	}
+	dumpable := func() bool {
+		n, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
+		return err == nil && n == 1
+	}
+	if !dumpable() {
+		t.Fatal("the process is not dumpable at the start")
+	}
+	begin := func() (end func()) {
+		entered, leave, result := make(chan struct{}), make(chan struct{}), make(chan error)
+		go func() {
+			result <- (&User{UID: 65534, GID: 65534}).do(func() error { close(entered); <-leave; return nil })
+		}()
+		select {
+		case <-entered:
+		case err := <-result:
+			t.Fatal(err)
+		}
+		return func() {
+			close(leave)
+			if err := <-result; err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	endFirst, endSecond := begin(), begin()
+	during := dumpable() // depends on fs.suid_dumpable
+	if endFirst(); dumpable() != during {
+		t.Error("the process is dumpable while a thread has the rights of a user")
+	}
+	if endSecond(); !dumpable() {
+		t.Error("the process is not dumpable at the end")
+	}
+}
