@@ -244,6 +244,9 @@ func TestRelocationsChangePaths(t *testing.T) {
 		{"/a=/b=/c", "", `the relocation "/a=/b=/c" has more than one equals sign; if a path contains one, write it as \=`},
 		{"a=/b", "", `the old path of the relocation "a=/b" is not canonical: give an absolute path, without ., .. and //`},
 		{"/a/../c=/b", "", `the old path of the relocation "/a/../c=/b" is not canonical: give an absolute path, without ., .. and //`},
+		{"//=/b", "", `the old path of the relocation "//=/b" is not canonical: give an absolute path, without ., .. and //`},
+		{"/a//=/b", "", `the old path of the relocation "/a//=/b" is not canonical: give an absolute path, without ., .. and //`},
+		{"/a/=/b", "/a/c", "/b/c"},
 		{"/a=", "", `the relocation "/a=" is not OLDPATH=NEWPATH`},
 	} {
 		r, err := ParseRelocation(c.text)

@@ -39,7 +39,7 @@ func ParseRelocation(text string) (r Relocation, err error) {
 	if at == 0 || r.New == "" {
 		return r, fail(Args, syscall.EINVAL, "the relocation %q is not OLDPATH=NEWPATH", text)
 	}
-	if !filepath.IsAbs(r.Old) || filepath.Clean(r.Old) != r.Old && r.Old != filepath.Clean(r.Old)+"/" {
+	if !filepath.IsAbs(r.Old) || r.Old == "//" || filepath.Clean(r.Old) != r.Old && r.Old != filepath.Clean(r.Old)+"/" {
 		return r, fail(Args, syscall.EINVAL, "the old path of the relocation %q is not canonical: give an absolute path, without ., .. and //", text)
 	}
 	return r, nil
