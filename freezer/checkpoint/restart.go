@@ -233,7 +233,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 		j.wait = sync.OnceValues(j.stage.wait)
 	} else if err = o.restore(ctx, input); err == nil {
 		j.root, err = os.FindProcess(m.Root)
-		j.wait = sync.OnceValues(func() (syscall.WaitStatus, error) { return waitFor(m.Root) })
+		j.wait = sync.OnceValues(j.waitForRoot)
 	}
 	log := readLog(o.Log)
 	j.Warnings = log.warnings
@@ -371,6 +371,15 @@ func (o *restoreOrder) resume() {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
 	}
+}
+
+// waitForRoot waits for the end of the eldest process, and closes its pidfd.
+func (j *Job) waitForRoot() (syscall.WaitStatus, error) {
+	state, err := j.root.Wait()
+	if err != nil {
+		return 0, fmt.Errorf("process %d: %w", j.Manifest.Root, err)
+	}
+	return state.Sys().(syscall.WaitStatus), nil
 }
 
 // waitFor waits for the end of a child.

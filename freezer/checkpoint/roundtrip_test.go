@@ -120,6 +120,30 @@ func TestNewPIDsAllowTwoRestartsAtOnce(t *testing.T) {
 	_ = os.Remove(file)
 }
 
+func TestEndedJobLeavesNoDescriptorOpen(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	j := startRole(t, "count")
+	file, _ := j.save(t)
+	for _, newPIDs := range []bool{false, true} {
+		job := restart(t, Plan{File: file, NewPIDs: newPIDs})
+		if err := job.Signal(syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		if status, err := job.Wait(); err != nil || status.Signal() != syscall.SIGKILL {
+			t.Fatalf("got the status %#x, error %v; want SIGKILL", status, err)
+		}
+		if newPIDs {
+			await(t, "the stage's socket to be closed", func() bool {
+				_, err := job.stage.socket.Stat()
+				return errors.Is(err, os.ErrClosed)
+			})
+		} else if job.root.WithHandle(func(uintptr) {}) == nil {
+			t.Error("the pidfd of the job is still open")
+		}
+	}
+}
+
 // If a job's lock was suspended at the checkpoint, the lock is kept for this job. Restart then
 // refuses the checkpoint file, unless the caller sets Plan.Suspended.
 func TestSuspendedJobIsNotRestartedWithoutItsLock(t *testing.T) {

@@ -124,7 +124,10 @@ func startStage(ctx context.Context, o *restoreOrder, input *os.File) (s *stage,
 func (s *stage) wait() (status syscall.WaitStatus, err error) {
 	var r stageReport
 	err = s.answers.Decode(&r)
-	go func() { _ = s.cmd.Wait() }() // until the job's last process has ended
+	go func() {
+		_ = s.cmd.Wait() // until the job's last process has ended
+		_ = s.socket.Close()
+	}()
 	if err != nil || r.Status == nil {
 		return 0, errors.New("the parent process of the job was killed, so it is unknown how the job ends")
 	}

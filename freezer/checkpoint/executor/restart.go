@@ -264,6 +264,7 @@ func (p *parent) killLeftovers(ctx context.Context, m *checkpoint.Manifest) erro
 // follow waits for the end of the job and logs it. It runs in the background, after the order has
 // ended.
 func (x *Executor) follow(p *parent, order uint64, file string) {
+	defer p.socket.Close()
 	stop := context.AfterFunc(x.ctx, func() { _ = p.socket.Close() })
 	defer stop()
 	var e ended

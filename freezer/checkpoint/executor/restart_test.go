@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -729,9 +730,11 @@ func TestJobIsNotSavedWhileItLocksItsFenceFile(t *testing.T) {
 }
 
 // The exit status of a restarted job is in a file beside the context file. A restart removes
-// the status of the earlier run.
+// the status of the earlier run. After the job's end, the executor closes its socket to the parent.
 func TestStatusOfARestartedJobIsInAFile(t *testing.T) {
 	j := startCounting(t, syscall.SIGKILL)
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the garbage collector would close a forgotten socket
+	before := openSockets()
 	if err := os.WriteFile(j.file+".status", []byte("0\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -757,4 +760,21 @@ func TestStatusOfARestartedJobIsInAFile(t *testing.T) {
 		text, err := os.ReadFile(j.file + ".status")
 		return err == nil && string(text) == "143\n"
 	})
+	x.work.Wait()
+	for _, socket := range openSockets() {
+		if !slices.Contains(before, socket) {
+			t.Errorf("%s is still open after the job's end", socket)
+		}
+	}
+}
+
+// openSockets returns the sockets of this process, as /proc names them.
+func openSockets() (sockets []string) {
+	paths, _ := filepath.Glob("/proc/self/fd/*")
+	for _, path := range paths {
+		if link, _ := os.Readlink(path); strings.HasPrefix(link, "socket:") {
+			sockets = append(sockets, link)
+		}
+	}
+	return sockets
 }
