@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -50,6 +51,9 @@ const (
 	opConnect        = "connect"
 	opThawedByOthers = "thawed by others" // another program has thawed something: msg.Error names it
 )
+
+// internalOps are the operations that listen refuses in a message from a socket.
+var internalOps = []string{opDeadline, opTerminate, opConnect, opThawedByOthers}
 
 // retryPause is the pause in loops that poll for a short time, for example for a file lock.
 const retryPause = 5 * time.Millisecond
@@ -144,6 +148,9 @@ func (g *guard) listen(p *packets) {
 		m, fd, err := p.receive()
 		if fd >= 0 {
 			_ = unix.Close(fd)
+		}
+		if err == nil && slices.Contains(internalOps, m.Op) {
+			err = fmt.Errorf("%w: %q", errMessage, m.Op)
 		}
 		if errors.Is(err, errMessage) || errors.Is(err, ErrOrder) {
 			g.events <- event{from: p, msg: errorMessage(opFailed, err)}
@@ -254,7 +261,7 @@ func (g *guard) handle(e *event) (over bool, why error) {
 		return g.overdue()
 	case e.msg.Op == opTerminate:
 		return true, fmt.Errorf("%w: the guard received SIGTERM", ErrThawed)
-	case e.msg.Op == opThawedByOthers && e.from == nil:
+	case e.msg.Op == opThawedByOthers:
 		return true, fmt.Errorf("%w: %s", ErrBroken, e.msg.Error)
 	case e.msg.Op == opConnect:
 		g.adopt(e.fd)

@@ -177,6 +177,12 @@ func TestGuardSaysWhyAMessageIsInvalid(t *testing.T) {
 		if !errors.Is(err, ErrOrder) || !strings.HasSuffix(err.Error(), "it has no targets") {
 			t.Errorf("%s, empty order: got %v, want the error of Validate", when, err)
 		}
+		for _, op := range []string{opTerminate, opConnect, opDeadline, opThawedByOthers} {
+			_, err = g.ask(t.Context(), message{Op: op})
+			if err == nil || !strings.HasPrefix(err.Error(), errMessage.Error()) {
+				t.Fatalf("%s, the internal operation %q: got %v, want %v", when, op, err, errMessage)
+			}
+		}
 	}
 	check("before the freeze")
 
