@@ -96,7 +96,8 @@ func parseMessage(packet []byte) (m message, err error) {
 	return m, nil
 }
 
-// errorMessage makes a message from an error.
+// errorMessage makes a message from an error. The map codes has no order, so err must wrap at most
+// one of its errors, unless one of them is ErrNotThawed.
 func errorMessage(op string, err error) message {
 	m := message{Op: op, Error: err.Error()}
 	for code, known := range codes {
