@@ -141,13 +141,18 @@ func parse(args []string) (*options, error) {
 	if i := slices.IndexFunc(o.protect, getopt.IsPathList); i >= 0 {
 		return nil, fmt.Errorf("--protect %s does not exist, and looks like a list: give --protect once for each directory", getopt.Quote(o.protect[i]))
 	}
-	for _, p := range append(o.protect, dataDir()) {
+	for _, p := range o.protect {
 		dir, err := freezing.Path(p)
 		if err != nil {
 			return nil, fmt.Errorf("--protect %s: %w", p, err)
 		}
 		o.order.Protect = append(o.order.Protect, dir)
 	}
+	data, err := freezing.Path(dataDir())
+	if err != nil {
+		return nil, fmt.Errorf("LOCKERD_DATA_DIR=%s: %w", dataDir(), err)
+	}
+	o.order.Protect = append(o.order.Protect, data)
 	return o, o.order.Validate()
 }
 
