@@ -52,6 +52,10 @@ func (c credentials) token() (t keys.Token, err error) {
 	return t, err
 }
 
+// errNoTLS means that the address asks for TLS, but lockctl has no means to verify the node.
+var errNoTLS = errors.New("https:// needs a key, a token or a CA to verify the node: give --key-file or --token-file, " +
+	"or set IPCLOCKER_TLS_CA; for plain HTTP, leave out https://")
+
 // route says how to send a request to a node.
 type route struct {
 	scheme, host string
@@ -60,7 +64,8 @@ type route struct {
 }
 
 // route returns the route to the admin socket or to the HTTP port. With a key or a token, the HTTP
-// port is reached over TLS, and the node must prove its identity before it gets the token.
+// port is reached over TLS, and the node must prove its identity before it gets the token. An
+// https:// address without credentials is an error, but only here: many commands never use the address.
 func (p *program) route() (route, error) {
 	plain := &net.Dialer{Timeout: dialTime}
 	t, err := p.token()
@@ -87,6 +92,8 @@ func (p *program) route() (route, error) {
 		creds, err = keys.Load(files, keys.Identity{Name: userName()})
 	case r.token != "":
 		creds, err = t.Credentials()
+	case p.https:
+		return route{}, fmt.Errorf("cannot ask %s: %w", p.addr, errNoTLS)
 	default:
 		return r, nil
 	}
@@ -175,7 +182,10 @@ func (p *program) useAdminSocket(cmd *cobra.Command) error {
 		return nil
 	}
 	if !given("admin") && p.addr != defaultAddr {
-		there, _ := p.statusAt(cmd.Context(), "") // ignore the error: an order must also work while the HTTP port is down
+		there, err := p.statusAt(cmd.Context(), "") // go on after an error: an order must also work while the HTTP port is down
+		if errors.Is(err, errNoTLS) {
+			fmt.Fprintf(p.errs, "lockctl: warning: cannot check that LOCKERD_HTTP and the admin socket %s lead to the same cluster: %v\n", plain(p.admin), errNoTLS)
+		}
 		here, _ := p.statusAt(cmd.Context(), p.admin)
 		if there.Cluster != "" && here.Cluster != "" && there.Cluster != here.Cluster {
 			return fmt.Errorf("LOCKERD_HTTP=%s and the admin socket %s lead to different clusters: choose one with --addr or --admin", plain(p.addr), plain(p.admin))

@@ -116,6 +116,7 @@ type program struct {
 	out     *getopt.Output
 	errs    io.Writer // standard error, for warnings and notes
 	addr    string
+	https   bool   // the user wrote addr with https://, so lockctl must not use plain HTTP
 	admin   string // value of --admin; a command that uses it copies it to socket
 	socket  string // if set, used instead of addr
 	timeout time.Duration
@@ -214,6 +215,7 @@ signal n ended the command. Otherwise:
 	f.BoolVar(&p.wide, "wide", false, "do not shorten names to make tables fit the terminal")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		given := cmd.Flags().Changed
+		p.https = strings.HasPrefix(strings.TrimSpace(p.addr), "https://")
 		p.addr = withDefaultPort(p.addr)
 		if given("admin") {
 			p.socket = p.admin

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/internal/product"
 )
 
@@ -344,6 +347,42 @@ func TestOrderIsRefusedIfTheAdminSocketLeadsToAnotherCluster(t *testing.T) {
 		s.Close()
 		if strings.Contains(errs.String(), "different clusters") != refused || (local.posted == "") != refused {
 			t.Errorf("cluster %s: printed %q and posted %q; want a refusal: %v", cluster, &errs, local.posted, refused)
+		}
+	}
+}
+
+// An https:// address is never asked in plain HTTP. Commands that do not need the address still work.
+func TestHTTPSAddressNeverGetsPlainHTTP(t *testing.T) {
+	for _, name := range []string{"LOCKERD_TOKEN", "IPCLOCKER_KEY_FILE", "IPCLOCKER_TLS_CERT", "IPCLOCKER_TLS_KEY", "IPCLOCKER_TLS_CA"} {
+		t.Setenv(name, "")
+	}
+	socket := filepath.Join(t.TempDir(), "s")
+	if err := serveFreezer(socket, t.Cleanup); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("LOCKERD_ADMIN", socket)
+	const refusal = "https:// needs a key"
+	for _, c := range []struct {
+		args string
+		code int
+		says string // part of standard error
+	}{
+		{"members", getopt.ExitUsage, refusal},
+		{"members --addr URL", getopt.ExitUsage, refusal},
+		{"transfer", getopt.ExitUsage, refusal},
+		{"orders --addr URL", getopt.ExitUsage, refusal},
+		{"members --key-file " + keystest.File(t, keys.Client, keys.New()), exitRefused, "TLS with"}, // the fake has no TLS
+		{"keygen", exitOK, ""},
+		{"orders --admin " + socket, exitOK, ""},
+		{"freeze --node n1 --pid 5", exitOK, "warning: cannot check"},
+	} {
+		node := &fake{code: http.StatusOK, body: "{}"}
+		url := "https://" + serve(t, node) + "/"
+		t.Setenv("LOCKERD_HTTP", url)
+		var errs bytes.Buffer
+		code := run(t.Context(), strings.Fields(strings.Replace(c.args, " URL", " "+url, 1)), io.Discard, &errs)
+		if code != c.code || !strings.Contains(errs.String(), c.says) || node.path != "" {
+			t.Errorf("%s: exit code %d, %q, plain request %q; want %d, %q and no plain request", c.args, code, &errs, node.path, c.code, c.says)
 		}
 	}
 }
