@@ -25,9 +25,10 @@ type busy struct {
 	*owner
 	servers []port
 	pause   time.Duration // sleep after each pair of LOCK and UNLOCK
+	began   time.Time     // first attempt of the unfinished pair; zero between pairs
 
 	pairs  atomic.Int64
-	worst  atomic.Int64              // duration of the slowest pair, in nanoseconds
+	worst  atomic.Int64              // duration of the slowest pair with all its attempts, in nanoseconds
 	marked atomic.Bool               // set by load.mark
 	grant  atomic.Pointer[time.Time] // time of the first grant for a LOCK that was sent after the mark
 	last   atomic.Pointer[error]     // the latest error
@@ -48,7 +49,15 @@ func (b *busy) run(ctx context.Context) {
 		}
 		if err := b.lockAt(ctx, b.servers[i%len(b.servers)]); err != nil {
 			b.last.Store(&err)
+			b.updateWorst() // the pair may never succeed
 		}
+	}
+}
+
+// updateWorst records how long the unfinished pair has taken so far, if it is the slowest.
+func (b *busy) updateWorst() {
+	if !b.began.IsZero() {
+		b.worst.Store(max(b.worst.Load(), int64(time.Since(b.began))))
 	}
 }
 
@@ -66,7 +75,9 @@ func (b *busy) lockAt(ctx context.Context, to port) error {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	for ctx.Err() == nil {
 		afterMark := b.marked.Load()
-		began := time.Now()
+		if b.began.IsZero() {
+			b.began = time.Now()
+		}
 		if err := c.ask(&b.lock); err != nil {
 			return fmt.Errorf("lock at %s: %w", to.addr, err)
 		}
@@ -78,9 +89,8 @@ func (b *busy) lockAt(ctx context.Context, to port) error {
 			return fmt.Errorf("unlock at %s: %w", to.addr, err)
 		}
 		b.pairs.Add(1)
-		if took := int64(time.Since(began)); took > b.worst.Load() {
-			b.worst.Store(took)
-		}
+		b.updateWorst()
+		b.began = time.Time{}
 		if b.pause > 0 {
 			_ = pause(ctx, b.pause)
 		}

@@ -30,7 +30,8 @@ func (p *program) electionsCommand() *cobra.Command {
 		Short: "Count needless elections on a busy machine",
 		Long: fmt.Sprintf(`A cluster runs beside busy loops, which use all processors completely. A few
 clients lock and unlock, with a pause of %v after each pair. The cluster must
-keep its leader. Goal: no change of term.`, lightPause),
+keep its leader. Goal: no change of term. The time of the worst pair includes
+its failed attempts.`, lightPause),
 	}
 	f := c.Flags()
 	f.DurationVar(&m.time, "for", time.Minute, "watch for this `long`")
