@@ -148,6 +148,9 @@ func (n *Node) Clock() (c Clock, err error) {
 // Start starts the node on its host.
 func (n *Node) Start() error { return n.Proc.Start(n.Host.Within) }
 
+// StartExcused is like Start, for a node that may end by itself.
+func (n *Node) StartExcused() error { return n.Proc.StartExcused(n.Host.Within) }
+
 // New creates hosts, disks and nodes, and starts the nodes.
 func New(o Options) (*Cluster, error) {
 	w, err := netns.New(o.Nodes)

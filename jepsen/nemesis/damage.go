@@ -153,10 +153,9 @@ func (e *Env) damageFiles(ctx context.Context, rng *rand.Rand, n *db.Node, how d
 		did += fmt.Sprintf(" %s, %s;", strings.TrimPrefix(path, n.Disk.Dir+"/data/"), where)
 	}
 	repair := func() error { return errors.Join(restore(), n.Start()) }
-	if err := n.Start(); err != nil {
+	if err := n.StartExcused(); err != nil {
 		return "", repair, err
 	}
-	n.Excuse()
 	if !awaitOutcome(ctx, n) && !n.Running() {
 		return did + " refused", repair, nil
 	}

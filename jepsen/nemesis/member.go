@@ -115,10 +115,9 @@ func member(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, 
 		ids = append(ids, id)
 		if down {
 			did += " (was down)"
-			if err := n.Start(); err != nil {
+			if err := n.StartExcused(); err != nil {
 				return did, e.replaceAllRemoved(gone[:i+1], ids), err
 			}
-			n.Excuse()
 		}
 	}
 	return did, e.replaceAllRemoved(gone, ids), nil

@@ -30,7 +30,13 @@ type Proc struct {
 // Start starts the program. It passes enter a function that starts the process, and enter must call
 // that function. Before the call, enter can switch to another network namespace, as
 // netns.Host.Within does.
-func (p *Proc) Start(enter func(func() error) error) error {
+func (p *Proc) Start(enter func(func() error) error) error { return p.start(enter, false) }
+
+// StartExcused is like Start, for a process that is expected to end. Excuse after Start would come
+// too late for a process that ends at once.
+func (p *Proc) StartExcused(enter func(func() error) error) error { return p.start(enter, true) }
+
+func (p *Proc) start(enter func(func() error) error, excused bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.running() {
@@ -50,7 +56,7 @@ func (p *Proc) Start(enter func(func() error) error) error {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	done := make(chan struct{})
-	p.cmd, p.done, p.excused = cmd, done, false
+	p.cmd, p.done, p.excused = cmd, done, excused
 	go func() {
 		_ = cmd.Wait() // ProcessState has the result
 		close(done)
@@ -128,6 +134,7 @@ func (p *Proc) noteUnexpectedEnd() {
 }
 
 // Excuse declares that the current process is expected to end, so EndedAlone will not report it.
+// A process that has already ended is still reported.
 func (p *Proc) Excuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,7 +142,8 @@ func (p *Proc) Excuse() {
 	p.excused = true
 }
 
-// EndedAlone describes each process that ended unexpectedly, which means without a call of Excuse.
+// EndedAlone describes each process that ended unexpectedly, which means without a call of Excuse
+// or StartExcused.
 func (p *Proc) EndedAlone() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
