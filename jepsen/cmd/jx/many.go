@@ -200,6 +200,7 @@ func cmdSoak(ctx context.Context, args []string, out io.Writer) (int, error) {
 
 // validate finds mistakes in the configuration of all runs, before the first one starts.
 func (o *options) validate(jobs []job) error {
+	// 0 counts as 1. It is also the value in jx soak, which has no --jobs.
 	if o.jobs < 0 || o.jobs > maxJobs {
 		return usageError{fmt.Errorf("--jobs %d: it can be 1 to %d", o.jobs, maxJobs)}
 	}
