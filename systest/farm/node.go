@@ -226,7 +226,12 @@ func (n *Node) Cut() error {
 }
 
 // Heal connects the node's host to the network again after Cut.
-func (n *Node) Heal() error { return n.host.heal() }
+func (n *Node) Heal() error {
+	if n.host == nil {
+		return errors.New("a node without a host of its own cannot be connected again")
+	}
+	return n.host.heal()
+}
 
 // exitWait is how long a node may take to end after SIGTERM.
 const exitWait = 30 * time.Second
