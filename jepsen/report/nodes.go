@@ -65,9 +65,12 @@ func (v *view) clocks(b *bytes.Buffer, samples []run.ClockSample) {
 		fmt.Fprintf(b, `<line x1="%d" x2="%d" y1="%.1f" y2="%.1f" stroke="#ddd"/><text x="%d" y="%.1f" text-anchor="end">%s</text>`+"\n", left, width-10, y, y, left-4, y+4, says)
 	}
 	tick(wall(0), "0")
-	for says, d := range map[string]time.Duration{"1s": time.Second, "1min": time.Minute, "1h": time.Hour, "1d": 24 * time.Hour, "1y": 365 * 24 * time.Hour} {
-		tick(wall(d), "+"+says)
-		tick(wall(-d), "-"+says)
+	for _, t := range []struct {
+		says string
+		d    time.Duration
+	}{{"1s", time.Second}, {"1min", time.Minute}, {"1h", time.Hour}, {"1d", 24 * time.Hour}, {"1y", 365 * 24 * time.Hour}} {
+		tick(wall(t.d), "+"+t.says)
+		tick(wall(-t.d), "-"+t.says)
 	}
 	for _, r := range []float64{0.25, 1, 4} {
 		tick(pace(r), fmt.Sprintf("x%g", r))

@@ -93,6 +93,52 @@ func TestClocksAreDrawn(t *testing.T) {
 	}
 }
 
+// pictures writes the report of a run with ten clients and three servers, of which only n2 and n3
+// lead. It returns the content of each picture.
+func pictures(t *testing.T) map[string]string {
+	t.Helper()
+	out := t.TempDir()
+	samples := []run.ClockSample{{Node: "n1", Rate: 1}, {Node: "n3", Rate: 1}, {Node: "n2", Rate: 1}}
+	if err := history.WriteLines(filepath.Join(out, "clocks.jsonl"), samples); err != nil {
+		t.Fatal(err)
+	}
+	var in check.Input
+	add := func(op history.Op) {
+		op.Index, op.Time = len(in.Ops), time.Duration(len(in.Ops))*time.Second
+		in.Ops = append(in.Ops, op)
+	}
+	add(history.Op{Process: history.Nemesis, Type: history.Info, F: "leader", Value: "n3 2"})
+	add(history.Op{Process: history.Nemesis, Type: history.Info, F: "leader", Value: "n2 3"})
+	for client := range 10 {
+		add(history.Op{Process: client, Type: history.Invoke, F: history.Read, Locks: []string{"l"}})
+		add(history.Op{Process: client, Type: history.OK, F: history.Read, Locks: []string{"l"}})
+	}
+	if err := Write(out, run.Config{}, run.Summarize(in), in, nil); err != nil {
+		t.Fatal(err)
+	}
+	all := map[string]string{}
+	for _, name := range []string{latencyFile, rateFile, timelineFile, leaderFile, clockFile} {
+		b, err := os.ReadFile(filepath.Join(out, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all[name] = string(b)
+	}
+	return all
+}
+
+func TestOneRunAlwaysGivesTheSamePictures(t *testing.T) {
+	want := pictures(t)
+	for range 20 {
+		for name, got := range pictures(t) {
+			if first, ok := want[name]; ok && got != first {
+				t.Errorf("%s differs between two reports of one run", name)
+				delete(want, name)
+			}
+		}
+	}
+}
+
 // checkXML checks that a file is well-formed XML.
 func checkXML(t *testing.T, path string) {
 	t.Helper()

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"html"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -236,8 +237,8 @@ func (v *view) timeline(b *bytes.Buffer, bad int) {
 		fmt.Fprintf(b, `<rect x="%.1f" y="0" width="%.1f" height="%d" fill="%s"><title>%s</title></rect><text x="%.1f" y="10" fill="#a55">%s</text>`+"\n",
 			x(max(f.from, from)), x(f.to)-x(max(f.from, from)), h, faultColour, html.EscapeString(f.name), x(max(f.from, from)), html.EscapeString(f.name))
 	}
-	for process, row := range rows {
-		fmt.Fprintf(b, `<text x="2" y="%d">%d</text>`+"\n", 32+18*row, process)
+	for _, process := range slices.Sorted(maps.Keys(rows)) {
+		fmt.Fprintf(b, `<text x="2" y="%d">%d</text>`+"\n", 32+18*rows[process], process)
 	}
 	for _, p := range pairs {
 		end := to
