@@ -344,8 +344,11 @@ func (d *Disk) Empty() error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	f, openErr := os.Open(d.Dir)
-	if err := errors.Join(err, openErr); err != nil {
+	if err != nil {
+		return fmt.Errorf("empty %s: %w", d.Dir, err)
+	}
+	f, err := os.Open(d.Dir)
+	if err != nil {
 		return fmt.Errorf("empty %s: %w", d.Dir, err)
 	}
 	defer f.Close()

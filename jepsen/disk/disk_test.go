@@ -45,3 +45,20 @@ func TestOldMountCannotDamageTheDisk(t *testing.T) {
 		})
 	}
 }
+
+// An open descriptor of the directory would keep Close from unmounting the disk.
+func TestFailedEmptyLeavesNothingOpen(t *testing.T) {
+	d := &Disk{Dir: t.TempDir()}
+	if err := os.MkdirAll(filepath.Join(d.Dir, filler, "x"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Empty(); !errors.Is(err, unix.ENOTEMPTY) {
+		t.Fatalf("got %v, want ENOTEMPTY", err)
+	}
+	fds, _ := filepath.Glob("/proc/self/fd/*")
+	for _, fd := range fds {
+		if path, _ := os.Readlink(fd); path == d.Dir {
+			t.Errorf("%s is still open as %s", d.Dir, fd)
+		}
+	}
+}
