@@ -15,16 +15,28 @@ import (
 // nodeColours distinguish the servers, of which there are nine at most.
 var nodeColours = []string{"#2a7ab9", "#c0392b", "#1a7f37", "#e08a1e", "#7d3c98", "#008b8b", "#8b4513", "#c71585", "#555555"}
 
-// leaders draws the times and terms of the leaders, with one row for each server that ever led.
-func (v *view) leaders(b *bytes.Buffer) {
+// colourOf returns the colour of a server, which is the same in all pictures.
+func (v *view) colourOf(server string) string {
+	return nodeColours[slices.Index(v.servers, server)%len(nodeColours)]
+}
+
+// serverNames returns the sorted names of the servers that led or have a clock sample.
+func serverNames(led []band, samples []run.ClockSample) []string {
 	var names []string
-	for _, l := range v.led {
+	for _, l := range led {
 		name, _, _ := strings.Cut(l.name, " ")
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
+		names = append(names, name)
+	}
+	for _, s := range samples {
+		names = append(names, s.Node)
 	}
 	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// leaders draws the times and terms of the leaders, with one row for each server that ever led.
+func (v *view) leaders(b *bytes.Buffer) {
+	names := serverNames(v.led, nil)
 	const row = 22
 	v.begin(b, 30+row*max(1, len(names))+bottom, "leaders and their terms")
 	for i, name := range names {
@@ -34,7 +46,7 @@ func (v *view) leaders(b *bytes.Buffer) {
 		name, term, _ := strings.Cut(l.name, " ")
 		i := slices.Index(names, name)
 		fmt.Fprintf(b, `<rect x="%.1f" y="%d" width="%.1f" height="%d" fill="%s" fill-opacity="0.6"><title>%s led in term %s, %v to %v</title></rect>`+"\n",
-			v.x(l.from), 36+row*i, max(1, v.x(l.to)-v.x(l.from)), row-4, nodeColours[i%len(nodeColours)], html.EscapeString(name), html.EscapeString(term), l.from, l.to)
+			v.x(l.from), 36+row*i, max(1, v.x(l.to)-v.x(l.from)), row-4, v.colourOf(name), html.EscapeString(name), html.EscapeString(term), l.from, l.to)
 		fmt.Fprintf(b, `<text x="%.1f" y="%d">%s</text>`+"\n", v.x(l.from)+2, 50+row*i, html.EscapeString(term))
 	}
 	b.WriteString("</svg>\n")
@@ -76,16 +88,12 @@ func (v *view) clocks(b *bytes.Buffer, samples []run.ClockSample) {
 		tick(pace(r), fmt.Sprintf("x%g", r))
 	}
 	by := map[string][]run.ClockSample{}
-	var names []string
 	for _, s := range samples {
-		if by[s.Node] == nil {
-			names = append(names, s.Node)
-		}
 		by[s.Node] = append(by[s.Node], s)
 	}
-	slices.Sort(names)
+	names := serverNames(nil, samples)
 	for i, name := range names {
-		c := nodeColours[i%len(nodeColours)]
+		c := v.colourOf(name)
 		for _, y := range []func(run.ClockSample) float64{
 			func(s run.ClockSample) float64 { return wall(s.Offset) },
 			func(s run.ClockSample) float64 { return pace(s.Rate) },

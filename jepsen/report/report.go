@@ -39,7 +39,7 @@ func Write(dir string, c run.Config, sum run.Summary, in check.Input, results []
 	if err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}
-	h := newView(in)
+	h := newView(in, clocks)
 	verdict := check.Overall(results)
 	data := struct {
 		Config    run.Config

@@ -139,6 +139,20 @@ func TestOneRunAlwaysGivesTheSamePictures(t *testing.T) {
 	}
 }
 
+func TestServerHasOneColourInAllPictures(t *testing.T) {
+	all := pictures(t)
+	for _, name := range []string{"n2", "n3"} {
+		led := regexp.MustCompile(`fill="(#\w+)"[^>]*><title>` + name + ` led`).FindStringSubmatch(all[leaderFile])
+		clock := regexp.MustCompile(`stroke="(#\w+)"[^>]*><title>` + name + `<`).FindStringSubmatch(all[clockFile])
+		if led == nil || clock == nil {
+			t.Fatalf("%s is missing in a picture", name)
+		}
+		if led[1] != clock[1] {
+			t.Errorf("%s is %s as a leader, but its clock is %s", name, led[1], clock[1])
+		}
+	}
+}
+
 // checkXML checks that a file is well-formed XML.
 func checkXML(t *testing.T, path string) {
 	t.Helper()

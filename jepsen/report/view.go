@@ -13,14 +13,16 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/check"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/run"
 )
 
 // view is a history, prepared for the pictures.
 type view struct {
-	pairs  []history.Pair
-	faults []band
-	led    []band
-	end    time.Duration
+	pairs   []history.Pair
+	faults  []band
+	led     []band
+	end     time.Duration
+	servers []string // all servers in any picture; see colourOf
 }
 
 // band is a span of time with a name.
@@ -29,7 +31,7 @@ type band struct {
 	name     string
 }
 
-func newView(in check.Input) *view {
+func newView(in check.Input, clocks []run.ClockSample) *view {
 	v := &view{pairs: history.Pairs(in.Ops)}
 	if n := len(in.Ops); n > 0 {
 		v.end = in.Ops[n-1].Time
@@ -54,6 +56,7 @@ func newView(in check.Input) *view {
 			v.faults[fault].to = op.Time
 		}
 	}
+	v.servers = serverNames(v.led, clocks)
 	return v
 }
 
