@@ -305,7 +305,8 @@ func (d *Disk) Slow(pause time.Duration) (end func() (pauses int, err error), er
 	}, nil
 }
 
-// Fill fills the disk. The parameter left is the number of bytes that stay free.
+// Fill fills the disk. The parameter left is the number of bytes that stay free. If fewer are free
+// already, Fill does nothing.
 func (d *Disk) Fill(left int64) error {
 	var s unix.Statfs_t
 	if err := unix.Statfs(d.Dir, &s); err != nil {
@@ -315,16 +316,20 @@ func (d *Disk) Fill(left int64) error {
 	if n <= 0 {
 		return nil
 	}
-	f, err := os.Create(filepath.Join(d.Dir, filler))
+	f, err := os.OpenFile(filepath.Join(d.Dir, filler), os.O_CREATE|os.O_WRONLY, 0o666)
 	if err != nil {
 		return fmt.Errorf("fill %s: %w", d.Dir, err)
 	}
 	defer f.Close()
+	start, err := f.Seek(0, io.SeekEnd) // keep the space that an earlier Fill took
+	if err != nil {
+		return fmt.Errorf("fill %s: %w", d.Dir, err)
+	}
 	// The file system needs some blocks for its metadata. So ask for less when there is not
 	// enough space.
 	for off, chunk := int64(0), n; chunk >= s.Bsize && off < n; {
 		chunk = min(chunk, n-off)
-		err := unix.Fallocate(int(f.Fd()), 0, off, chunk)
+		err := unix.Fallocate(int(f.Fd()), 0, start+off, chunk)
 		switch {
 		case err == nil:
 			off += chunk

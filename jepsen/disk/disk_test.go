@@ -62,3 +62,24 @@ func TestFailedEmptyLeavesNothingOpen(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondFillAddsToTheFirst(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can mount")
+	}
+	d, err := New(t.TempDir(), "d")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	for _, left := range []int64{32 << 20, 8 << 20, 0} {
+		var s unix.Statfs_t
+		if err := errors.Join(d.Fill(left), unix.Statfs(d.Dir, &s)); err != nil {
+			t.Fatal(err)
+		}
+		// The filler's metadata may take a few blocks more.
+		if free := int64(s.Bavail) * s.Bsize; free > left+s.Bsize || free < left-1<<20 {
+			t.Errorf("%d bytes are free, want %d", free, left)
+		}
+	}
+}
