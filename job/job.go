@@ -296,8 +296,9 @@ func (j *Job) run() {
 					return
 				}
 			case c.status.Stopped():
-				if c.pid == j.pid && !j.exit.Lost {
-					j.stopToo()
+				// With WaitAll, the processes that the command has left in our group take its place.
+				if (c.pid == j.pid || ended && inOurGroup(c.pid)) && !j.exit.Lost {
+					j.stopToo(c.pid)
 				}
 			case c.pid == j.pid:
 				if running != nil {
@@ -416,7 +417,7 @@ func (j *Job) forward(s syscall.Signal) {
 		//     command is running, so stopToo does nothing.
 		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
 		//     pending SIGCONT (signal(7)). The command is stopped again, so stopToo stops us too.
-		j.stopToo()
+		j.stopToo(j.pid)
 		return
 	}
 	if j.witness.saw(s) {
@@ -445,12 +446,12 @@ func (j *Job) checkWitnessLater(d time.Duration, l lateSignal) {
 	})
 }
 
-// stopToo stops this process after the command has stopped. The shell that waits for us then sees a
+// stopToo stops this process after its child pid has stopped. The shell that waits for us then sees a
 // stopped job, as if it had started the command itself.
-func (j *Job) stopToo() {
+func (j *Job) stopToo(pid int) {
 	// Stop only if our parent is a shell with job control, which can continue us. Also check that
-	// the command is still stopped: it may have been continued before we learned of the stop.
-	if j.tty && !orphanedGroup() && isStopped(j.pid) {
+	// the child is still stopped: it may have been continued before we learned of the stop.
+	if j.tty && !orphanedGroup() && isStopped(pid) {
 		j.stoppedToo = true
 		stopSelf()
 	}

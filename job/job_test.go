@@ -64,7 +64,7 @@ func wrap(graceText string, argv []string) int {
 	if err != nil {
 		panic(err)
 	}
-	j, err := Start(Options{Argv: argv, Grace: grace, Signals: Notify()})
+	j, err := Start(Options{Argv: argv, Grace: grace, Signals: Notify(), WaitAll: os.Getenv("WRAP_WAIT_ALL") != ""})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return StartCode(err)

@@ -18,6 +18,12 @@ func orphanedGroup() bool {
 	return err != nil || pgrp == unix.Getpgrp()
 }
 
+// inOurGroup reports whether a process is in the process group of this process.
+func inOurGroup(pid int) bool {
+	pgrp, err := unix.Getpgid(pid)
+	return err == nil && pgrp == unix.Getpgrp()
+}
+
 // HasTerminal reports whether this process has a controlling terminal. It opens /dev/tty,
 // because standard input may be something else.
 func HasTerminal() bool {

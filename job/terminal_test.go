@@ -177,6 +177,23 @@ func TestCtrlZStopsBothAndFgContinues(t *testing.T) {
 	s.expect("status 5")
 }
 
+func TestCtrlZWorksAfterTheCommandHasLeftOthersBehind(t *testing.T) {
+	s := startShell(t)
+	// kill -0 fails once the wrapper has reaped the command.
+	s.send("WRAP_WAIT_ALL=1 $W sh -c " + `'(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; echo be""gun; read line </dev/tty; echo "<$line>") & exit 5'` + "\n")
+	s.expect("begun\r\n")
+	for range 2 {
+		s.press("\x1a", "Stopped")
+		s.expect("$ ")
+		s.send("fg\n")
+		s.expect("$W sh")
+	}
+	s.send("again\n")
+	s.expect("<again>")
+	s.send("echo status $?\n")
+	s.expect("status 5")
+}
+
 func TestBgContinuesWithoutTheTerminal(t *testing.T) {
 	s := startShell(t)
 	s.send("$W sh -c " + `'echo be""gun; exec sleep 1000'` + "\n")
