@@ -43,9 +43,10 @@ lint:
 # -count=1 turns it off. The race detector makes each program sleep for a second before it
 # exits, so GORACE shortens this to 10 ms. The tests that wait most begin first, and
 # three packages run at a time, because two leave a third of two cores idle. The
-# timeout leaves room for a machine that is busy with other work.
+# timeout leaves room for a machine that is busy with other work. make lint runs vet, so
+# go test need not analyze every dependency again for the race detector's build.
 race:
-	GORACE=atexit_sleep_ms=10 go test -race -count=1 -p 3 -timeout 40m ./systest ./...
+	GORACE=atexit_sleep_ms=10 go test -vet=off -race -count=1 -p 3 -timeout 40m ./systest ./...
 
 # These tests run again without the race detector. Then the tests of ./cluster use all
 # processors, and those of ./freezer start 5,000 processes instead of 300.
