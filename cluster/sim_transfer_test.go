@@ -3,6 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -141,6 +143,26 @@ func TestSimulatedTransferRefusesUnfitServers(t *testing.T) {
 				s.net.Heal()
 				break
 			}
+		}
+	})
+}
+
+// TestSimulatedTransferOutlastsItsRequest ends the request while Raft still works on the transfer.
+// The answer must not say that the old leader stays.
+func TestSimulatedTransferOutlastsItsRequest(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		old := s.leader()
+		time.Sleep(5 * time.Second) // until all nodes are connected
+		list := old.namedServers()
+		target := list[slices.IndexFunc(list, func(s namedServer) bool { return string(s.ID) != old.id })]
+		s.net.Isolate(string(target.Address))
+		defer s.net.Heal()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, failed := old.handOverTo(ctx, old.leading.Load(), target); failed == nil || !strings.Contains(failed.Failed, "may still take over") {
+			t.Errorf("got %+v, want a failure that leaves the outcome open", failed)
 		}
 	})
 }

@@ -93,11 +93,14 @@ func (n *Node) handOverTo(ctx context.Context, lead *leaderTerm, target namedSer
 	n.log.Info("handing leadership over", "to", target.title())
 	err := waitFor(ctx, n.raft.LeadershipTransferToServer(target.ID, target.Address).Error)
 	switch {
-	case errors.Is(err, raft.ErrNotLeader): // this node no longer leads, but n.leading does not show that yet
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrRaftShutdown):
+		// This node no longer leads, but n.leading does not show that yet.
 		return "", &adminReply{AskNext: errNotLeading.Error()}
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		// A leader hands over by itself when it stops or its disk is full.
 		return "", &adminReply{AskNext: "another transfer of leadership is under way", Begun: true}
+	case err != nil && ctx.Err() != nil: // Raft continues the transfer
+		return "", &adminReply{Failed: fmt.Sprintf("%s may still take over from %s: %v (see lockctl status)", target.title(), n.cfg.Name, err)}
 	case err != nil:
 		return "", &adminReply{Failed: fmt.Sprintf("%s has not taken over, and %s still leads: %v (try again)", target.title(), n.cfg.Name, err)}
 	}
