@@ -143,7 +143,7 @@ func (p *Polls) lookup(ctx context.Context, h *remoteHost) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if missing := (*net.DNSError)(nil); err == nil || errors.As(err, &missing) && missing.IsNotFound {
+	if missing := (*net.DNSError)(nil); err == nil || errors.Is(err, errThisHost) || errors.As(err, &missing) && missing.IsNotFound {
 		h.addrs = addrs // after any other error, the last known addresses are the best guess
 	}
 	h.lookupQueued, h.until = false, time.Now().Add(lookupKeep)

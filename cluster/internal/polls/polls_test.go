@@ -1,13 +1,17 @@
 package polls
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -143,5 +147,38 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	}
 	if len(p.hosts) > maxRemotes {
 		t.Errorf("got %d hosts, want at most %d", len(p.hosts), maxRemotes)
+	}
+}
+
+// failingLookup is a Remote whose lookups fail with err.
+type failingLookup struct {
+	Remote
+	err error
+}
+
+func (r failingLookup) Lookup(context.Context, string) ([]netip.Addr, error) { return nil, r.err }
+
+// TestFormerAddressCannotEndAHold looks a host up again, and the lookup fails. The host's former
+// address counts only if the lookup has said nothing about the name.
+func TestFormerAddressCannotEndAHold(t *testing.T) {
+	q, former := fsm.Process{Host: "one", PID: 5}, netip.MustParseAddr("10.0.0.1")
+	for err, counts := range map[error]bool{
+		errThisHost: false,
+		&net.DNSError{Err: "no such host", IsNotFound: true}: false,
+		&net.DNSError{Err: "timeout", IsTimeout: true}:       true,
+	} {
+		p := New(Config{Log: hclog.NewNullLogger(), Liveness: liveness.New(liveness.Config{}), Watched: func(fsm.Process) bool { return false }})
+		p.remote = failingLookup{err: err}
+		p.fill([]liveness.Hold{{Fence: 1, Process: q}})
+		p.hosts[q.Host].addrs = []netip.Addr{former}
+		synctest.Test(t, func(t *testing.T) {
+			p.address(q) // a question is under way during the lookup
+			p.startLookups(t.Context(), func(f func()) { go f() })
+			synctest.Wait()
+			_, asks := p.address(q)
+			if believes := len(p.answered(former, q.PID)) > 0; asks != counts || believes != counts {
+				t.Errorf("%v: the former address is asked: %v, and believed: %v; want %v", err, asks, believes, counts)
+			}
+		})
 	}
 }
