@@ -51,13 +51,14 @@ func (g *Gossip) keepJoined() {
 		}
 		var err error
 		for _, i := range rand.Perm(len(to)) {
-			// One answer is usually enough, because that node knows the rest of its cluster.
-			if _, failed := g.list.Load().Join(to[i : i+1]); failed != nil {
+			_, failed := g.list.Load().Join(to[i : i+1])
+			if failed != nil {
 				err = failed
-			} else if !all {
-				break
 			}
-			if _, all = g.toJoin(); !all {
+			var left []string
+			left, all = g.toJoin()
+			// One answer is usually enough, because that node knows the rest of its cluster.
+			if failed == nil && !all || len(left) == 0 || g.Context.Err() != nil {
 				break
 			}
 		}

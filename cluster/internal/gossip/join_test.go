@@ -3,12 +3,15 @@ package gossip
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,6 +76,36 @@ func TestNodeJoinsOnlyWhileServersAreMissing(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want %q, %v", c.name, got, all, c.want, c.all)
 		}
 	}
+}
+
+// One of the lost servers answers again. With one address in each round, the search would take hours.
+func TestDeadAddressesDoNotDelayTheSearchForLostServers(t *testing.T) {
+	c := newServer(t)
+	c.ID, c.Self = "back", func() Member { return Member{ID: "back", Addr: "peer port"} }
+	back, err := Open(c)
+	nodetest.Must(t, err)
+	defer back.Close()
+	lost := map[string]string{"back": back.list.Load().LocalNode().Address()}
+	for i := range 300 {
+		lost[fmt.Sprint("dead", i)] = "127.0.0.1:x" // fails at once
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	c = newServer(t)
+	c.Context, c.Cluster = ctx, func() string { return "c" }
+	c.ServerIDs = func() []string { return slices.Collect(maps.Keys(lost)) }
+	g, err := Open(c)
+	nodetest.Must(t, err)
+	defer g.Close()
+	g.admit(Member{ID: "b", Addr: "peer port"}) // so that the node is not alone
+	maps.Copy(g.lastGossip, lost)
+	var search sync.WaitGroup
+	search.Go(g.keepJoined)
+	defer search.Wait()
+	defer cancel()
+	nodetest.Must(t, nodetest.WaitUntil("the lost server is found", func() bool {
+		return slices.ContainsFunc(g.Servers(), func(m Member) bool { return m.ID == "back" })
+	}))
 }
 
 func TestUnresolvedJoinNameIsRetriedAndLoggedOnce(t *testing.T) {
