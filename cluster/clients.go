@@ -25,7 +25,7 @@ func (n *Node) openClients() {
 func (n *Node) clientAddr() string {
 	for _, ln := range n.cfg.Clients {
 		if a, ok := ln.Addr().(*net.TCPAddr); ok {
-			return gossip.ClientAddr(a, n.cfg.Advertise)
+			return gossip.ClientAddr(n.ctx, a, n.cfg.Advertise)
 		}
 	}
 	return ""

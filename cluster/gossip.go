@@ -11,12 +11,13 @@ import (
 )
 
 func (n *Node) openGossip() (err error) {
+	client := n.clientAddr() // only once, because it may look up a name
 	c := gossip.Config{
 		Log: n.log, Context: n.ctx, ID: n.id, Agent: n.cfg.Agent,
 		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join,
 		Cluster:   n.clusterID,
 		Related:   datadir.Related,
-		Self:      n.selfForGossip,
+		Self:      func() gossip.Member { return n.selfForGossip(client) },
 		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.servers())) },
 		Deaths:    n.liveness.Pending,
 		Heard: func(gone fsm.ProcessGone) {
@@ -35,10 +36,10 @@ func (n *Node) openGossip() (err error) {
 	return err
 }
 
-func (n *Node) selfForGossip() gossip.Member {
+func (n *Node) selfForGossip(client string) gossip.Member {
 	m := gossip.Member{
 		ID: n.id, Name: n.cfg.Name, Cluster: n.clusterID(), Host: n.host,
-		Agent: n.cfg.Agent, Version: n.cfg.Version, Client: n.clientAddr(),
+		Agent: n.cfg.Agent, Version: n.cfg.Version, Client: client,
 		Keys: strings.Join(n.access.KeyIDs(), " "),
 	}
 	m.Insecure = m.Keys != "" && n.cfg.Access.Insecure
