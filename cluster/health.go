@@ -68,7 +68,7 @@ func (n *Node) ownReport() health.Report {
 // addHealth runs the health checks, and adds their results to a status. It asks no other node.
 func (n *Node) addHealth(s *api.Status) {
 	f := health.Facts{
-		Local: n.localFacts(), Name: n.cfg.Name, Join: n.cfg.Join, Servers: s.Servers, Outdated: s.Outdated,
+		Local: n.localFacts(), ID: n.id, Name: n.cfg.Name, Join: n.cfg.Join, Servers: s.Servers, Outdated: s.Outdated,
 		Reports: map[string]health.Report{n.id: n.ownReport()}, LongWait: n.cfg.LongWait,
 	}
 	n.mu.Lock()

@@ -44,7 +44,7 @@ type Local struct {
 // Facts are the input of all checks.
 type Facts struct {
 	Local
-	Name      string
+	ID, Name  string   // of this node
 	Bootstrap string   // why this new server has no cluster yet
 	Join      []string // addresses at which the node looks for others
 	Servers   []api.ServerStatus
@@ -172,10 +172,14 @@ func (f *Facts) servers(reachable bool) (names []string) {
 func (f *Facts) checkServers(p *findings) {
 	for _, s := range f.Servers {
 		name, r := cmp.Or(s.Name, s.ID), f.Reports[s.ID]
-		if !s.Reachable && f.NoLeader == nil {
-			p.add(api.Warning, "server", "start it; if it is lost for good, run lockctl remove "+name, "server %s is not reachable", name)
+		arg := name // for lockctl remove, which refuses a name that several servers have
+		if slices.ContainsFunc(f.Servers, func(o api.ServerStatus) bool { return o.Name == name && o.ID != s.ID }) {
+			name, arg = fmt.Sprintf("%s (%s)", name, s.ID), s.ID
 		}
-		if r.DiskLow && name != f.Name {
+		if !s.Reachable && f.NoLeader == nil {
+			p.add(api.Warning, "server", "start it; if it is lost for good, run lockctl remove "+arg, "server %s is not reachable", name)
+		}
+		if r.DiskLow && s.ID != f.ID { // checkNode reports this node's disk
 			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
 		}
 		if r.DiskWrite >= slowDisk {

@@ -15,7 +15,7 @@ import (
 
 func healthy() *Facts {
 	return &Facts{
-		Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
+		ID: "1", Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
 		Servers: []api.ServerStatus{{Name: "n1", ID: "1", Reachable: true}, {Name: "n2", ID: "2", Reachable: true}},
 		Members: []api.Member{{Name: "n1", Version: "1.0.0"}, {Name: "n2", Version: "1.0.0"}},
 		Table: Table{Now: 4_000_000, Oldest: &fsm.Wait{Since: 400_001}, Orders: []*fsm.Order{
@@ -52,6 +52,11 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"majority", api.Critical, "wait for the election", func(f *Facts) { f.NoLeader, f.Backup = noLeader, noLeader }},
 		{"disk", api.Critical, "with 3 MB free / make room", func(f *Facts) { f.DiskLow, f.DiskFree, f.Reports["1"] = true, 3<<20, Report{DiskLow: true} }},
 		{"disk", api.Warning, "server n2 is nearly full", func(f *Facts) { f.Reports["2"] = Report{DiskLow: true} }},
+		{"disk", api.Warning, "server n1 (2) is nearly full", func(f *Facts) { f.Servers[1].Name, f.Reports["2"] = "n1", Report{DiskLow: true} }},
+		{"disk", api.Warning, "server n1 is nearly full", func(f *Facts) { f.ID, f.Reports["1"] = "an agent on the host of n1", Report{DiskLow: true} }},
+		{"server", api.Warning, "n1 (2) is not reachable / start it; if it is lost for good, run lockctl remove 2", func(f *Facts) {
+			f.Servers[1].Name, f.Servers[1].Reachable = "n1", false
+		}},
 		{"client-port", api.Critical, ":1751 is not open", func(f *Facts) { f.ClosedPort = &net.TCPAddr{Port: 1751} }},
 		{"server", api.Warning, "lockctl remove n2", func(f *Facts) { f.Servers[1].Reachable = false }},
 		{"slow-disk", api.Warning, "n2 needs 100ms", func(f *Facts) { f.Reports["2"] = Report{DiskWrite: slowDisk} }},
