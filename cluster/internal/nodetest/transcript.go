@@ -162,7 +162,10 @@ func (w *Wire) step(line string) error {
 func (w *Wire) do(verb string, args []string, rest string) error {
 	switch verb {
 	case "holder":
-		owner := strings.Replace(args[1], "-", "", 1)
+		owner := args[1]
+		if owner == "-" {
+			owner = ""
+		}
 		return WaitUntil(rest, func() bool { return w.Table.Holder(args[0]) == owner })
 	case "queue":
 		n, err := strconv.Atoi(args[1])
