@@ -112,6 +112,9 @@ func (n *Node) neighbours() (list []*link) {
 // askAnchored asks another server of this host which of the fences have an anchor there. If that
 // server does not answer in time, all of the fences count as anchored. If it is disconnected, it
 // counts as dead, and its anchors as closed.
+//
+// No release answers this question with an error, so the only other error is errLinkDown.
+// Node.anchored must never fail either: the asking node would free holds whose anchors are open.
 func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
 	defer cancel()

@@ -126,8 +126,10 @@
 //     result to a client.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
-//     anchor open. On a host without a node, the cluster cannot check this. It then believes that
-//     host's pidstatd, or a client that reports the death with DEAD_PID (Node.Dead).
+//     anchor open. The cluster cannot check this if gossip knows no live node on the host: the host
+//     has no node, or its node is down or cut off. The cluster then believes a client that reports
+//     the death with DEAD_PID (Node.Dead). It also believes the host's pidstatd, unless a node of that
+//     host is connected to the leader.
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server is told of
