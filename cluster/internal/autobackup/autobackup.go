@@ -32,6 +32,8 @@ const (
 	retryEvery = 30 * time.Second
 )
 
+var errCannotRemove = errors.New("cannot remove old backups")
+
 // Config says where backups go, and how often.
 type Config struct {
 	Dir   string        // it is created if it does not exist; "" means no automatic backups
@@ -50,7 +52,8 @@ type Schedule struct {
 	failed error
 }
 
-// State returns the time of the latest backup, and the error of the latest attempt.
+// State returns the time of the latest backup, and the error of the latest attempt. The error says
+// whether the backup has failed, or only the removal of old backups.
 func (s *Schedule) State() (last time.Time, failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,10 +69,16 @@ func (s *Schedule) Run(ctx context.Context) {
 		}
 		wait := min(time.Until(last.Add(s.Every)), s.Every)
 		s.mu.Lock()
-		if err == nil {
-			s.last = last
-		} else if wait = min(s.Every, retryEvery); s.failed == nil {
-			s.Log.Error("the automatic backup failed; will retry", "error", err)
+		if last.IsZero() {
+			if wait = min(s.Every, retryEvery); s.failed == nil || errors.Is(s.failed, errCannotRemove) {
+				s.Log.Error("the automatic backup failed; will retry", "error", err)
+			}
+			err = fmt.Errorf("the automatic backup failed: %w", err)
+		} else if s.last = last; err != nil {
+			if wait = min(wait, retryEvery); !errors.Is(s.failed, errCannotRemove) {
+				s.Log.Warn("cannot remove old backups; will retry", "error", err)
+			}
+			err = fmt.Errorf("%w: %w", errCannotRemove, err)
 		}
 		s.failed = err
 		s.mu.Unlock()
@@ -83,7 +92,8 @@ func (s *Schedule) Run(ctx context.Context) {
 
 // saveIfDue makes a backup if the newest one is at least Every old, and returns the time of the
 // newest. Without this check, each start would make a backup, and a node in a restart loop would
-// push out all older ones.
+// push out all older ones. The time is zero if the backup has failed. An error together with a time
+// means that old backups could not be removed.
 func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
 	h, table, err := s.Capture(ctx)
 	if err != nil {

@@ -64,3 +64,24 @@ func TestScheduleKeepsOnlyItsOwnLatestBackups(t *testing.T) {
 		}
 	})
 }
+
+func TestBackupCountsAlthoughAnOldOneCannotBeRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		// Even root cannot remove a directory that is not empty.
+		if err := os.MkdirAll(filepath.Join(dir, "n1-aaaaaaaa-19990101T000000Z.backup", "x"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		s := &Schedule{Config: Config{Dir: dir, Every: 100 * time.Second, Keep: 1}, Log: hclog.NewNullLogger()}
+		s.Capture = func(context.Context) (backup.Header, *fsm.Snapshot, error) {
+			return backup.Header{Node: "n1", Cluster: strings.Repeat("a", 32), Time: time.Now()}, fsm.New().Snapshot(), nil
+		}
+		second := time.Now().Add(s.Every)
+		ctx, cancel := context.WithDeadline(t.Context(), second.Add(time.Second))
+		defer cancel()
+		s.Run(ctx)
+		if last, err := s.State(); !last.Equal(second) || err == nil || !strings.HasPrefix(err.Error(), "cannot remove old backups") {
+			t.Errorf("got the last backup at %v, %v; want %v, and an error about the old backup", last, err, second)
+		}
+	})
+}

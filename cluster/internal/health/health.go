@@ -52,7 +52,7 @@ type Facts struct {
 	Members   []api.Member
 	Foreign   []string      // names of live servers of other clusters
 	Outdated  []string      // nodes that keep the cluster from using the latest format
-	Backup    error         // why the latest automatic backup failed
+	Backup    error         // says that the latest automatic backup or the removal of old ones failed, and why
 	LongWait  time.Duration // a wait of this length is a problem; 0 turns the check off
 	Table     Table
 }
@@ -148,7 +148,7 @@ func (f *Facts) checkNode(p *findings) {
 		p.add(api.Critical, "disk", makeRoom, "%s", f.fullDisk())
 	}
 	if f.Backup != nil && f.NoLeader == nil {
-		p.add(api.Warning, "backup", "check --backup-dir", "the automatic backup failed: %v", f.Backup)
+		p.add(api.Warning, "backup", "check --backup-dir", "%v", f.Backup)
 	}
 }
 
