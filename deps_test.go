@@ -3,12 +3,14 @@ package lockerd_test
 
 import (
 	"go/ast"
+	"go/build"
 	"go/importer"
 	"go/parser"
 	"go/token"
 	"go/types"
 	"io/fs"
 	"maps"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -446,6 +448,12 @@ var orderFree = map[string]string{
 func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []violation {
 	t.Helper()
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
+	// The importer reads the standard library, but a test built with -trimpath does not know GOROOT.
+	goroot, err := exec.Command("go", "env", "GOROOT").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	build.Default.GOROOT = strings.TrimSpace(string(goroot))
 	conf := types.Config{Importer: importer.ForCompiler(fset, "source", nil)}
 	pkg, err := conf.Check("p", fset, files, info)
 	if err != nil {
