@@ -296,8 +296,10 @@ func (j *Job) run() {
 					return
 				}
 			case c.status.Stopped():
-				// With WaitAll, the processes that the command has left in our group take its place.
-				if (c.pid == j.pid || ended && inOurGroup(c.pid)) && !j.exit.Lost {
+				// With WaitAll, the terminal may stop the processes that the command has left in our
+				// group. SIGSTOP does not count: it may be meant for just one of them.
+				leftBehind := ended && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
+				if (c.pid == j.pid || leftBehind) && !j.exit.Lost {
 					j.stopToo(c.pid)
 				}
 			case c.pid == j.pid:

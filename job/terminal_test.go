@@ -194,6 +194,14 @@ func TestCtrlZWorksAfterTheCommandHasLeftOthersBehind(t *testing.T) {
 	s.expect("status 5")
 }
 
+func TestStopOfOneProcessLeftBehindDoesNotStopTheWrapper(t *testing.T) {
+	s := startShell(t)
+	// Two processes outlive the command. The second one stops the first, ends it later, and exits.
+	s.send("WRAP_WAIT_ALL=1 $W sh -c " + `'sleep 1000 & p=$!; (while kill -0 $$ 2>/dev/null; do sleep 0.01; done; kill -STOP $p; ` +
+		`until grep -q "^State:.T" /proc/$p/status; do sleep 0.01; done; sleep 0.2; kill -9 $p) & exit 5'; echo "status <$?>"` + "\n")
+	s.expect("status <5>")
+}
+
 func TestBgContinuesWithoutTheTerminal(t *testing.T) {
 	s := startShell(t)
 	s.send("$W sh -c " + `'echo be""gun; exec sleep 1000'` + "\n")
