@@ -16,8 +16,8 @@
 //     asks for the hold by its fence. If the hold has ended, Lost reports the loss.
 //   - The answer to Unlock is lost: the client sends the release again. Releasing twice is
 //     harmless, because a release names the fence of its hold. If the hold has already ended, the
-//     servers report why it ended. If the owner released it, Unlock succeeds: normally the first
-//     release has arrived. For any other cause, Unlock returns [ErrLost]. The servers remember the
+//     servers report why it ended. If the cause is a release, Unlock takes it for its own
+//     first attempt, and succeeds. For any other cause, Unlock returns [ErrLost]. The servers remember the
 //     cause only for a while, and not across a restart. If they have forgotten it, Unlock returns
 //     [ErrUncertain].
 //

@@ -12,7 +12,7 @@ type Grant struct {
 	Locks []string
 	Fence uint64
 	ID    [16]byte
-	// Since is the time, on [Clock], from which the hold limit counts. The lease counts from it
+	// Since is the time, on [Clock], from which Options.HoldLimit counts. The lease counts from it
 	// too, until the first renewal.
 	Since time.Duration
 }
@@ -56,7 +56,7 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 }
 
 // Relinquish releases every hold that Options.User has on any of Options.Locks, even if another
-// process took it. It returns ErrLost if there is no such hold.
+// process took it. A suspended hold stays. Relinquish returns ErrLost if it has released nothing.
 func (l *Locker) Relinquish(ctx context.Context) error {
 	t, err := l.Table(ctx)
 	if err != nil {

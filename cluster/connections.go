@@ -34,7 +34,7 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 }
 
 // trackConnections keeps the table's record of connected nodes up to date while this node leads. When a
-// connection ends, its node is marked disconnected. The mark follows all requests from that connection.
+// connection ends, its node is marked disconnected. That entry comes after the connection's requests.
 // The node's waiters are then passed over until it reconnects. One log entry can cover many nodes, and
 // nothing is written while no connection changes. Each round also resends open orders, so a node that
 // connects gets its parts.
@@ -103,8 +103,8 @@ func (n *Node) tellGivenUp() {
 //
 // The parameter "before" is the newest incarnation at the start of this term. A later incarnation belongs
 // to a node that has just joined. Perhaps that node has not sent its new number over its connection yet.
-// It has no waiters so far, and counts as disconnected only if this server has already seen the
-// incarnation connected.
+// It has no waiters so far. It is marked disconnected only if this server has seen the incarnation
+// connect, and the connection has ended since.
 //
 // The parameter "awaited" contains the nodes that are given time to reconnect. Such a node is marked
 // disconnected only if its process is known to have ended.

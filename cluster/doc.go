@@ -7,7 +7,7 @@
 // the grant comes back. File names are relative to this folder. The lock table is in ../fsm.
 //
 //  1. internal/clientport: session.serve (session.go) reads the request with a transport.Reader.
-//     session.execute (verbs.go) passes it to session.lock (lock.go). That calls the node
+//     session.execute (verbs.go) passes it to session.lock (lock.go). session.requestLock calls the node
 //     through the interface clientport.Node, which nodeForSessions (session_node.go)
 //     implements.
 //  2. claim.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
@@ -20,7 +20,7 @@
 //     leaderTerm.run batches the queued commands into one log entry, and gives that to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
-//     (../fsm/acquire.go) then queues the request, or calls Machine.grant (../fsm/grant.go).
+//     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
 //  7. leaderterm.go: inFlight.answer passes the result to the command's callback. If this node
 //     leads, that is the callback in ownTerm.send. Otherwise it is the callback in peer.submit,
 //     which sends the result back to link.handle. Both ways end in pendingRequests.answer, and
@@ -56,7 +56,7 @@
 // liveness watches such processes of this host. It learns from the table's events which processes to
 // watch, and a pidprobe.Watcher reports when one has ended. For a host without a node, the leader asks
 // pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds stay until
-// their lease or time limit ends (Machine.expire), or until its node returns: see
+// their lease or time limit ends (Machine.expire in ../fsm/machine.go), or until its node returns: see
 // ../docs/guarantees.md.
 //
 // A command can outlive the process that took the lock for it, or leave descendants behind. To cover
@@ -117,19 +117,17 @@
 //     client when the grant arrives.
 //   - Nothing is granted to a waiter whose node is disconnected from the leader, because the
 //     client could not be told of the grant.
-//   - If a client disconnects before it is told of its grant, its node gives the grant back. The
-//     node names the request's number, so this cannot end a later request of the same owner.
+//   - If a client disconnects before it is told of its grant, its node withdraws the request. A
+//     withdrawal contains the request's number, so it cannot end a later request of the same owner.
 //   - A linearizable read asks the leader for a log index, and waits until that entry is applied. The
 //     leader answers only after it has applied the first entry of its term, and a quorum has confirmed
-//     that it still leads. The answer is the index of the last committed command, and not the leader's
-//     applied index, because a follower may have applied an entry before the leader, and shown its
-//     result to a client.
+//     that it still leads. Its answer is the index of the last committed command. So the read sees
+//     every grant that any node has reported, even one that the leader has not applied yet.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
-//     anchor open. The cluster cannot check this if gossip knows no live node on the host: the host
-//     has no node, or its node is down or cut off. The cluster then believes a client that reports
-//     the death with DEAD_PID (Node.Dead). It also believes the host's pidstatd, unless a node of that
-//     host is connected to the leader.
+//     anchor open. Only a node on the process's host can check both. If the cluster sees no live node
+//     there, it has to believe that host's pidstatd (internal/polls), or a client that reports the
+//     death with DEAD_PID (Node.Dead).
 //   - A Raft connection names the server that it is for. A server that lost its data counts as
 //     a new one, even at the same address.
 //   - The table remembers removed servers, so the cluster does not take them back. A server is told of

@@ -321,7 +321,7 @@ func (r *hookRun) members() (pids []int, err error) {
 	return pids, err
 }
 
-// recover finds the hooks that killed or closed executors had run with "freeze". It runs the
+// recover finds the hooks that an earlier executor ran with "freeze", but not with "thaw". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
 // thaw anything itself: the guards do that. recover stops waiting for the guards when its context
 // ends, which happens in Executor.Close.
@@ -381,8 +381,8 @@ func (h *hooks) thawLimit() time.Duration {
 	return time.Duration(h.pending.Load()) * (h.timeout + hookOutputWait)
 }
 
-// readHookRun reads the file that freeze has written. An incomplete last line is ignored. If that
-// line was to be the path of a hook, the hook has not begun.
+// readHookRun reads the file that freeze has written. An incomplete last line is ignored. That is
+// safe, because a hook starts only after its line is complete.
 func readHookRun(f io.Reader) (*hookRun, error) {
 	r := &hookRun{}
 	in := bufio.NewReader(io.LimitReader(f, maxJournal))

@@ -68,7 +68,7 @@ func (m *Machine) withdraw(c Withdraw) Result {
 		m.grantWaiters()
 		return Result{}
 	}
-	// The Withdraw may have overtaken its Acquire. Remember the answer Done (an empty Result) for
+	// The Withdraw may have overtaken its Acquire. Store an empty Result as the answer to
 	// that Acquire now. When the Acquire arrives, it counts as a repeat, and takes no lock.
 	s := m.session(c.Ask.Node)
 	if s == nil || c.Ask.Seq < s.floor || s.answer(c.Ask.Seq) != nil {

@@ -32,8 +32,8 @@ const (
 // Invariants: a subscription is counted in all three maps or in none. The watcher watches
 // exactly the processes in byProcess, and each of them has a start time. A subscription ends when
 // its notice is sent, or when it is not renewed. If the client then asks about the process again,
-// it gets a new subscription. A notice does not prove that the process has ended: the client has
-// to ask again.
+// it gets a new subscription. A client takes a notice only as a reason to ask again, and relies
+// on the answer to that question.
 type subscriptions struct {
 	conn   *net.UDPConn
 	start  time.Time // subscription.renewed counts from this time
@@ -137,8 +137,8 @@ func (s *subscriptions) hasRoom(from sourceKey, p Process) bool {
 		return false
 	}
 	if s.watcher == nil {
-		// Pass no function for warnings. The watcher would warn that it has no pidfd, and polls a
-		// process twice a second. That is still more often than clients ask: once a second.
+		// Ignore the watcher's warnings. If it cannot get a pidfd, it polls the process twice a
+		// second. That is still more often than clients ask: once a second.
 		w, err := NewWatcher(s.ended, nil)
 		if err != nil {
 			return false // out of descriptors or memory for now

@@ -60,7 +60,7 @@ func NewMux(ln net.Listener) *Mux {
 }
 
 // Listen returns a listener for the connections that begin with the given byte. Call Listen before
-// [Mux.Serve], and only once for each byte. A second call for the same byte panics. When the
+// [Mux.Serve], and only once for each byte. Listen panics if the byte has a listener. When the
 // listener has been closed, the Mux closes new connections that begin with this byte.
 func (m *Mux) Listen(first byte) net.Listener {
 	m.mu.Lock()

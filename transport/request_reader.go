@@ -382,7 +382,7 @@ func number(what, v string) (uint64, *Fault) {
 }
 
 // seconds reads a duration. A positive value is never rounded to zero, because zero means no limit.
-// A value that is too large becomes the longest Duration, about 292 years.
+// A value that fits a float64 but not a Duration becomes the longest Duration, about 292 years.
 func seconds(what string, rest []byte) (time.Duration, *Fault) {
 	v := firstWord(rest)
 	s, err := strconv.ParseFloat(v, 64)

@@ -107,8 +107,8 @@ func flags(o *options) *pflag.FlagSet {
 	act.Alone("cont", "", "send all processes SIGCONT, so that processes that were stopped at the checkpoint run on", signal(syscall.SIGCONT))
 
 	omit := func(v checkpoint.Omit) func() { return func() { o.omit = v } }
-	act.Alone("omit-maybe", "", "leave cr_restart out of a later checkpoint if it would be the eldest process of that checkpoint (default)", omit(checkpoint.OmitMaybe))
-	act.Alone("omit-always", "", "like --omit-maybe, but refuse a later checkpoint that would include cr_restart below its eldest process", omit(checkpoint.OmitAlways))
+	act.Alone("omit-maybe", "", "if a later checkpoint starts at this cr_restart process, save only the job below it (default)", omit(checkpoint.OmitMaybe))
+	act.Alone("omit-always", "", "like --omit-maybe, but refuse a later checkpoint that starts at an ancestor of cr_restart, and so cannot leave it out", omit(checkpoint.OmitAlways))
 	act.Alone("omit-never", "", "never leave cr_restart out of later checkpoints", omit(checkpoint.OmitNever))
 
 	hook := func(classes ...checkpoint.Class) func(string) error {
@@ -143,7 +143,7 @@ func flags(o *options) *pflag.FlagSet {
 	pair("sid", "restore the sessions", "let the processes join the session of cr_restart (default)", &o.plan.KeepSessions)
 
 	fs.BoolVar(&o.plan.Suspended, "without-lock", false, "restart the job without its lock, although the cluster keeps the lock for it")
-	fs.BoolVar(&o.plan.Trusted, "trust", false, "accept a file that users other than root could have written; such a user decides what runs as root")
+	fs.BoolVar(&o.plan.Trusted, "trust", false, "accept a file that users other than root could have written; such a user could then run any code as root")
 
 	kmsg := func(v int) func() { return func() { o.kmsg = v } }
 	act.Alone("kmsg-none", "", "print no messages of CRIU, which replaces BLCR's kernel module (default)", kmsg(kmsgNone))

@@ -2,8 +2,8 @@
 // the leader dies, how soon the lock of a dead process is granted to the next waiter, and whether the
 // cluster keeps its leader on a busy machine.
 //
-// It starts the servers that it measures, as real processes with data on disk, and removes them
-// afterwards. It speaks the line protocol itself and does not use package client.
+// Unless --connect names running servers, it starts its own, as real processes with data on disk,
+// and removes them afterwards. It speaks the line protocol itself and does not use package client.
 package main
 
 import (

@@ -71,7 +71,7 @@ lockersh, start that lockersh with --checkpointable.`,
 	f.BoolVar(&stop, "stop", false, "leave the job stopped")
 	f.BoolVar(&kill, "kill", false, "kill the job")
 	f.BoolVar(&s.Zstd, "zstd", false, "compress the file")
-	f.Var(&within, "timeout", "give up if it takes longer: the job keeps running, and there is no file (with --suspend, the job may already be suspended: see lockctl locks)")
+	f.Var(&within, "timeout", "give up after this time. The job then normally keeps running, and there is no file; with --suspend, lockctl locks shows whether the job was suspended at the last moment")
 	return c
 }
 
@@ -120,8 +120,8 @@ needs CRIU.`,
 	f.StringVar(&s.File, "file", "", "absolute path of the `file` on that node")
 	f.StringVar(&s.Lock, "lock", "", "restart the job only if its lock has this `name`")
 	f.BoolVar(&s.NewPIDs, "no-restore-pid", false, "restart the job in a new pid namespace: outside, its processes have new numbers")
-	f.BoolVar(&s.Trust, "trust", false, "accept a file that users other than root could have written; such a user decides what runs as root")
-	f.Var(&within, "timeout", "give up if it takes longer: the job has not run, and its lock stays suspended (unless the job had just started: see lockctl locks)")
+	f.BoolVar(&s.Trust, "trust", false, "accept a file that users other than root could have written; such a user could then run any code as root")
+	f.Var(&within, "timeout", "give up after this time. The lock then normally stays suspended; lockctl locks shows whether the job started at the last moment")
 	f.StringArrayVar(&relocations, "relocate", nil, "look for the job's files below NEW instead of OLD: `OLD=NEW`; may be repeated")
 	return c
 }

@@ -198,12 +198,11 @@ func (b *batchCommand) status(code int) int {
 }
 
 // mark returns the mark (see job.Mark) that all processes of the job have in their environment. The
-// mark depends only on the directory and the lock, because restored processes keep the environment
-// of an earlier hold. Without --checkpoint the mark is empty, because lockersh never restores such
-// a command.
-//
-// Waiters compute the same mark as the holder. So lockersh passes the mark to its guard only after
-// the grant. Otherwise a waiter's guard could kill the holder's job.
+// mark depends only on the directory and the lock: restored processes keep their old environment, so
+// every lockersh of the job must use the same mark. Without --checkpoint the mark is empty, because
+// lockersh never restores such a command.  Waiters compute the same mark as the holder. So lockersh
+// passes the mark to its guard only after the grant. Otherwise a waiter's guard could kill the
+// holder's job.
 func (b *batchCommand) mark() string {
 	if b == nil || b.Dir == "" {
 		return ""

@@ -19,8 +19,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// keeperName is the process name of the keeper. When the command replaces lockersh (--exec),
-// the keeper releases the lock when the command has ended, or ends the command if the lock is lost.
+// keeperName is the process name of the keeper. With --exec, the command replaces lockersh, so the
+// keeper does the rest: it releases the lock after the command, or ends the command if the lock is lost.
 const keeperName = "lockersh-keeper"
 
 // maxMessage is the largest size of the message that a keeper reads, in bytes.

@@ -22,7 +22,7 @@ const (
 	// signalInterval is the pause between two signals to a command that still runs.
 	signalInterval = time.Second
 	// After the command's first process has ended, the remaining processes get the signal
-	// roundsAfterEnd more times.
+	// at most roundsAfterEnd more times.
 	roundsAfterEnd = 10
 )
 
@@ -150,7 +150,7 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 
 // endAll signals all processes of a command, once a second. Some processes ignore the signal,
 // for example under nohup, and would keep this loop running for ever. So after fg has ended,
-// endAll sends the signal only roundsAfterEnd more times.
+// endAll sends the signal at most roundsAfterEnd more times.
 func (t *task) endAll(fg pidprobe.Process, all *job.Foreign, log *log.Logger) int {
 	for rounds := 0; rounds < roundsAfterEnd; time.Sleep(signalInterval) {
 		n := all.Signal(t.Signal)

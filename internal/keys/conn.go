@@ -146,7 +146,7 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 }
 
 // handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The parameter
-// used has the credentials with which the connection was configured. They may no longer be the
+// "used" contains the credentials with which the connection was configured. They may no longer be the
 // current ones.
 func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 	err := c.HandshakeContext(ctx)

@@ -17,7 +17,7 @@ type audit struct {
 	byLock  map[string][]uint64        // fences in rising order
 	byOwner map[string][]history.Event // grants in rising order of fences
 	// complete says that the streams contain every fence ever granted. If it is set, a fence that
-	// is not in the map grants was never granted.
+	// is missing from audit.grants was never granted.
 	complete  bool
 	missing   int // number of fences that no stream reported
 	segments  []segment
@@ -204,8 +204,9 @@ type fenceRange struct{ first, last uint64 }
 
 // passedOverRanges finds the fences that were granted while a waiter's node was disconnected. These
 // grants are allowed to overtake the waiter. The event "away" opens a range, and the range closes
-// when the node is back or the waiter leaves the queue. The range starts after the stream's last
-// grant before "away". If the stream has a gap between that grant and the close, the range is dropped.
+// when the node is back or the waiter is withdrawn or superseded. The range starts after the stream's
+// last grant before "away". It is dropped if it never closes, or if the stream reports lost events
+// between that grant and the close.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string
@@ -245,8 +246,8 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 // "back".
 //
 // Each stream is checked by itself, from one gap to the next. A node that receives a snapshot skips
-// events, so a jump in its fences or tickets also counts as a gap. The function streams compares
-// the streams with each other.
+// events, so a jump in its fences or tickets also counts as a gap. Differences between the nodes' streams
+// are left to another check, [streams].
 func queue(events []history.Event) Result {
 	r := Result{Verdict: Pass}
 	type nodeLock struct{ node, lock string }

@@ -117,9 +117,9 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 //
 // The sandbox announces each freeze and thaw through a pipe, which thawOnExit reads from the
 // parameter reports. thawOnExit holds a descriptor of each frozen file system, and thaws them all
-// when the pipe closes. The pipe closes when the sandbox's first process exits. thawOnExit must not
-// wait for the whole sandbox to end, because a node that is blocked on a frozen disk cannot die
-// before the thaw.
+// when the pipe closes. The pipe closes when the sandbox's first process exits. Waiting for that
+// process with wait(2) would hang: the kernel first waits for all other processes of the sandbox,
+// and a node that is blocked on a frozen disk cannot die before the thaw.
 func thawOnExit(reports io.Reader, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(reports)

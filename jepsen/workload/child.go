@@ -78,7 +78,7 @@ func (c *Client) holdForChild(ctx context.Context, a gen.Action) error {
 
 const (
 	// reuseTime is how long a new process keeps the pid of a dead child. During that time
-	// pidstatd reports the child as alive, because pidstatd only looks at pids.
+	// pidstatd reports the child as alive, because the leader's question contains only the pid.
 	reuseTime = time.Second
 
 	pollEvery = 250 * time.Millisecond

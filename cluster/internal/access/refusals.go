@@ -13,7 +13,7 @@ import (
 type Reason string
 
 const (
-	Handshake  Reason = "handshake"  // a missing or untrusted certificate, or a TLS version that is too old
+	Handshake  Reason = "handshake"  // a missing or untrusted certificate, an old TLS version, or too many handshakes
 	Plaintext  Reason = "plaintext"  // no TLS where it is required
 	WrongRole  Reason = "role"       // a node's certificate does not allow what the node tries
 	Gossip     Reason = "gossip"     // gossip without the right key, or that gives a wrong id or address for a server

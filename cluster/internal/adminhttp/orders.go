@@ -40,8 +40,8 @@ func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
 // order. The stream ends when the order is frozen or closed. The exception is an attached order,
 // which lasts only while its client is connected: its stream stays open until the order is closed.
 //
-// If the connection breaks before the stream ends, the node ends the order. Otherwise the order
-// could freeze something without the client knowing.
+// If the connection breaks before the stream ends, the node ends the order, so that the order
+// cannot freeze something without the client knowing.
 func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	var req api.OrderRequest
 	who, ok := p.readAdminRequest(w, r, &req)

@@ -197,8 +197,8 @@ func (s *session) endWatch(over <-chan struct{}) {
 }
 
 // await waits for the grant of h, and reports whether the session goes on. If the client hangs up,
-// its request is withdrawn. The exception is a shutdown of this server. The session then sends a
-// proto 2 client to another server, and the client hangs up to repeat its request there. That
+// its request is withdrawn. The exception is a shutdown of this server. The session then redirects
+// a proto 2 client, which hangs up and repeats its request at another server. The original
 // request stays in the queue, so that the client keeps its place.
 func (s *session) await(h *sessionHold) bool {
 	toldToMove := false

@@ -111,7 +111,7 @@ type notice struct {
 // ErrClosed is for requests to a node that is stopping.
 var ErrClosed = errors.New("the node is stopping")
 
-// ErrUnsure answers a release or a break that the node had to send again, if the hold was gone by then.
+// ErrUnsure means that the node had to repeat a request to release or break a hold, and found no hold.
 // The node cannot tell whether the first copy of the request ended the hold.
 var ErrUnsure = errors.New("the hold has ended, and this node was disconnected: this request may or may not have ended it")
 

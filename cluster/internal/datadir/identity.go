@@ -47,7 +47,7 @@ type Identity struct {
 	Past    []string `json:"past_boots,omitempty"`
 
 	Removed  bool `json:"removed,omitempty"`  // the node was removed from the cluster; its data must not be used again
-	Segments bool `json:"segments,omitempty"` // the move of the log to segments is complete, so missing segments mean damage
+	Segments bool `json:"segments,omitempty"` // the log is in raft-wal's segment files, so missing segments mean damage
 
 	Seed *Seed `json:"seed,omitempty"` // set by a restore or a recovery, until lockerd has created the new cluster
 

@@ -37,8 +37,8 @@ const (
 	// contacts at most rejoinCount members for that.
 	rejoinCount = 5
 
-	// staleAfter is how long the new memberlist has to report a member that the old one knew. After
-	// that time, the node forgets the member (see dropStale).
+	// staleAfter is how long the node waits for the new memberlist to report a member that the old one
+	// knew. After that time, the node forgets the member (see dropStale).
 	staleAfter = time.Minute
 
 	// choosePause is the least time between two choices of the key. A choice looks at all members.

@@ -195,8 +195,9 @@ func (d *duty) thaw(prepared Prepared) {
 	default:
 		// Done is still open, but the task may already be thawing by itself, for example because
 		// its deadline has passed. The report must say so, because some processes or file systems
-		// then thawed before the order ended. Only the result "asked" of prepared.Cause proves that
-		// d.undo started the thaw. Even "failed" may come from a thaw that the guard began earlier.
+		// then thawed before the order ended. So thaw first, and then look at prepared.Cause. The
+		// cause "asked" proves that this call started the thaw. Any other cause, "failed" included,
+		// may belong to a thaw that the guard began earlier.
 		d.undo(prepared)
 		cause := prepared.Cause() // empty if this node stops before the thaw is complete
 		own = cause != "" && causeOf(cause) != fsm.ThawAsked
@@ -301,7 +302,7 @@ func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
 // first; the caller must not freeze then.
 //
 // The message that all nodes are ready may be stale, and this node may have lost the leader since.
-// So awaitAllReady also waits until the leader has answered askLeader: see Duties.answered.
+// So awaitAllReady also waits for a fresh answer from the leader (askLeader): see Duties.answered.
 func (d *duty) awaitAllReady(prepared Prepared) bool {
 	for _, ch := range [...]<-chan struct{}{d.allReady, d.orders.leaderAnswered()} {
 		select {
@@ -322,7 +323,7 @@ func (d *duty) awaitAllReady(prepared Prepared) bool {
 	}
 }
 
-// undo thaws, and retries a failed thaw for as long as the node runs. If the node stops first,
+// undo thaws, and retries a failed thaw until the task is done. If the node stops first,
 // the guard has to thaw.
 func (d *duty) undo(prepared Prepared) {
 	s := d.orders

@@ -158,9 +158,9 @@ type nodeHosts struct {
 }
 
 // hasNode reports whether a process is on a host that has a node of this cluster. The leader must
-// not ask a pidstatd about such a process, even while that node is disconnected. The node reports
-// the end of the process itself, and only the node knows whether an anchor keeps the hold. Names
-// are compared loosely (see SameHost): if in doubt, it is safer not to ask a pidstatd.
+// not ask a pidstatd about such a process. A node counts while it is connected to the leader or alive
+// in gossip. The node reports the end of the process itself, and only the node knows whether an anchor
+// keeps the hold. Names are compared loosely (see SameHost): if in doubt, it is safer not to ask a pidstatd.
 func (m *nodeHosts) hasNode(q fsm.Process) bool {
 	if m.Watched(q) {
 		return true

@@ -23,7 +23,8 @@ const (
 	pollEach = time.Second
 	Gap      = 10 * time.Millisecond
 
-	// pollFresh is how long an answer is accepted after the latest question about a process.
+	// pollFresh is the longest time that an answer is assumed to take. An answer is ignored if the
+	// latest question about its process is older.
 	//
 	// The pidstat protocol has no request ids, so an answer cannot be matched to its question.
 	// Suppose that a process dies, and the answer "dead" is delayed. Meanwhile a new process reuses
@@ -63,8 +64,8 @@ type Config struct {
 // answer "dead" ends a hold; a host that does not answer keeps its locks.
 //
 // The pidstat protocol identifies a process only by its pid. So a dead process whose pid was reused
-// seems to live. Polls never asks about processes in containers, because their pids mean other
-// processes to the host's pidstatd.
+// seems to live. Polls never asks about processes in containers, because the host's pidstatd
+// sees different pids.
 //
 // Polls also skips the processes of the leader's own host, which it recognises by the current boot id.
 // A node that runs on that host outside any container already watches them. That node may miss

@@ -19,8 +19,8 @@ import (
 
 const versusUsage = `Usage: jx versus counter|death [OPTION]...
 
-Compares lockersh with "etcdctl lock". Each gets three servers on loopback, one cluster
-after the other, on the same disk. If etcd and etcdctl are not installed, only lockersh runs.
+Compares lockersh with "etcdctl lock". Each tool gets a cluster of three servers on loopback.
+The clusters run in turn, on the same disk. If etcd and etcdctl are not installed, they are left out.
 
   counter    processes add 1 to a number in a file. Some are stopped between their read and
              their write, for longer than any lease. The test counts lost updates.
@@ -76,7 +76,7 @@ func versusCounter(ctx context.Context, args []string, out io.Writer) (int, erro
 	fs.IntVar(&t.Times, "times", 20, "`number` of times that each process adds 1")
 	fs.IntVar(&t.Pauses, "pauses", 5, "stop this `many` holders, spread over the test")
 	fs.DurationVar(&t.Pause, "pause", 0, "stop each of them for this `long`; default: twice the --ttl plus two seconds")
-	fs.DurationVar(&t.TTL, "ttl", 2*time.Second, "`time` to live of etcdctl's lease")
+	fs.DurationVar(&t.TTL, "ttl", 2*time.Second, "`time` to live of the leases of etcdctl and of lockersh --lease")
 	return versusRun(ctx, fs, args, out, func(c *versusConfig) error {
 		t = t.WithDefaults()
 		c.Counter = &t
