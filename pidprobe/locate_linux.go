@@ -2,6 +2,7 @@ package pidprobe
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -9,10 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// These are variables so that tests can make them fail.
+var (
+	statNamespace = unix.Stat
+	readStatus    = os.ReadFile
+)
+
 // Locate finds a process by its pid in a pid namespace below ours, such as a container's. p.PID is
-// the pid inside that namespace, and the result has the pid in ours. The parameter namespace is the
-// inode number of that namespace: the INODE part of the "BOOTID/INODE" that [Here] returns there. The
-// error is [ErrDead] if no process of the given namespace has the pid p.PID, and [ErrUnsure] if
+// the pid inside the container, and the result has the pid in our namespace.
+//
+// The caller names the container's namespace by its inode number. Inside the container, [Here]
+// returns "BOOTID/INODE": pass the INODE part.
+//
+// The error is [ErrDead] if no process of the container has the pid p.PID, and [ErrUnsure] if
 // Locate cannot tell.
 func Locate(p Process, namespace string) (Process, error) {
 	switch {
@@ -42,11 +52,14 @@ func Locate(p Process, namespace string) (Process, error) {
 			continue
 		}
 		var ns unix.Stat_t
-		statErr := unix.Stat("/proc/"+name+"/ns/pid", &ns) // readable only if we may trace the process
-		if statErr == nil && strconv.FormatUint(ns.Ino, 10) != namespace || statErr != nil && statErr != unix.EACCES {
+		statErr := statNamespace("/proc/"+name+"/ns/pid", &ns) // readable only if we may trace the process
+		if statErr == nil && strconv.FormatUint(ns.Ino, 10) != namespace || provesEnd(statErr) {
 			continue
 		}
-		status, err := os.ReadFile("/proc/" + name + "/status")
+		status, err := readStatus("/proc/" + name + "/status")
+		if err != nil && !provesEnd(err) {
+			doubt = true // this process may be p
+		}
 		if err != nil || innermostPID(status) != inner {
 			continue
 		}
@@ -76,6 +89,12 @@ func Locate(p Process, namespace string) (Process, error) {
 		return p, fmt.Errorf("%w: cannot tell which process has the pid %d in its pid namespace, or whether it has ended", ErrUnsure, p.PID)
 	}
 	return p, ErrDead
+}
+
+// provesEnd reports whether an error for a file in /proc/PID means that the process has ended.
+// Other errors, such as EMFILE and ENOMEM, say nothing about the process.
+func provesEnd(err error) bool {
+	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESRCH)
 }
 
 // inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)).

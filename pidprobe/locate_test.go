@@ -41,6 +41,23 @@ func TestLocate(t *testing.T) {
 			t.Errorf("a process that started at %d, and not at %d: got %v, want %v", got.Start, start, err, want)
 		}
 	}
+	for errno, gone := range map[unix.Errno]bool{
+		unix.ENOENT: true, unix.ESRCH: true,
+		unix.EMFILE: false, unix.ENFILE: false, unix.ENOMEM: false, unix.EACCES: false, unix.EPERM: false,
+	} {
+		for _, file := range []string{"ns/pid", "status"} {
+			t.Run(unix.ErrnoName(errno)+" from "+file, func(t *testing.T) {
+				failToRead(t, "/proc/"+strconv.Itoa(pid)+"/"+file, errno)
+				want := ErrUnsure
+				if gone {
+					want = ErrDead
+				}
+				if _, err := Locate(Process{PID: 1}, namespace); !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+		}
+	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -50,5 +67,22 @@ func TestLocate(t *testing.T) {
 	}
 	if _, err := Locate(Process{PID: 1}, namespace); !errors.Is(err, ErrDead) {
 		t.Errorf("after the namespace's end: got %v, want %v", err, ErrDead)
+	}
+}
+
+// failToRead makes Locate get an error for one file, until the test ends.
+func failToRead(t *testing.T, path string, errno unix.Errno) {
+	t.Cleanup(func() { statNamespace, readStatus = unix.Stat, os.ReadFile })
+	statNamespace = func(name string, st *unix.Stat_t) error {
+		if name == path {
+			return errno
+		}
+		return unix.Stat(name, st)
+	}
+	readStatus = func(name string) ([]byte, error) {
+		if name == path {
+			return nil, &os.PathError{Op: "open", Path: name, Err: errno}
+		}
+		return os.ReadFile(name)
 	}
 }
