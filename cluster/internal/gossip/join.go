@@ -117,12 +117,12 @@ func (g *Gossip) alone() bool {
 
 // toJoin returns the gossip addresses that keepJoined should join now. A node that knows no
 // other server joins the addresses of --join. So does a server that has no cluster yet. Any
-// other server joins the addresses of the lost servers. An agent does not look for lost
-// servers, because the servers do that.
+// other server joins the addresses of the lost servers. If it lacks one of these addresses, it adds
+// the addresses of --join. An agent does not look for lost servers, because the servers do that.
 //
-// While the result all is true, one answer is not enough: the caller must also try the remaining
-// addresses. If each new server stopped at its first answer, the servers might find each other only
-// in pairs, and each pair would wait for the rest.
+// The second result tells the caller to try every address, even after one has answered. If each
+// new server stopped at its first answer, the servers might find each other only in pairs, and each
+// pair would wait for the rest.
 func (g *Gossip) toJoin() (addrs []string, all bool) {
 	if g.alone() || !g.Agent && g.Cluster() == "" {
 		return g.Join, len(g.Join) > 0
@@ -143,8 +143,9 @@ func (g *Gossip) toJoin() (addrs []string, all bool) {
 		case at != "":
 			addrs = append(addrs, at)
 		default:
-			return g.Join, false // address unknown: the server was lost before this process started
+			addrs = append(addrs, g.Join...) // address unknown: the server was lost before this process started
 		}
 	}
-	return addrs, false
+	slices.Sort(addrs)
+	return slices.Compact(addrs), false
 }

@@ -78,6 +78,28 @@ func TestNodeJoinsOnlyWhileServersAreMissing(t *testing.T) {
 	}
 }
 
+func TestServerWithUnknownAddressDoesNotHideOtherLostServers(t *testing.T) {
+	for _, c := range []struct{ join, want []string }{
+		{nil, []string{"gossip of c", "gossip of d"}},
+		{[]string{"join1"}, []string{"gossip of c", "gossip of d", "join1"}},
+		{[]string{"gossip of c", "join1"}, []string{"gossip of c", "gossip of d", "join1"}},
+	} {
+		g := unconnected(Config{
+			ID: "a", Join: c.join,
+			Cluster:   func() string { return "c" },
+			ServerIDs: func() []string { return []string{"a", "b", "c", "never met", "d", "never met either"} },
+		})
+		for _, id := range []string{"b", "c", "d"} {
+			g.admit(Member{ID: id, Addr: "peer port of " + id, gossipAddr: "gossip of " + id})
+		}
+		delete(g.members, "c")
+		delete(g.members, "d")
+		if got, _ := g.toJoin(); !slices.Equal(slices.Sorted(slices.Values(got)), c.want) {
+			t.Errorf("with --join %q: got %q, want %q", c.join, got, c.want)
+		}
+	}
+}
+
 // One of the lost servers answers again. With one address in each round, the search would take hours.
 func TestDeadAddressesDoNotDelayTheSearchForLostServers(t *testing.T) {
 	c := newServer(t)
