@@ -63,13 +63,17 @@ func removeStale(ctx context.Context, path string) error {
 	if err == nil {
 		conn.Close()
 	}
-	if errors.Is(err, fs.ErrPermission) {
-		return err // perhaps a stale socket of another user
-	}
-	if !errors.Is(err, syscall.ECONNREFUSED) {
+	switch {
+	case err == nil,
+		errors.Is(err, syscall.EAGAIN),     // the server's backlog is full
+		errors.Is(err, syscall.EPROTOTYPE): // an open socket of another type
 		return fmt.Errorf("%s: %w by another server", path, syscall.EADDRINUSE)
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return os.Remove(path)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil // the server has just stopped, and has removed its socket
 	}
-	return os.Remove(path)
+	return fmt.Errorf("check whether another server uses the socket: %w", err)
 }
 
 // lockDir locks a directory with flock(2). If the process ends, the kernel releases the lock.

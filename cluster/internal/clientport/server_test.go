@@ -413,6 +413,12 @@ func TestListenClient(t *testing.T) {
 	dead.SetUnlinkOnClose(false) // the socket stays, as after SIGKILL
 	must(t, dead.Close())
 
+	cancelled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := Listen(cancelled, "unix", path); !errors.Is(err, context.Canceled) || errors.Is(err, syscall.EADDRINUSE) {
+		t.Errorf("with a cancelled context: got %v, want %v", err, context.Canceled)
+	}
+
 	live, err := Listen(t.Context(), "unix", path)
 	must(t, err)
 	if _, err := Listen(t.Context(), "unix", path); !errors.Is(err, syscall.EADDRINUSE) {
@@ -440,6 +446,47 @@ func TestListenClient(t *testing.T) {
 	if _, err := Listen(t.Context(), "tcp", tcp.Addr().String()); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("while another server runs: got %v, want %v", err, syscall.EADDRINUSE)
 	}
+}
+
+// A socket is in use even if its owner accepts no connection.
+func TestListenLeavesBusySocketsAlone(t *testing.T) {
+	for name, kind := range map[string]int{"full backlog": syscall.SOCK_STREAM, "datagram socket": syscall.SOCK_DGRAM} {
+		path := filepath.Join(t.TempDir(), "s")
+		fd, err := syscall.Socket(syscall.AF_UNIX, kind|syscall.SOCK_CLOEXEC, 0)
+		must(t, err)
+		defer syscall.Close(fd)
+		must(t, syscall.Bind(fd, &syscall.SockaddrUnix{Name: path}))
+		if kind == syscall.SOCK_STREAM {
+			must(t, syscall.Listen(fd, 0))
+			c, err := net.Dial("unix", path) // fills the backlog
+			must(t, err)
+			defer c.Close()
+		}
+		if _, err := Listen(t.Context(), "unix", path); !errors.Is(err, syscall.EADDRINUSE) {
+			t.Errorf("%s: got %v, want %v", name, err, syscall.EADDRINUSE)
+		}
+	}
+}
+
+// A server that stops removes its socket, perhaps just before the test connection.
+func TestVanishedSocketIsNotInUse(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "s")
+	old, err := net.Listen("unix", path)
+	must(t, err)
+	if err := removeStale(deadlineHook{t.Context(), func() { old.Close() }}, path); err != nil {
+		t.Error(err)
+	}
+}
+
+// deadlineHook is a context that calls a function when it is asked for its deadline, as before a dial.
+type deadlineHook struct {
+	context.Context
+	hook func()
+}
+
+func (c deadlineHook) Deadline() (time.Time, bool) {
+	c.hook()
+	return c.Context.Deadline()
 }
 
 // TestPipelining sends many requests at once. They are answered in order.
