@@ -75,7 +75,11 @@ func start(ctx context.Context, dir string) error {
 	}
 	text, _ := io.ReadAll(io.NewSectionReader(log, oldSize, maxLog)) // if the read fails, the message still names the log
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	return fmt.Errorf("it has ended with the message %q; see %s", lines[len(lines)-1], log.Name())
+	last := lines[len(lines)-1]
+	if last == "" {
+		return fmt.Errorf("it has ended without a message; see %s", log.Name())
+	}
+	return fmt.Errorf("it has ended with the message %q; see %s", last, log.Name())
 }
 
 // launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
