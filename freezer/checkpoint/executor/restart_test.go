@@ -40,6 +40,7 @@ const (
 func TestMain(m *testing.M) {
 	checkpoint.AtStage()
 	AtParent()
+	atWrapper()
 	if os.Getenv(leaderlessVariable) != "" {
 		runLeaderless()
 	}

@@ -244,7 +244,8 @@ func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err err
 // jobOf returns the root of the process tree to save, which is normally pid. If pid is a lockersh,
 // the root is its child, the command, because the connection of lockersh cannot be saved. A hold
 // usually names the command's process. It names lockersh itself if the hold must outlast the
-// command, as with lockersh --wait-all.
+// command, as with lockersh --wait-all or --once-retry. The child may be another lockersh or a
+// lockersh-checkpoint, so jobOf descends until it finds a different program.
 func jobOf(pid int, hold *Hold) (int, error) {
 	start, err := startOf(pid)
 	if err != nil {
@@ -253,14 +254,23 @@ func jobOf(pid int, hold *Hold) (int, error) {
 	if hold != nil && hold.PID == pid && hold.Start != 0 && hold.Start != start {
 		return 0, fmt.Errorf("process %d has ended, and another process has its number now", pid)
 	}
-	if !isLockersh(pid) {
-		return pid, nil
+	for isLockersh(pid) {
+		all, err := children(pid)
+		all = slices.DeleteFunc(all, isWitness)
+		if err != nil || len(all) != 1 {
+			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
+		}
+		pid = all[0]
 	}
-	all, err := children(pid)
-	if err != nil || len(all) != 1 {
-		return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
-	}
-	return all[0], nil
+	return pid, nil
+}
+
+// isWitness reports whether a child of lockersh is its witness, an idle cat (see package job). The
+// command may be a cat too, but only the witness blocks all signals.
+func isWitness(pid int) bool {
+	const allBlocked = "\nSigBlk:\tfffffffffffbfeff\n" // SIGKILL and SIGSTOP cannot be blocked
+	status, _ := readProcFile(pid, "status")
+	return nameOf(pid) == "cat" && strings.Contains(string(status), allBlocked)
 }
 
 // isLockersh reports whether a process is a lockersh, or a lockersh-checkpoint, which runs a
@@ -291,7 +301,7 @@ func nameOf(pid int) string {
 // process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
 const maxProcFile = 6 << 20
 
-// readProcFile reads a process's file "cmdline" or "environ" in /proc.
+// readProcFile reads a file of a process in /proc, such as "cmdline" or "environ".
 func readProcFile(pid int, which string) ([]byte, error) {
 	f, err := os.Open("/proc/" + strconv.Itoa(pid) + "/" + which)
 	if err != nil {
