@@ -63,7 +63,7 @@ restarted. The usual errors are:
   16 EBUSY    another program traces the process
   17 EEXIST   FILE exists, with --noclobber
   21 EISDIR   FILE is a directory
-  22 EINVAL   wrong usage, or FILE is a pipe or a device
+  22 EINVAL   wrong usage, or FILE is a pipe, a device or a link into /proc
   28 ENOSPC   the disk is full
   32 EPIPE    the pipe of --fd has no reader any more
   95 ENOTSUP  the process uses something that cannot be checkpointed

@@ -425,18 +425,39 @@ func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *pri
 }
 
 // checkReplaceable refuses to replace a directory, a pipe or a device, or a symbolic link to one.
-// Without this check, a checkpoint to /dev/stdout, for example, would replace a link that all
-// programs use.
+// It also refuses a link into /proc, even one that leads to a regular file. Without these checks, a
+// checkpoint to /dev/stdout, for example, would replace a link that all programs use. path is absolute.
 func checkReplaceable(path string) error {
+	// If Stat fails, the file is missing, or creating it will fail later with the same error.
 	switch st, err := os.Stat(path); {
-	case err != nil: // the file is missing, or creating it will fail later with the same error
-		return nil
-	case st.IsDir():
+	case err == nil && st.IsDir():
 		return fail(Args, syscall.EISDIR, "%s is a directory", path)
-	case !st.Mode().IsRegular():
+	case err == nil && !st.Mode().IsRegular():
 		return fail(Args, syscall.EINVAL, "%s is not a regular file, and a checkpoint would replace it", path)
+	case leadsIntoProc(path):
+		return fail(Args, syscall.EINVAL, "%s leads into /proc, and a checkpoint would replace the link: name the file itself", path)
 	}
 	return nil
+}
+
+// leadsIntoProc reports whether an absolute path is an entry of a proc file system, or a chain of
+// symbolic links to such an entry.
+func leadsIntoProc(path string) bool {
+	for range maxLinks {
+		dir, _ := filepath.Split(path) // not cleaned, because ".." may follow a link
+		var fs unix.Statfs_t
+		if unix.Statfs(dir, &fs) == nil && fs.Type == unix.PROC_SUPER_MAGIC {
+			return true
+		}
+		var err error
+		if path, err = os.Readlink(path); err != nil {
+			return false
+		}
+		if !filepath.IsAbs(path) {
+			path = dir + path
+		}
+	}
+	return false
 }
 
 // checkBackup returns an error if making the backup would fail or lose a file. It runs before the
