@@ -287,7 +287,9 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return r, nil
 	}
 	if o.Signal != syscall.SIGKILL && o.Signal != syscall.SIGSTOP { // CRIU sends these two itself: see arguments
-		signalAll(r.Manifest, o.Signal)
+		if err := signalAll(r.Manifest, o.Signal); err != nil {
+			return nil, fmt.Errorf("the file is complete, but some processes may still run: %w", err)
+		}
 	}
 	if !o.keepsFrozen() {
 		return r, nil
@@ -337,35 +339,6 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 		args = append(args, "--freeze-cgroup", cgroup)
 	}
 	return args, nil
-}
-
-// catches reports whether a process has a handler for a signal (SigCgt of
-// proc_pid_status(5)).
-func catches(pid int, sig syscall.Signal) bool {
-	mask, err := strconv.ParseUint(statusField(pid, "SigCgt"), 16, 64)
-	return err == nil && mask>>(sig-1)&1 == 1
-}
-
-// signalAll sends a signal to all processes of a manifest. It skips pids that have been reused. If
-// the signal is SIGTERM, processes that catch it are killed instead. Programs such as sort and make
-// would otherwise remove their temporary files, which a restart needs.
-func signalAll(m *Manifest, sig syscall.Signal) {
-	for _, p := range m.Processes {
-		fd, err := unix.PidfdOpen(p.PID, 0)
-		if err != nil {
-			continue
-		}
-		// Check the start time only after opening the pidfd. If it matches, the pidfd refers to the saved
-		// process, even if the pid is reused before the signal is sent.
-		if now, err := readProcess(p.PID); err == nil && now.start == p.Start {
-			send := sig
-			if sig == syscall.SIGTERM && catches(p.PID, sig) {
-				send = syscall.SIGKILL
-			}
-			_ = unix.PidfdSendSignal(fd, send, nil, 0)
-		}
-		_ = unix.Close(fd)
-	}
 }
 
 // save writes the context file to Writer or File. File is synced, unless NoSync is set.

@@ -473,16 +473,16 @@ func TestCheckpointOptionsAreObeyed(t *testing.T) {
 	j.awaitProgress(t)
 }
 
-// On some file systems, such as NFS, renameat2(2) fails with EINVAL. A checkpoint with
-// Exclusive works there too, and replaces no file.
-func TestExclusiveWorksWithoutRenameFlags(t *testing.T) {
-	// The seccomp filter below applies to this thread only. The thread is never unlocked, so
-	// that no other goroutine runs with the filter.
+// failSystemCall makes a system call fail for the rest of the calling goroutine. The seccomp filter
+// applies to this thread only. The thread is never unlocked, so that no other goroutine runs with
+// the filter.
+func failSystemCall(t *testing.T, call uint32, errno syscall.Errno) {
+	t.Helper()
 	runtime.LockOSThread()
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_RENAMEAT2, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EINVAL)},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: call, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(errno)},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 	}
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
@@ -493,6 +493,12 @@ func TestExclusiveWorksWithoutRenameFlags(t *testing.T) {
 	if err != nil {
 		t.Skip("cannot filter system calls: ", err)
 	}
+}
+
+// On some file systems, such as NFS, renameat2(2) fails with EINVAL. A checkpoint with
+// Exclusive works there too, and replaces no file.
+func TestExclusiveWorksWithoutRenameFlags(t *testing.T) {
+	failSystemCall(t, unix.SYS_RENAMEAT2, unix.EINVAL)
 	dir := t.TempDir()
 	o := &Order{File: filepath.Join(dir, "f"), Exclusive: true}
 	publish := func(text string) error {

@@ -1,0 +1,57 @@
+package checkpoint
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// catches reports whether a process has a handler for a signal (SigCgt of
+// proc_pid_status(5)).
+func catches(pid int, sig syscall.Signal) bool {
+	mask, err := strconv.ParseUint(statusField(pid, "SigCgt"), 16, 64)
+	return err == nil && mask>>(sig-1)&1 == 1
+}
+
+// signalAll sends a signal to all processes of a manifest. It skips processes that have ended. After
+// an error, it goes on with the other processes, and returns the first error.
+//
+// If the signal is SIGTERM, processes that catch it are killed instead. Programs such as sort and
+// make would otherwise remove their temporary files, which a restart needs.
+func signalAll(m *Manifest, sig syscall.Signal) (first error) {
+	for _, p := range m.Processes {
+		if err := signalOne(p, sig); err != nil && !errors.Is(err, syscall.ESRCH) && !errors.Is(err, syscall.ENOENT) {
+			first = cmp.Or(first, fmt.Errorf("send process %d signal %d: %w", p.PID, int(sig), err))
+		}
+	}
+	return first
+}
+
+// signalOne signals one process for signalAll. If the process has ended, the error is ESRCH or ENOENT.
+func signalOne(p Process, sig syscall.Signal) error {
+	fd, err := unix.PidfdOpen(p.PID, 0)
+	if err == unix.EINVAL { // the number now belongs to a thread of another process
+		return syscall.ESRCH
+	}
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	// Check the start time only after opening the pidfd. If it matches, the pidfd refers to the saved
+	// process, even if the pid is reused before the signal is sent.
+	now, err := readProcess(p.PID)
+	if err != nil {
+		return err
+	}
+	if now.start != p.Start {
+		return syscall.ESRCH
+	}
+	if sig == syscall.SIGTERM && catches(p.PID, sig) {
+		sig = syscall.SIGKILL
+	}
+	return unix.PidfdSendSignal(fd, sig, nil, 0)
+}
