@@ -24,9 +24,9 @@ const outsideID = 1
 // them. If keepSession is true, they keep their own sessions. If keepGroup is true, they keep their own
 // groups.
 //
-// Even without keepSession, a session is kept if its leader and its controlling terminal are in the
-// checkpoint, because such a leader cannot join another session. The exception is the eldest
-// process's session, whose terminal CRIU replaces with ours.
+// A session leader with a controlling terminal cannot join another session. So if the checkpoint
+// contains both the leader and the terminal, their session is kept even without keepSession. This
+// rule does not apply to the eldest process's session, because CRIU replaces its terminal with ours.
 func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 	root := m.process(m.Root)
 	terminals := filepath.Join(dir, "tty-info.img")
@@ -45,14 +45,16 @@ func editTree(dir string, m *Manifest, keepGroup, keepSession bool) error {
 		if kept[*sid] {
 			return false
 		}
-		// Without keepSession, every other process joins CRIU's session. With keepSession, a
-		// process joins it only if it was in the eldest process's session, and that session's
-		// leader was not checkpointed. In that case a stage (see stage.go) takes the leader's pid
-		// and runs CRIU, so joining CRIU's session gives the process its old session id.
+		// Without keepSession, the process joins CRIU's session.
+		//
+		// With keepSession, only the eldest process's session needs an edit, and only if its leader
+		// was not checkpointed. A stage (see stage.go) then takes the leader's pid, starts a session
+		// and runs CRIU. CRIU's session thus has the old id, and the members of the old session join it.
 		joins := !keepSession || int(*sid) == root.Session && m.process(root.Session) == nil
-		// A process joins CRIU's group in two cases. The first is that keepGroup is false and the
-		// process joins CRIU's session; a group cannot span sessions. The second is that the
-		// process was in the eldest process's group, and that group's leader was not checkpointed.
+		// The process joins CRIU's group in each of these cases:
+		//   - keepGroup is false, and the process joins CRIU's session. (A process in another
+		//     session cannot join the group, because a group cannot span sessions.)
+		//   - The process was in the eldest process's group, whose leader was not checkpointed.
 		if !keepGroup && joins || int(*pgid) == root.Group && m.process(root.Group) == nil {
 			*pgid, changed = outsideID, true
 		}

@@ -161,9 +161,9 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 // explainFull rewrites ENOSPC and EDQUOT into an error that names the full directory and says what
 // to do. parent is the directory that contains the private directory.
 //
-// Only failed writes to the images or to File are rewritten; an error from Writer, for example,
-// stays unchanged. If File is set and User is nil, all writes go to File's file system, so even an
-// error that names no path is rewritten.
+// explainFull changes an error only if it comes from writing the images or File. An error from
+// Writer, for example, stays unchanged. If File is set and User is nil, all writes go to File's file
+// system. An error that names no path then counts as an error of that file system.
 func (o *Order) explainFull(err error, parent string) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Errno != syscall.ENOSPC && e.Errno != syscall.EDQUOT {
@@ -502,18 +502,18 @@ func (o *Order) publish(private *privateDir) error {
 	return dir.Sync()
 }
 
-// keepBackup makes name a hard link to file, so that file exists until the new checkpoint replaces
-// it. If name exists, it is replaced atomically.
-func keepBackup(file, name string, private *privateDir) error {
+// keepBackup keeps the old checkpoint, file, under the path backup. It makes a hard link instead of
+// renaming, so that the path file never disappears. An older backup is replaced atomically.
+func keepBackup(file, backup string, private *privateDir) error {
 	err := os.Link(file, private.path("old"))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		err = os.Rename(private.path("old"), name)
+		err = os.Rename(private.path("old"), backup)
 	}
 	if err != nil {
-		return fmt.Errorf("keep %s as %s: %w", file, name, err)
+		return fmt.Errorf("keep %s as %s: %w", file, backup, err)
 	}
 	return nil
 }

@@ -54,8 +54,11 @@ func startAs(l missingLeader, name string, env []string) (pid int, err error) {
 }
 
 // cloneExec calls clone, and then exec in the child. Until exec, the child has only one thread
-// of the Go program, so it must not allocate, grow the stack or run a signal handler. All
-// signals are therefore blocked until just before exec.
+// of the Go program, so it must not allocate, grow the stack or run a signal handler.
+//
+// cloneExec therefore blocks all signals before the clone. This protection has a gap: the child
+// unblocks them just before execve, because the new program inherits the signal mask. A signal
+// that is pending then, or that arrives before execve, still runs Go's handler in the child.
 //
 //go:norace
 //go:noinline

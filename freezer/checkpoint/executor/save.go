@@ -81,7 +81,9 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if o.CRIU, err = checkpoint.Find(ctx); err != nil {
 		return nil, err
 	}
-	for _, h := range holds { // the file lists the locks, so that findSuspended refuses a restart without them
+	// The file lists the job's locks. findSuspended reads this list, and refuses a restart unless the
+	// table keeps a suspended hold for the file.
+	for _, h := range holds {
 		for _, name := range h.Locks {
 			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence})
 		}

@@ -57,5 +57,6 @@
 //
 // The server drops a caller that does not send its request and close the connection within
 // [Options.Patience]. A server makes one checkpoint at a time. It opens files and writes into pipes
-// only for a caller that belongs to the job, and is root or the owner of the job's eldest process.
+// only for a caller that belongs to the job. That caller must also be root, or own the first
+// process of the job, from which all its other processes descend.
 package self
