@@ -353,9 +353,14 @@ func signalGroup(s syscall.Signal) func(*testing.T, *subject) {
 // signalSession signals each process of the session separately, like pkill -s.
 func signalSession(s syscall.Signal) func(*testing.T, *subject) {
 	return func(t *testing.T, p *subject) {
-		for _, q := range p.processes(t) {
-			if sid, err := unix.Getsid(q.pid); err == nil && sid == p.cmd.Process.Pid {
-				_ = syscall.Kill(q.pid, s) // an earlier signal may have ended it
+		// p.processes would miss a process inside execve, whose environment is empty for a moment.
+		dirs, err := filepath.Glob("/proc/[0-9]*")
+		must(t, err)
+		for _, dir := range dirs {
+			pid, err := strconv.Atoi(filepath.Base(dir))
+			must(t, err)
+			if sid, err := unix.Getsid(pid); err == nil && sid == p.cmd.Process.Pid {
+				_ = syscall.Kill(pid, s) // an earlier signal may have ended it
 			}
 		}
 	}
