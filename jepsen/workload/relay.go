@@ -92,7 +92,10 @@ func DialRelay(socket string) (net.Conn, error) {
 	if err == nil {
 		err = conn.SetReadDeadline(time.Time{})
 	}
-	if err != nil || said[0] != connected {
+	if err == nil && said[0] != connected {
+		err = fmt.Errorf("the relay answered with byte %d", said[0])
+	}
+	if err != nil {
 		_ = c.Close()
 		return nil, fmt.Errorf("%w: no connection: %w", errNotAccepted, err)
 	}
