@@ -67,26 +67,42 @@ func (s *Schedule) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		wait := min(time.Until(last.Add(s.Every)), s.Every)
-		s.mu.Lock()
-		if last.IsZero() {
-			if wait = min(s.Every, retryEvery); s.failed == nil || errors.Is(s.failed, errCannotRemove) {
-				s.Log.Error("the automatic backup failed; will retry", "error", err)
-			}
-			err = fmt.Errorf("the automatic backup failed: %w", err)
-		} else if s.last = last; err != nil {
-			if wait = min(wait, retryEvery); !errors.Is(s.failed, errCannotRemove) {
-				s.Log.Warn("cannot remove old backups; will retry", "error", err)
-			}
-			err = fmt.Errorf("%w: %w", errCannotRemove, err)
+		s.record(last, err)
+		wait := s.Every
+		if !last.IsZero() {
+			wait = min(wait, time.Until(last.Add(s.Every)))
 		}
-		s.failed = err
-		s.mu.Unlock()
+		if err != nil {
+			wait = min(wait, retryEvery)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(wait):
 		}
+	}
+}
+
+// record stores the results of saveIfDue. It logs a failure only if the previous attempt did not
+// fail in the same step.
+func (s *Schedule) record(last time.Time, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	removalFailed := errors.Is(s.failed, errCannotRemove)
+	saveFailed := s.failed != nil && !removalFailed
+	switch {
+	case last.IsZero():
+		if !saveFailed {
+			s.Log.Error("the automatic backup failed; will retry", "error", err)
+		}
+		s.failed = fmt.Errorf("the automatic backup failed: %w", err)
+	case err != nil:
+		if !removalFailed {
+			s.Log.Warn("cannot remove old backups; will retry", "error", err)
+		}
+		s.last, s.failed = last, fmt.Errorf("%w: %w", errCannotRemove, err)
+	default:
+		s.last, s.failed = last, nil
 	}
 }
 
