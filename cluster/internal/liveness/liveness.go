@@ -51,6 +51,7 @@ type watchedProcess struct {
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
+	unsure    bool // the first lookup in another pid namespace has failed; see Watch.locateAgain
 
 	// reported has the holds that are in an unanswered report. Pending lists only these holds, because
 	// the other holds of the process may have anchors.
@@ -319,7 +320,9 @@ func (l *Watch) find(p fsm.Process) *watchedProcess {
 		if dead {
 			l.markDead(w)
 		} else if inner.PID != 0 && err != nil {
-			l.Log.Warn("cannot watch a process of another pid namespace: its locks may stay held after it ends", "process", p, "error", err)
+			l.Log.Warn("cannot watch a process of another pid namespace yet; will retry. Its locks may stay held after it ends", "process", p, "error", err)
+			w.unsure = true
+			l.locateAgain(w, false)
 		} else if err := l.procs.Watch(key); err != nil {
 			l.Log.Warn("cannot watch a process: its locks may stay held after it ends", "process", key, "error", err)
 		}
@@ -394,11 +397,20 @@ func (l *Watch) dropIfUnused(w *watchedProcess) {
 func (l *Watch) died(key pidprobe.Process) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if w := l.watched[key]; w != nil && !w.dead {
-		delete(l.watched, key)
-		l.markDead(w)
-		l.report(w)
+	switch w := l.watched[key]; {
+	case w == nil || w.dead:
+	case w.unsure:
+		l.locateAgain(w, true)
+	default:
+		l.end(w)
 	}
+}
+
+// end stops watching a process that has ended, and reports it.
+func (l *Watch) end(w *watchedProcess) {
+	delete(l.watched, w.key)
+	l.markDead(w)
+	l.report(w)
 }
 
 // report tells the cluster that a process has ended, and retries until the cluster has

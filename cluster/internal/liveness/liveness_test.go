@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,4 +71,142 @@ func TestADeathIsReportedUntilItIsAccepted(t *testing.T) {
 			t.Error("a process is still watched")
 		}
 	})
+}
+
+// container is a host with one process in a container. The test sets the answer of Locate.
+type container struct {
+	noWatcher
+	mu      sync.Mutex
+	pid     int32 // the pid on the host that Locate finds; else unsure or gone
+	lookups int
+	watched map[pidprobe.Process]bool
+	ended   map[int32]bool
+	died    func(pidprobe.Process)
+}
+
+// These values of container.pid make Locate fail.
+const (
+	unsure = -1
+	gone   = -2
+)
+
+func (c *container) Locate(p pidprobe.Process, _ string) (pidprobe.Process, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lookups++
+	switch c.pid {
+	case unsure:
+		return p, pidprobe.ErrUnsure
+	case gone:
+		return p, pidprobe.ErrDead
+	}
+	p.PID = c.pid
+	return p, nil
+}
+
+func (c *container) Watch(p pidprobe.Process) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.watched[p] = true
+	c.reportDeaths()
+	return nil
+}
+
+func (c *container) Unwatch(p pidprobe.Process) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.watched, p)
+}
+
+func (c *container) reportDeaths() {
+	for p := range c.watched {
+		if c.ended[p.PID] {
+			delete(c.watched, p)
+			go c.died(p)
+		}
+	}
+}
+
+// TestAProcessInAContainerIsLookedUpAgain makes the first lookups of a process fail. Its hold and
+// its waiter end when it is certain that the process has ended, and not before.
+func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
+	const inner = 7
+	type step struct{ ends, finds int32 } // a process of the host ends, and Locate gets a new answer
+	for name, test := range map[string]struct {
+		steps []step
+		freed bool // by the last step
+	}{
+		"ends before it is found":         {[]step{{0, gone}}, true},
+		"ends after it is found":          {[]step{{0, 100}, {100, gone}}, true},
+		"stays a zombie":                  {[]step{{0, 100}, {100, 100}}, true},
+		"has the same pid on the host":    {[]step{{0, inner}, {inner, gone}}, true},
+		"lookups fail again at its end":   {[]step{{0, 100}, {100, unsure}, {0, gone}}, true},
+		"is mistaken for another process": {[]step{{0, 200}, {200, 100}, {100, gone}}, true},
+		"is never found":                  {[]step{{inner, unsure}}, false},
+		"lives on":                        {[]step{{0, 100}, {inner, 100}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := &container{pid: unsure, watched: map[pidprobe.Process]bool{}, ended: map[int32]bool{}}
+				p := fsm.Process{Host: "box", PID: inner, Start: 3, Boot: "boot/1234"}
+				freed := 0
+				w := New(Config{
+					Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
+					Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
+					Report: func(_ context.Context, report fsm.ProcessGone) error {
+						c.mu.Lock()
+						defer c.mu.Unlock()
+						if report.Process != p {
+							t.Errorf("got a report about %+v, want %+v", report.Process, p)
+						}
+						freed += len(report.Fences) + len(report.Tickets)
+						return nil
+					},
+				}, "here")
+				w.place.Boot = "boot/" + InitialNamespace
+				err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+					c.died = dead
+					return c, nil
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				// settle lets a minute pass, and returns with c.mu locked.
+				settle := func() {
+					time.Sleep(time.Minute)
+					synctest.Wait()
+					c.mu.Lock()
+				}
+				w.Note([]fsm.Event{
+					{Kind: fsm.EventGranted, Fence: 1, Process: p, Autounlock: true},
+					{Kind: fsm.EventQueued, Ticket: 2, Process: p, Autounlock: true},
+				})
+				for i, s := range test.steps {
+					settle()
+					if freed != 0 {
+						t.Errorf("the process was reported dead before step %d", i)
+					}
+					c.pid, c.ended[s.ends] = s.finds, true
+					c.reportDeaths()
+					c.mu.Unlock()
+				}
+				settle()
+				if test.freed && freed != 2 || !test.freed && freed != 0 {
+					t.Errorf("%d of 2 holds and waiters have ended; should they end? %v", freed, test.freed)
+				}
+				c.mu.Unlock()
+
+				w.Note([]fsm.Event{{Kind: fsm.EventReleased, Fence: 1}, {Kind: fsm.EventWithdrawn, Ticket: 2}})
+				settle()
+				c.lookups = 0
+				c.mu.Unlock()
+				settle()
+				left := c.lookups + len(c.watched)
+				c.mu.Unlock()
+				if left != 0 || !w.Idle() {
+					t.Error("the process is still watched or looked up after its release")
+				}
+			})
+		})
+	}
 }
