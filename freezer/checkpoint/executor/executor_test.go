@@ -193,7 +193,8 @@ func TestJobWithTwoLocksIsRefused(t *testing.T) {
 }
 
 // A command of lockersh inherits a connection, and so cannot be checkpointed. The error advises
-// --checkpointable, unless lockersh was started with it.
+// --checkpointable, unless lockersh was started with it. It also names the options that lockersh
+// refuses together with --checkpointable.
 func TestErrorAdvisesCheckpointableOption(t *testing.T) {
 	refused := fmt.Errorf("checkpoint: %w", syscall.ENOTCONN)
 	_, plain := startShell(t, "/usr/bin/lockersh")
@@ -203,7 +204,7 @@ func TestErrorAdvisesCheckpointableOption(t *testing.T) {
 		err  error
 		want string
 	}{
-		{plain, refused, "start the job with lockersh --checkpointable"},
+		{plain, refused, "start the job with lockersh --checkpointable, and without --wait-all or --reentrant"},
 		{plain, syscall.EBUSY, "busy"},
 		{checkpointable, refused, "use cr_checkpoint"},
 		{os.Getpid(), refused, "use cr_checkpoint"},

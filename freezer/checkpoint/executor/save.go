@@ -150,12 +150,13 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 // explainConnection adds advice to the error for a job that cannot be saved because of a
 // connection. A common cause is the connection that a command inherits from lockersh. With
 // --checkpointable, lockersh-checkpoint is the command's parent, and there is no such connection.
+// The advice also names the options that lockersh refuses together with --checkpointable.
 func explainConnection(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
 	}
 	if p, e := parentOf(pid); e == nil && isLockersh(p) && nameOf(p) != batch.Name {
-		return fmt.Errorf("process %d cannot be saved, because it has inherited a connection of lockersh: start the job with lockersh --checkpointable", pid)
+		return fmt.Errorf("process %d cannot be saved, because it has inherited a connection of lockersh: start the job with lockersh --checkpointable, and without --wait-all or --reentrant", pid)
 	}
 	return fmt.Errorf("%w; use cr_checkpoint on the job's host, which has options for this", err)
 }
