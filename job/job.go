@@ -253,6 +253,23 @@ func (j *Job) EndRemaining() (left int) {
 	return KillBelow()
 }
 
+// StopWithRemaining stops this process if the terminal has stopped a process that the command has
+// left in our group, as a Job does with Options.WaitAll. It also reaps our children in that group
+// that have ended. Call it regularly while you wait for such processes after Done is closed.
+// SIGTSTP itself no longer stops us then, because signal.Stop leaves the runtime's handler in place.
+func (j *Job) StopWithRemaining() {
+	for {
+		var status syscall.WaitStatus
+		pid, _ := syscall.Wait4(0, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		if pid <= 0 {
+			return
+		}
+		if status.Stopped() && status.StopSignal() != syscall.SIGSTOP {
+			j.stopToo(pid)
+		}
+	}
+}
+
 // run owns the job's state from start to end.
 func (j *Job) run() {
 	defer close(j.done)

@@ -316,6 +316,7 @@ func (h *lockedCommand) awaitRemaining(remain, status int) (mustEnd bool) {
 		}
 		select {
 		case <-ticker.C:
+			h.job.StopWithRemaining()
 		case loss := <-h.lock.Lost():
 			if loss.Cause != client.CauseProcess {
 				h.reportLoss(loss)

@@ -13,20 +13,30 @@ import (
 	"time"
 
 	"github.com/creack/pty"
+
+	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/transport"
 )
+
+// linkLockersh returns a path that runs lockersh.
+func linkLockersh(t *testing.T) string {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lockersh := filepath.Join(t.TempDir(), "lockersh") // under this name, TestMain runs lockersh's main
+	if err := os.Symlink(self, lockersh); err != nil {
+		t.Fatal(err)
+	}
+	return lockersh
+}
 
 // On Ctrl-C, lockersh withdraws its request, and ends itself by SIGINT. A shell then sees the
 // exit status 130, and also ends the loop or script that runs lockersh.
 func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 	dir := t.TempDir()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	lockersh := filepath.Join(dir, "lockersh") // under this name, TestMain runs lockersh's main
-	if err := os.Symlink(self, lockersh); err != nil {
-		t.Fatal(err)
-	}
+	lockersh := linkLockersh(t)
 	ln, err := net.Listen("unix", filepath.Join(dir, "sock"))
 	if err != nil {
 		t.Fatal(err)
@@ -79,5 +89,49 @@ func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, "ran")); err == nil {
 		t.Error("the command ran without the lock")
+	}
+}
+
+// Ctrl-Z stops the processes that a killed command has left running. lockersh must stop with
+// them, or the shell would wait forever.
+func TestCtrlZWorksAfterTheCommandWasKilled(t *testing.T) {
+	testsig.Default()
+	server := fakeServer(t, func(q transport.Request) []byte {
+		switch q.Verb {
+		case transport.VerbLock:
+			return granted(q)
+		case transport.VerbUnlock:
+			return transport.Status{Locks: q.Locks}.Append(nil, 2)
+		}
+		return nil // there is no anchor, so lockersh waits for the processes
+	})
+	const command = `(while read line && [ "$line" != end ]; do echo "<$line>"; done </dev/tty) & kill -9 $$`
+	shell := exec.Command("bash", "-c", `set -m; "$@"; echo first stop; fg; echo second stop; fg; echo "status $?"`,
+		"bash", linkLockersh(t), "--path", server, "--lock", "x", "--", "sh", "-c", command)
+	f, err := pty.Start(shell)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = shell.Process.Kill(); f.Close(); _ = shell.Wait() }()
+	timer := time.AfterFunc(testTimeout, func() { _ = shell.Process.Kill() })
+	defer timer.Stop()
+	screen, shown := bufio.NewReader(f), ""
+	for _, step := range []struct{ keys, want string }{
+		{"", "the command was killed"},
+		{"\x1a", "first stop"},
+		{"one\n", "<one>"},
+		{"\x1a", "second stop"},
+		{"end\n", "status 137"},
+	} {
+		if _, err := f.WriteString(step.keys); err != nil {
+			t.Fatal(err)
+		}
+		for !strings.Contains(shown, step.want) {
+			line, err := screen.ReadString('\n')
+			if err != nil {
+				t.Fatalf("after the keys %q, got the output\n%s\nand %v; want %q", step.keys, shown+line, err, step.want)
+			}
+			shown += line
+		}
 	}
 }
