@@ -1,6 +1,7 @@
 package self
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -78,17 +79,24 @@ func Forward(root int, sig syscall.Signal) (pid int, err error) {
 }
 
 // forward sends sig to a process if the process catches it, and reports whether it did. A process
-// that has ended is no error.
+// that has ended, or that we may not examine, is no error.
 func forward(pid int, sig syscall.Signal) (sent bool, err error) {
 	// Open the pidfd before the check. If the process then ends and its pid is reused, the signal
 	// cannot reach the new process.
 	fd, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
+	if err == unix.EINVAL || outOfReach(err) { // EINVAL: the pid now belongs to a thread
 		return false, nil
 	}
+	if err != nil {
+		return false, fmt.Errorf("open process %d: %w", pid, err)
+	}
 	defer unix.Close(fd)
-	if caught, err := Catches(pid, sig); !caught || err != nil {
+	caught, err := Catches(pid, sig)
+	if outOfReach(err) {
 		return false, nil
+	}
+	if !caught || err != nil {
+		return false, err
 	}
 	switch err := unix.PidfdSendSignal(fd, sig, nil, 0); err {
 	case nil:
@@ -111,4 +119,9 @@ func hasMark(dir string) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// outOfReach reports whether err means that a process has ended, or that we may not examine it.
+func outOfReach(err error) bool {
+	return errors.Is(err, unix.ESRCH) || errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission)
 }
