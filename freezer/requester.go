@@ -405,10 +405,10 @@ func (g *Guard) Freeze(ctx context.Context, o Order) (Report, error) {
 		return Report{}, err
 	}
 	m, err := g.ask(ctx, message{Op: opFreeze, Order: &o})
-	if err == nil && m.Op != opFrozen {
-		err = fmt.Errorf("%w: got %.20q, want frozen", errMessage, m.Op)
+	if err == nil && (m.Op != opFrozen || m.Report == nil) {
+		err = fmt.Errorf("%w: got %.20q, want frozen with a report", errMessage, m.Op)
 	}
-	if err == nil && m.Report != nil {
+	if err == nil {
 		g.staysFrozen.Store(o.Detach)
 		return *m.Report, nil
 	}

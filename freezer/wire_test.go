@@ -120,6 +120,24 @@ func TestInterruptedFreezeReportsFailedThaw(t *testing.T) {
 	}
 }
 
+// After a wrong answer, Freeze closes the connection and the guard thaws. So Freeze must fail.
+func TestFreezeFailsOnAWrongAnswer(t *testing.T) {
+	for _, answer := range []message{{Op: opFrozen}, {Op: opPrepared, Report: &Report{}}} {
+		ours, theirs := newPacketsPair(t)
+		g := newGuard(t.TempDir(), "", ours, -1)
+		go func() {
+			_, _, _ = theirs.receive() // the order
+			_ = theirs.send(answer, -1)
+			_, _, _ = theirs.receive() // Freeze has closed the connection
+			_ = theirs.send(errorMessage(opThawed, ErrThawed), -1)
+			theirs.close()
+		}()
+		if _, err := g.Freeze(t.Context(), Order{Targets: []Target{FileSystem("/data")}}); !errors.Is(err, errMessage) {
+			t.Errorf("answer %+v: got %v, want %v", answer, err, errMessage)
+		}
+	}
+}
+
 // unthawable is a holding whose thaw always fails with err.
 type unthawable struct {
 	holding
