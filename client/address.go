@@ -91,8 +91,8 @@ func fromKubernetes(port string) string {
 }
 
 // checkHost returns an error if h cannot be a host. It refuses characters that no host name has,
-// such as quotes. It also refuses a number, which can only be a port that is out of range
-// ("a:99999") or that has no host before it.
+// such as quotes. It also refuses a number. A number gets here if it is too large for a port, such
+// as the 99999 of "a:99999", or if no host comes before it.
 func checkHost(h string) error {
 	if h != "" && strings.Trim(h, "0123456789") == "" {
 		return fmt.Errorf("%q is neither a host nor a port from 1 to 65535", h)

@@ -36,8 +36,8 @@ func (n *Node) openAccess() (err error) {
 	return err
 }
 
-// Reload reads the node's keys and certificates again, and replaces its lock rules. If the files
-// or the rules are wrong, the old ones stay in use.
+// Reload reads the node's keys and certificates again, and replaces its lock rules. The two
+// steps are independent: wrong files leave the old keys in use, and wrong rules the old rules.
 func (n *Node) Reload(rules []Rule) error {
 	err := n.access.Reload()
 	if n.gossip != nil {

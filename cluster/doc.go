@@ -122,7 +122,7 @@
 //   - A linearizable read asks the leader for a log index, and waits until that entry is applied. The
 //     leader answers only after it has applied the first entry of its term, and a quorum has confirmed
 //     that it still leads. Its answer is the index of the last committed command. So the read sees
-//     every grant that any node has reported, even one that the leader has not applied yet.
+//     every grant that any node has reported, even if a follower has applied it before the leader.
 //   - The leader never changes the table directly. Every change is a command in the log.
 //   - A death frees a lock only if the process is certainly dead, and no descendant has its
 //     anchor open. Only a node on the process's host can check both. If the cluster sees no live node

@@ -298,7 +298,7 @@ func (f *fileSystem) query(dir string) (FSState, error) {
 	ours, err := journalsOf(dir, f)
 	freezing := false
 	if err == nil && len(ours) > 0 && !ours[0].lost {
-		// This also continues a stopped guard, which then thaws if its deadline has passed.
+		// guardIsFreezing sends SIGCONT to a stopped guard, which thaws if its deadline has passed.
 		if freezing = guardIsFreezing(dir, ours[0].ID); !freezing {
 			ours, err = journalsOf(dir, f)
 		}
@@ -367,8 +367,8 @@ func guardHasEnded(err error) bool {
 }
 
 // SurveyFS lists the file systems of an order, with their states, in the sequence in which
-// they would be frozen. It changes nothing. If the freeze would fail, SurveyFS returns the
-// same error, as far as that can be known in advance.
+// they would be frozen. If the freeze would fail, SurveyFS returns the same error, as far as that
+// can be known in advance. It freezes nothing, but may wake a stopped guard, as [QueryFS] does.
 func SurveyFS(o Order) ([]FSState, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err

@@ -261,10 +261,10 @@ func (h *fsHolding) thaw() error {
 }
 
 // frozenByKernel reports whether the file system is still frozen after FITHAW has failed with
-// EINVAL. Normally EINVAL means that it was not frozen. But the kernel itself may have frozen it
-// too, for example for a device-mapper snapshot. In that case, kernels released from Linux 6.8 to
-// mid-2026 return EINVAL although our thaw has worked (thaw_super_locked in fs/super.c). The kernel
-// ends its own freeze later.
+// EINVAL. Normally EINVAL means that it was not frozen. But there may be two freezes: ours, and
+// one by the kernel, for example for a device-mapper snapshot. FITHAW then ends ours, and still
+// returns EINVAL (thaw_super_locked in fs/super.c). The kernel ends its own freeze later. This
+// behaviour began with Linux 6.8, and lasted until the releases of mid-2026.
 func (f *fileSystem) frozenByKernel() bool {
 	frozen, err := f.probe()
 	return err == nil && frozen
@@ -274,8 +274,8 @@ func (f *fileSystem) frozenByKernel() bool {
 // program thaws and freezes it between two checks, we do not notice.
 const probePause = time.Second
 
-// await waits until another program has thawed a file system. It polls, since the kernel does not
-// report a thaw. It then clears fileSystem.frozen, so that fsHolding.thaw skips that file system.
+// await polls until another program has thawed a file system: the kernel does not report a thaw.
+// After that thaw, await clears fileSystem.frozen, so that fsHolding.thaw skips the file system.
 // Otherwise our FITHAW could end a new freeze that a third program has begun meanwhile.
 func (h *fsHolding) await() string {
 	var known []*fileSystem

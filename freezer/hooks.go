@@ -155,9 +155,9 @@ type hookRun struct {
 	size  int64    // the length of the file's complete lines, in bytes; set by readHookRun
 }
 
-// hookRecord is the first line of the file. For each hook, three kinds of lines follow: its
-// quoted path before it begins, "group PGID" with its process group once it runs, and "group 0"
-// when it has ended.
+// hookRecord is the first line of the file. Each hook adds up to three lines. Before the hook
+// starts, we write its quoted path. Once it runs, we write "group PGID", with its process group.
+// After it has ended, we write "group 0".
 type hookRecord struct {
 	Boot    string   `json:"boot"`
 	Freeze  string   `json:"freeze"` // the ID of the freeze, which is also the name of its journal

@@ -21,21 +21,21 @@
 // For an [Acquire] that is not Superseded, the first of these rules that applies decides:
 //
 //  1. The claimant already holds one of the named locks. It is granted the same hold again,
-//     with the same fence. The hold takes Ask, limit, lease, process and autounlock from the
-//     new request. The limit (the longest time held) starts again. This rule is checked first, for
+//     with the same fence. The new request's terms replace the old ones: its [Ask], time limit,
+//     lease, process and autounlock. The time limit starts again. This rule is checked first, for
 //     all the names. So a request that is repeated after a lost answer cannot take a second lock.
 //     The request is refused if its mode or number of slots differs. A request for All is
 //     also refused if it names a lock that the hold does not have.
 //  2. Other claimants use one of the locks with another number of slots: the request is
 //     refused. A refusal changes nothing.
 //  3. The claimant already waits with the same request (locks in the same order, choice, mode,
-//     slots, priority, once, retry), and Block is set. The waiter keeps its place, and takes
-//     Ask, limit, lease, process and autounlock from the new request.
+//     slots, priority, once, retry), and Block is set. The waiter keeps its place, and gets
+//     the new request's terms, as in rule 1.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
-//     their queues, and lose their places. (Its waiters for other locks stay: an owner without
-//     request ids may well wait for different locks over different connections.) Then the
-//     request is skipped (see Runs), granted if possible, queued if Block is set, or answered
-//     Busy. So after a Busy answer, the claimant waits for none of the named locks.
+//     their queues, and lose their places. Then the request is skipped (see Runs), granted if
+//     possible, queued if Block is set, or answered Busy. So after a Busy answer, the claimant
+//     waits for none of the named locks. Its waiters for other locks stay, because one claimant
+//     may wait for different locks over different connections.
 //
 // When a request replaces an earlier request of its claimant, the earlier one gets an
 // [EventSuperseded]. Under rules 1 and 3 the claim continues: the Cause is CauseNone, and an
@@ -77,7 +77,7 @@
 // limit: see below.
 //
 // Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
-// Skipped if a run with Once began after 11:50, even if that run began while the request was waiting.
+// Skipped if a run with Once began at any time after 11:50: also after 12:00, while the request waited.
 // With Retry, only a run that has ended with status 0 counts. In two cases, a run within the window
 // does not make a request Skipped:
 //
@@ -155,7 +155,7 @@
 // no event.
 //
 // When a claim changes, the table updates the remembered answer. The answer to an Acquire changes
-// from Queued to Granted, and then to Done when the claim has ended or was taken over. So a
+// from Queued to Granted, and then to Done when the claim ends or a newer request gets it. So a
 // repeated request never gets Granted for a hold that has ended. In the same way, the answer to a Renew
 // with Attach (it moves a hold to the owner's current connection) changes to NotHeld. If a [Withdraw]
 // comes before the Acquire that it names, the table remembers Done as the answer to that Acquire. So
@@ -181,12 +181,12 @@
 //   - The hold that the order belongs to has ended.
 //
 // Nothing is frozen before all nodes are ready, so an order that ends before that has frozen
-// nothing. A node's share of an order is called a part. The table assumes that a part may be frozen
+// nothing. A node's share of an order is called a part. The table treats a part as possibly frozen
 // until the node reports the thaw or is gone. Nothing stays frozen on a node that is gone: if
 // lockerd ends or hangs, a separate guard process on its host does the thaw.
 //
-// The nodes have 60 s to get ready. When all are ready, the order's Timeout starts, and they have
-// 60 s more to freeze, unless [OrderOpen].Within says otherwise. With ReleaseLock, the order's hold
+// The nodes have 60 s to get ready. When all are ready, the order's Timeout starts. The nodes must
+// then freeze within the time [OrderOpen].Within, by default 60 s. With ReleaseLock, the order's hold
 // is released when the order is closed, and not before. The table remembers the last 100 closed
 // orders, or fewer if these have more than 8,192 parts together. It keeps them for operators to
 // inspect, and so that a repeated [OrderOpen] does not open a second order.
@@ -251,14 +251,14 @@
 //	     nodes that have not thawed yet are in the table.
 //	I17  No order is past its deadline, and none has a timestamp in the future.
 //	I18  A suspended hold has no request, no lease and no autounlock, and was not
-//	     suspended in the future. If a hold was resumed, and not renewed yet, its old
-//	     job ended before the hold was resumed.
+//	     suspended in the future. If a resumed hold has not been renewed yet, then its
+//	     old job ended before the hold was resumed.
 //	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
 //	     A table with a format below 3 has none.
 //	I20  Pauses are sorted and unique, and there are not too many. If the table is still
-//	     settling after a Recover, the settling ends after Now. The counters of fences,
-//	     tickets and incarnations are not below the value that the last Recover gave
-//	     them. A table with a format below 4 has no pauses and no effects of a Recover.
+//	     settling after a Recover, the settling ends after Now. Recover raises the
+//	     counters of fences, tickets and incarnations, and they never fall below that
+//	     value. A table with a format below 4 has no pauses and no effects of a Recover.
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
 //	     uses Once, the table remembers a window for its lock. No waiter that should be
 //	     skipped is left waiting.

@@ -155,7 +155,7 @@ func reportError(sock int, err error) int {
 }
 
 // readOpening reads the parent's first message (step 1 above). ok is false if the parent ended
-// before it had sent the whole message.
+// before it had sent the whole message, or if the message is invalid.
 func readOpening(sock int) (ignore uint64, changes []string, inherited int, ok bool) {
 	inherited = -1
 	var text []byte

@@ -55,7 +55,7 @@ Exit status (thawfs tries every MOUNT or ID, and returns the highest status):
    66  no file system is mounted at MOUNT
    69  the file system does not support freezing (with --dry-run)
    70  internal error, or an error of the device
-   74  the output cannot be written, so what was thawed is printed on standard error
+   74  standard output cannot be written; standard error lists what was thawed
    77  only root may thaw
 `
 

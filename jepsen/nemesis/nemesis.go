@@ -20,9 +20,9 @@ import (
 type Env struct {
 	Cluster *db.Cluster
 	Rec     *history.Recorder
-	// Freezing must be called before the file system of a directory is frozen, and after it is
-	// thawed. It tells the parent process, which thaws the file system if this process dies.
-	// Freezing may be nil.
+	// A fault calls the function Freezing before it freezes the file system of a directory, and
+	// again after the thaw. The function tells the parent process, which thaws the file system if
+	// this process dies. It may be nil.
 	Freezing func(dir string, frozen bool)
 	// Clocks says that the nodes were built with adjustable clocks.
 	Clocks bool

@@ -33,7 +33,7 @@ var Snapshots = []Patch{
 // verdicts.
 var Mutants = []Mutant{
 	{
-		Name: "double-grant", About: "one grant in 200 ignores that the lock is held",
+		Name: "double-grant", About: "one hold in 200 excludes no other request",
 		Check: "holds exclude each other",
 		Patches: []Patch{{
 			"fsm/lock.go", "	case held != mode || mode == Exclusive:\n		return false\n",
@@ -42,7 +42,7 @@ var Mutants = []Mutant{
 		Workload: "mutex", Nodes: 1,
 	},
 	{
-		Name: "no-quorum", About: "the leader treats an entry as committed that only the leader has",
+		Name: "no-quorum", About: "the leader commits an entry that no follower has",
 		Check: "what was told was done",
 		Patches: []Patch{{
 			"github.com/hashicorp/raft:commitment.go", "matched[(len(matched)-1)/2]", "matched[len(matched)-1]",
@@ -169,9 +169,9 @@ func (s *Snapshot) held() uint64 {
 		Patches: []Patch{
 			{"cluster/leaderterm.go", "return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)", "return t.base + fsm.Millis(time.Now().Round(0).Sub(t.from.Round(0))/time.Millisecond)"},
 		},
-		// The fault shows if the leader's clock is set forward while a lock is held. It rarely
-		// shows twice in a run. The table's time never goes back, so it stands still after the clock
-		// is set back, and no hold reaches its limit any more.
+		// The fault shows if the leader's clock is set forward while a lock is held. When the
+		// clock is set back again, the table's time stands still, because it never goes back. No
+		// further hold then reaches its limit, so the fault rarely shows twice in a run.
 		Workload: "timeout", Nemesis: []string{"clockjump"}, Nodes: 3,
 		Rhythm: gen.Rhythm{
 			Shortest: 300 * time.Millisecond, Longest: time.Second,
@@ -330,7 +330,7 @@ func drift() Ticket {
 		Workload: "mutex", Nodes: 3,
 	},
 	{
-		Name: "lost-update", About: "one grant in 10 ignores that the lock is held, and the protected set accepts any fence",
+		Name: "lost-update", About: "one hold in 10 excludes no other request, and the protected set accepts any fence",
 		Check: "no element is lost",
 		Patches: []Patch{{
 			"fsm/lock.go", "	case held != mode || mode == Exclusive:\n		return false\n",

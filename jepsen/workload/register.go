@@ -19,8 +19,8 @@ type Register struct {
 	last  int
 }
 
-// Read returns the set, and records the reader's fence. From then on, a Write with guard set refuses
-// lower fences.
+// Read returns the set, and records the reader's fence. From then on, Write refuses lower fences
+// if its argument guard is true.
 //
 // If only Write recorded fences, an element could be lost, as follows. The new holder reads the set.
 // Then the old holder adds an element, and its write is accepted. Finally the new holder writes the set

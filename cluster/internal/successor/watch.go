@@ -11,9 +11,9 @@ const (
 	// election and the start of a node both take less time.
 	lostAfter = 5 * time.Second
 
-	// worksAfter is how long a node's own cluster must keep working after the node first sees a
-	// successor. The node then ignores that successor. An agent may mistake a lost server for the
-	// leader for a while, and this time is longer than that.
+	// A node ignores a successor if its own cluster works although the node first saw the successor
+	// at least worksAfter ago. An earlier check could be wrong, because an agent may mistake a lost
+	// server for the leader for a while.
 	worksAfter = 30 * time.Second
 
 	// heardAfter is how long a starting agent waits before it joins a successor. This is enough for

@@ -32,6 +32,8 @@ Exit status:
    0  lockersh passed
    1  lockersh lost an update, or let two commands run at the same time
    3  undecided: the test is incomplete, or could not have found a fault
+  64  wrong usage
+  70  the harness has failed
 
 Examples:
   jx versus counter
