@@ -46,6 +46,7 @@ func Locate(p Process, namespace string) (Process, error) {
 	var likely []Process // these have the right inner pid and start time, but their namespace is unreadable
 	_, err = os.ReadFile("/proc/1/status")
 	doubt := err != nil // /proc hides processes of other users (proc(5), hidepid)
+	unread := false     // the status of a process could not be read, so that process may be p
 	for _, name := range names {
 		pid, err := ParsePID(name)
 		if err != nil {
@@ -58,7 +59,7 @@ func Locate(p Process, namespace string) (Process, error) {
 		}
 		status, err := readStatus("/proc/" + name + "/status")
 		if err != nil && !provesEnd(err) {
-			doubt = true // this process may be p
+			unread = true
 		}
 		if err != nil || innermostPID(status) != inner {
 			continue
@@ -83,9 +84,9 @@ func Locate(p Process, namespace string) (Process, error) {
 		}
 	}
 	switch {
-	case len(likely) == 1:
+	case len(likely) == 1 && !unread:
 		return likely[0], nil
-	case len(likely) > 1 || doubt:
+	case len(likely) > 1 || doubt || unread:
 		return p, fmt.Errorf("%w: cannot tell which process has the pid %d in its pid namespace, or whether it has ended", ErrUnsure, p.PID)
 	}
 	return p, ErrDead

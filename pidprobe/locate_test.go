@@ -58,6 +58,26 @@ func TestLocate(t *testing.T) {
 			})
 		}
 	}
+	// If a process's namespace is unreadable, it counts as a match only if no other process can be one.
+	for errno, want := range map[unix.Errno]error{unix.ENOENT: nil, unix.EMFILE: ErrUnsure, unix.EACCES: ErrUnsure} {
+		t.Run(unix.ErrnoName(errno)+" from another status", func(t *testing.T) {
+			t.Cleanup(func() { statNamespace, readStatus = unix.Stat, os.ReadFile })
+			ours := "/proc/" + strconv.Itoa(os.Getpid()) + "/status"
+			statNamespace = func(string, *unix.Stat_t) error { return unix.EACCES }
+			readStatus = func(name string) ([]byte, error) {
+				switch name {
+				case "/proc/" + strconv.Itoa(pid) + "/status":
+					return os.ReadFile(name)
+				case ours:
+					return nil, errno
+				}
+				return nil, unix.ENOENT // other tests' containers must not interfere
+			}
+			if _, err := Locate(Process{PID: 1, Start: got.Start}, namespace); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		})
+	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

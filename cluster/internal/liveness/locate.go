@@ -17,9 +17,9 @@ const (
 // locateAgain repeats the lookup of a process in a container, until the lookup succeeds or the
 // process has no holds or waiters left. ended means that the process w.key has just ended.
 //
-// Two containers may have processes with the same pid and start time. A lookup that fails to read
-// one of them can return the other, and every retry is a new chance for that mistake. So the end
-// of a process that a retry has found counts only after one more lookup confirms it.
+// Two containers may have processes with the same pid and start time. A lookup that misses one of
+// them can return the other, and every retry is a new chance for that mistake. So the end of a
+// process that a retry has found counts only after one more lookup confirms it.
 func (l *Watch) locateAgain(w *watchedProcess, ended bool) {
 	l.Run(func() {
 		if !ended {
