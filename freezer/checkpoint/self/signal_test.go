@@ -39,6 +39,8 @@ func TestForwardReportsALackOfDescriptors(t *testing.T) {
 		}
 		last = fd
 	}
+	defer unix.Close(last - 1) // go test -cover needs descriptors at the end
+	defer unix.Close(last - 2)
 	if free == 1 {
 		_ = unix.Close(last)
 	}
