@@ -77,7 +77,7 @@
 // limit: see below.
 //
 // Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
-// Skipped if a run with Once began at any time after 11:50: also after 12:00, while the request waited.
+// Skipped if a run with Once began after 11:50. If the request waits, a run that begins at 12:05 counts too.
 // With Retry, only a run that has ended with status 0 counts. In two cases, a run within the window
 // does not make a request Skipped:
 //

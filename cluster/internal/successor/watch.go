@@ -11,9 +11,9 @@ const (
 	// election and the start of a node both take less time.
 	lostAfter = 5 * time.Second
 
-	// A node ignores a successor if its own cluster works although the node first saw the successor
-	// at least worksAfter ago. An earlier check could be wrong, because an agent may mistake a lost
-	// server for the leader for a while.
+	// worksAfter is a delay that begins when a node first sees a successor. If the node's own cluster
+	// works after this delay, the node ignores the successor. The delay is needed because an agent
+	// may mistake a lost server for the leader for a while.
 	worksAfter = 30 * time.Second
 
 	// heardAfter is how long a starting agent waits before it joins a successor. This is enough for
