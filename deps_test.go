@@ -227,6 +227,7 @@ var layers = map[string]layer{
 		why:  "it only makes text, for lockersh and lockctl",
 	},
 	"internal/local": {
+		ours:    []string{"internal/procfs"},
 		modules: []string{"golang.org/x/sys"},
 		why:     "it only finds and starts a server; lockersh must not link that server",
 	},
@@ -289,7 +290,7 @@ var layers = map[string]layer{
 		why:     "it has a test that several commands share",
 	},
 	"cmd/lockersh": {
-		ours:    []string{"client", "freezer/checkpoint/fencefile", "getopt", "internal/batch", "internal/explain", "internal/local", "internal/product", "job", "pidprobe", "transport"},
+		ours:    []string{"client", "freezer/checkpoint/fencefile", "getopt", "internal/batch", "internal/explain", "internal/local", "internal/procfs", "internal/product", "job", "pidprobe", "transport"},
 		modules: []string{"github.com/spf13/pflag", "golang.org/x/sys"},
 		why:     "it starts with every job, so it must stay small; lockersh-checkpoint has the code for checkpoints",
 	},

@@ -97,7 +97,7 @@ func (c *cgroup) openFiles(excluded []int32) error {
 	}
 	for _, pid := range excluded {
 		home, err := cgroupOf(pid)
-		if vanished(err) {
+		if procfs.Gone(err) {
 			continue
 		}
 		if err != nil {
@@ -299,33 +299,30 @@ func isFrozen(event int) (bool, error) {
 
 // cgroupOf returns the directory of the cgroup (version 2) that a process is in.
 func cgroupOf(pid int32) (string, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	path, err := procfs.Of(pid).Cgroup()
 	if err != nil {
 		return "", err
 	}
-	for line := range strings.Lines(string(text)) {
-		// proc_pid_cgroup(5): the line for version 2 has the hierarchy ID 0.
-		if rest, ok := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "0::"); ok {
-			mount, err := cgroupMount()
-			if err != nil {
-				return "", err
-			}
-			return filepath.Join(mount, rest), nil
-		}
+	if path == "" {
+		return "", errors.New("this host has no cgroups of version 2")
 	}
-	return "", errors.New("this host has no cgroups of version 2")
+	mount, err := cgroupMount()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(mount, path), nil
 }
 
 // cgroupMount returns the directory where cgroups of version 2 are mounted
 // (proc_pid_mountinfo(5)).
 func cgroupMount() (string, error) {
-	mounts, err := readMounts()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		return "", err
 	}
 	for _, m := range mounts {
-		if m.fstype == "cgroup2" && m.root == "/" {
-			return m.point, nil
+		if m.Type == "cgroup2" && m.Root == "/" {
+			return m.Point, nil
 		}
 	}
 	return "", errors.New("no cgroups of version 2 are mounted")

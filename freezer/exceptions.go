@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/lockerd/lockerd/internal/procfs"
@@ -111,20 +110,16 @@ func socketPeer(inode uint32) (uint32, error) {
 // readsAny reports whether a process has any of the given pipes and sockets open for reading.
 // The keys of ends are their names as /proc/PID/fd shows them (proc_pid_fd(5)).
 func readsAny(pid int32, ends map[string]bool) bool {
-	dir := "/proc/" + strconv.Itoa(int(pid))
-	names, err := os.ReadDir(dir + "/fd")
-	if err != nil {
-		return false // it has ended
-	}
-	return slices.ContainsFunc(names, func(n os.DirEntry) bool {
-		name, err := os.Readlink(dir + "/fd/" + n.Name())
-		if err != nil || !ends[name] {
-			return false
+	files, _ := procfs.Of(pid).OpenFiles() // none if it has ended
+	for fd, name := range files {
+		if !ends[name] {
+			continue
 		}
-		info, _ := os.ReadFile(dir + "/fdinfo/" + n.Name())
-		flags, _, ok := parseFDInfo(string(info))
-		return ok && flags&unix.O_ACCMODE != unix.O_WRONLY
-	})
+		if flags, _, ok := procfs.Of(pid).FDInfo(fd); ok && flags&unix.O_ACCMODE != unix.O_WRONLY {
+			return true
+		}
+	}
+	return false
 }
 
 // withAncestors returns the given processes and all their ancestors, without init.
@@ -144,20 +139,10 @@ func withAncestors(pids []int) (all []int) {
 
 // eachOwnFile calls visit for every open file of this process.
 func eachOwnFile(visit func(fd int, st *unix.Stat_t, name string)) {
-	names, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return
-	}
-	for _, n := range names {
-		fd, err := strconv.Atoi(n.Name())
-		if err != nil {
-			continue
-		}
+	files, _ := procfs.Self.OpenFiles()
+	for fd, name := range files {
 		var st unix.Stat_t
-		if unix.Fstat(fd, &st) != nil {
-			continue // ReadDir used this descriptor, and has closed it
-		}
-		if name, err := os.Readlink("/proc/self/fd/" + n.Name()); err == nil {
+		if unix.Fstat(fd, &st) == nil {
 			visit(fd, &st, name)
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // The actions of an [Executor].
@@ -355,7 +357,7 @@ func readSpec(spec []byte, into any) error {
 // with their ancestors and, if the target is the whole machine, the readers of our output. This
 // process, its ancestors and other guards need no entry, because a guard never stops them.
 func (x *Executor) addExceptions(o *Order) error {
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return err
 	}
 	o.Protect = append(openForWriting(), x.config.Protect...)

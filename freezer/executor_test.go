@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -96,7 +97,7 @@ func TestExecutorRefusesBeforeFreezing(t *testing.T) {
 	if _, err := FreezeFS(t.Context(), held, time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	f, err := openFS(must(readMounts()), byOthers)
+	f, err := openFS(must(procfs.Self.Mounts()), byOthers)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -164,7 +165,7 @@ func openAsRoot(mount string) (*fileSystem, error) {
 	if os.Geteuid() != 0 {
 		return nil, ErrPermission
 	}
-	mounts, err := readMounts()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		return nil, err
 	}
@@ -294,7 +295,7 @@ func QueryFS(mount string) (FSState, error) {
 
 // query is QueryFS for an open file system. dir is the directory of the journals.
 func (f *fileSystem) query(dir string) (FSState, error) {
-	s := FSState{Mount: f.path, Type: f.fstype, Source: f.source}
+	s := FSState{Mount: f.path, Type: f.Type, Source: f.Source}
 	ours, err := journalsOf(dir, f)
 	freezing := false
 	if err == nil && len(ours) > 0 && !ours[0].lost {

@@ -1,7 +1,6 @@
 package freezer
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -23,9 +23,9 @@ var fsTypes = []string{"ext4", "xfs", "btrfs"}
 
 func optionsOf(tb testing.TB, point string) string {
 	tb.Helper()
-	for _, m := range must(readMounts()) {
-		if m.point == point {
-			return m.super
+	for _, m := range must(procfs.Self.Mounts()) {
+		if m.Point == point {
+			return m.Options
 		}
 	}
 	tb.Fatal("not mounted:", point)
@@ -679,36 +679,6 @@ func TestCancelledFSFreezeLeavesNothingFrozen(t *testing.T) {
 			t.Fatal("still frozen")
 		}
 	}
-}
-
-func TestParseMounts(t *testing.T) {
-	got, err := parseMounts([]byte("36 35 98:1 /mnt1 /mnt\\0402 rw,noatime master:1 - ext3 /dev/root rw,errors=continue\n" +
-		"37 36 0:24 / / rw - tmpfs  rw\n"))
-	want := []mount{
-		{id: 36, root: "/mnt1", dev: unix.Mkdev(98, 1), point: "/mnt 2", fstype: "ext3", source: "/dev/root", super: "rw,errors=continue"},
-		{id: 37, root: "/", dev: unix.Mkdev(0, 24), point: "/", fstype: "tmpfs", super: "rw"},
-	}
-	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %+v, %v; want %+v", got, err, want)
-	}
-	if !got[0].hasOption("rw") || got[0].hasOption("errors") {
-		t.Error("want the option rw to be found, and errors not to be found because it has a value")
-	}
-	for _, bad := range []string{"x\n", "36 35 98:1 /mnt1 /mnt2 rw ext3 /dev/root rw\n", "36 35 98 / / rw - a b c\n", "x 35 9:8 / / rw - a b c\n"} {
-		if got, err := parseMounts([]byte(bad)); err == nil {
-			t.Errorf("%q: got %+v, want an error", bad, got)
-		}
-	}
-}
-
-func FuzzParseMounts(f *testing.F) {
-	f.Add([]byte("36 35 98:1 /mnt1 /mnt\\0402 rw,noatime master:1 - ext3 /dev/root rw,errors=continue\n"))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		got, err := parseMounts(text)
-		if err == nil && len(got) > bytes.Count(text, []byte("\n"))+1 {
-			t.Errorf("more mounts than lines: %+v", got)
-		}
-	})
 }
 
 func TestFSJournalLine(t *testing.T) {

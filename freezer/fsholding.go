@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -24,7 +25,7 @@ const (
 
 // fileSystem is a file system, represented by one of its mounts.
 type fileSystem struct {
-	*mount
+	*procfs.Mount
 	path           string      // the mount point, as the order names it
 	mountOrder     int         // index of its first mount in the list of mounts: larger means younger
 	fd             int         // the open mount point; it keeps the file system from being unmounted
@@ -34,7 +35,7 @@ type fileSystem struct {
 }
 
 // openFS opens what is mounted at a path.
-func openFS(mounts []mount, path string) (*fileSystem, error) {
+func openFS(mounts []procfs.Mount, path string) (*fileSystem, error) {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	switch {
 	case err == unix.ENOENT || err == unix.ENOTDIR || err == unix.ELOOP || err == unix.ENAMETOOLONG:
@@ -44,7 +45,7 @@ func openFS(mounts []mount, path string) (*fileSystem, error) {
 	}
 	f := &fileSystem{path: path, fd: fd}
 	root := false
-	f.mount, f.mountOrder, root, err = findMount(mounts, fd)
+	f.Mount, f.mountOrder, root, err = findMount(mounts, fd)
 	if err == nil && !root {
 		err = ErrNotMounted
 	}
@@ -84,7 +85,7 @@ func (f *fileSystem) convertError(err error) error {
 	case err == unix.EBUSY:
 		err = ErrAlreadyFrozen
 	case err == unix.EOPNOTSUPP || err == unix.ENOTTY:
-		err = fmt.Errorf("%w: %s", ErrNotSupported, f.fstype)
+		err = fmt.Errorf("%w: %s", ErrNotSupported, f.Type)
 	case err == unix.ENOMEM:
 		err = ErrNoMemory
 	case err == unix.EPERM:
@@ -102,7 +103,7 @@ func freezeIoctl(fd int, request uint) error {
 }
 
 func (f *fileSystem) entry() entry {
-	return entry{kind: entryFS, inode: f.dev, path: f.path, source: f.describe()}
+	return entry{kind: entryFS, inode: f.Dev, path: f.path, source: describeFS(f.Mount)}
 }
 
 // fsHolding is the [holding] for all file systems of an order.
@@ -113,7 +114,7 @@ type fsHolding struct {
 }
 
 func (h *fsHolding) open(at *host) error {
-	mounts, err := readMounts()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		return err
 	}
@@ -129,9 +130,9 @@ func (h *fsHolding) open(at *host) error {
 		if err != nil {
 			return err
 		}
-		why, isProtected := protectedBy[f.dev]
+		why, isProtected := protectedBy[f.Dev]
 		held := slices.IndexFunc(at.others, func(r record) bool { return slices.ContainsFunc(r.entries, f.matches) })
-		twice := slices.ContainsFunc(h.systems, func(s *fileSystem) bool { return s.dev == f.dev })
+		twice := slices.ContainsFunc(h.systems, func(s *fileSystem) bool { return s.Dev == f.Dev })
 		thawed := false
 		if held >= 0 {
 			// Another guard's journal lists f, so check whether f is still frozen. A freeze in progress
@@ -186,7 +187,7 @@ func (h *fsHolding) prepare(at *host) error {
 
 // matches reports whether a journal entry is for this file system.
 func (f *fileSystem) matches(e entry) bool {
-	return e.kind == entryFS && e.inode == f.dev && e.source == f.describe()
+	return e.kind == entryFS && e.inode == f.Dev && e.source == describeFS(f.Mount)
 }
 
 func (h *fsHolding) freeze(ctx context.Context, note func(...entry) error, r *Report) error {

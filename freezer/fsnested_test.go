@@ -7,6 +7,7 @@ import (
 	"testing"
 	"unsafe"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -47,7 +48,7 @@ func withNestedThaw(t *testing.T, f func()) {
 func TestFSNestedThawCountsAsAThaw(t *testing.T) {
 	needIsolation(t)
 	point := newFS(t, "ext4")
-	f := must(openFS(must(readMounts()), point))
+	f := must(openFS(must(procfs.Self.Mounts()), point))
 	defer f.close()
 	for _, nested := range []bool{true, false} {
 		var wantErr error

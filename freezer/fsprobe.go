@@ -25,27 +25,27 @@ var (
 // option (fspick(2), fsconfig(2)).
 func (f *fileSystem) probe() (bool, error) {
 	if !f.canProbe() {
-		if !needsDevice(f.fstype) {
-			return false, fmt.Errorf("%w: %s", ErrNotSupported, f.fstype)
+		if !needsDevice(f.Type) {
+			return false, fmt.Errorf("%w: %s", ErrNotSupported, f.Type)
 		}
-		return false, fmt.Errorf("%w: the kernel does not report this for %s", ErrUnknown, f.fstype)
+		return false, fmt.Errorf("%w: the kernel does not report this for %s", ErrUnknown, f.Type)
 	}
 	pick, _, errno := unix.Syscall(unix.SYS_FSPICK, uintptr(f.fd), uintptr(unsafe.Pointer(&emptyPath[0])), unix.FSPICK_EMPTY_PATH|unix.FSPICK_CLOEXEC)
 	if errno != 0 {
-		return false, fmt.Errorf("check whether this %s is frozen: %w", f.fstype, errno)
+		return false, fmt.Errorf("check whether this %s is frozen: %w", f.Type, errno)
 	}
 	defer unix.Close(int(pick))
-	if f.fstype == "xfs" {
+	if f.Type == "xfs" {
 		// On XFS, an empty change is not a no-op: it would turn inode32 into inode64. So probe
 		// also asks for the option norecovery. A writable file system refuses this option, and
 		// then changes nothing. But a read-only file system accepts the option and applies the
 		// change. So if inode32 is set, probe asks for inode32 too.
 		err := setFlag(int(pick), norecovery)
-		if err == nil && f.hasOption("inode32") {
+		if err == nil && f.HasOption("inode32") {
 			err = setFlag(int(pick), inode32)
 		}
 		if err != nil {
-			return false, fmt.Errorf("check whether this %s is frozen: %w", f.fstype, err)
+			return false, fmt.Errorf("check whether this %s is frozen: %w", f.Type, err)
 		}
 	}
 	switch err := unix.FsconfigReconfigure(int(pick)); err {
@@ -57,14 +57,14 @@ func (f *fileSystem) probe() (bool, error) {
 		// refuses norecovery, and from any file system that an error has made read-only.
 		return false, nil
 	default:
-		return false, fmt.Errorf("check whether this %s is frozen: %w", f.fstype, err)
+		return false, fmt.Errorf("check whether this %s is frozen: %w", f.Type, err)
 	}
 }
 
 // canProbe reports whether probe gives the right answer for this type of file system, without
 // side effects.
 func (f *fileSystem) canProbe() bool {
-	return slices.Contains([]string{"ext2", "ext3", "ext4", "xfs", "btrfs"}, f.fstype)
+	return slices.Contains([]string{"ext2", "ext3", "ext4", "xfs", "btrfs"}, f.Type)
 }
 
 // setFlag is unix.FsconfigSetFlag without its allocation.

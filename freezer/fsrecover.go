@@ -6,20 +6,21 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
 // undoFS thaws a file system that a journal lists. It returns true if the file system was
 // still frozen before the call.
 func undoFS(e *entry) (bool, error) {
-	mounts, err := readMounts()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		return false, err
 	}
 	var points []string
 	for i := range mounts {
-		if m := &mounts[i]; m.dev == e.inode && m.describe() == e.source {
-			points = append(points, m.point)
+		if m := &mounts[i]; m.Dev == e.inode && describeFS(m) == e.source {
+			points = append(points, m.Point)
 		}
 	}
 	if len(points) > 0 {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // freezeByHand freezes a file system without a guard, as another program might. The returned
@@ -14,7 +16,7 @@ func freezeByHand(t *testing.T, point string) (stillFrozen func() bool) {
 	tellRescuer(t, "+"+point) // so that the rescuer (rescue_test.go) waits another rescueTime before it thaws
 	mustRun(t, "fsfreeze", "-f", point)
 	return func() bool {
-		f, err := openFS(must(readMounts()), point)
+		f, err := openFS(must(procfs.Self.Mounts()), point)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,7 +151,7 @@ func TestFSGuardKnowsItsOwnThaw(t *testing.T) {
 			options = []string{"inode32"}
 		}
 		point := newFS(t, fstype, options...)
-		mounts := must(readMounts())
+		mounts := must(procfs.Self.Mounts())
 		h.systems = append(h.systems, must(openFS(mounts, point)))
 	}
 	for _, by := range []string{"us", "others"} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -112,7 +113,7 @@ func TestFrozenFSBlocksAllChanges(t *testing.T) {
 
 // Errors of the kernel become the errors of freezefs(2).
 func TestFSKernelErrors(t *testing.T) {
-	f := &fileSystem{mount: &mount{fstype: "nfs4"}, path: "/mnt/a"}
+	f := &fileSystem{Mount: &procfs.Mount{Type: "nfs4"}, path: "/mnt/a"}
 	for errno, want := range map[unix.Errno]error{
 		unix.EBUSY: ErrAlreadyFrozen, unix.EOPNOTSUPP: ErrNotSupported, unix.ENOTTY: ErrNotSupported,
 		unix.ENOMEM: ErrNoMemory, unix.EPERM: ErrPermission, unix.EIO: unix.EIO, unix.EINVAL: unix.EINVAL,

@@ -346,7 +346,7 @@ func (g *guard) startJournal() error {
 	if g.journal != nil {
 		return nil
 	}
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return err
 	}
 	peer, err := procfs.Read(int(g.peer.pid))

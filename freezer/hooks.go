@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -313,8 +314,8 @@ func (r *hookRun) members() (pids []int, err error) {
 		if group, err := unix.Getpgid(int(pid)); err != nil || group != r.group {
 			continue
 		}
-		environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // empty once it has ended
-		if err == nil && slices.Contains(strings.Split(string(environ), "\x00"), r.mark()) {
+		environ, err := procfs.Of(pid).Environ() // empty once it has ended
+		if err == nil && slices.Contains(slices.Collect(environ), r.mark()) {
 			pids = append(pids, int(pid))
 		}
 	}

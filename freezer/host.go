@@ -1,11 +1,10 @@
 package freezer
 
 import (
-	"os"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -14,28 +13,18 @@ func bootID() string {
 	if bootAtStart != "" {
 		return bootAtStart
 	}
-	return readBootID() // /proc may have been mounted after the program started
+	id, _ := procfs.BootID() // /proc may have been mounted after the program started
+	return id
 }
 
 // bootAtStart is read before the program can run out of descriptors. Without the boot id, every
 // journal would seem to come from another boot.
-var bootAtStart = readBootID()
-
-func readBootID() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(b))
-}
+var bootAtStart, _ = procfs.BootID()
 
 // pidNamespace is the inode number of our pid namespace (pid_namespaces(7)); 0 if not known.
 var pidNamespace = sync.OnceValue(func() uint64 {
-	var st unix.Stat_t
-	if unix.Stat("/proc/self/ns/pid", &st) != nil {
-		return 0
-	}
-	return st.Ino
+	inode, _ := procfs.Self.Namespace("pid")
+	return inode
 })
 
 // boottime is the time since the boot, including time in suspend (CLOCK_BOOTTIME).

@@ -216,7 +216,7 @@ func stateOf(pid int) string {
 func isBlocked(pid int) bool {
 	tasks, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	for _, t := range tasks {
-		if s, err := procfs.ReadFile(fmt.Sprintf("/proc/%d/task/%s/stat", pid, t.Name())); err == nil && s.State == 'D' {
+		if s, err := procfs.Dir(fmt.Sprintf("/proc/%d/task/%s", pid, t.Name())).Stat(); err == nil && s.State == 'D' {
 			return true
 		}
 	}

@@ -2,8 +2,6 @@ package freezer
 
 import (
 	"bufio"
-	"bytes"
-	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -54,7 +52,7 @@ type fileLock struct {
 // exclusiveFlocks lists the exclusive flock(2) locks of processes in our pid namespace and the
 // namespaces below it.
 func exclusiveFlocks() (all []fileLock) {
-	if checkProc() != nil {
+	if procfs.Check() != nil {
 		return nil
 	}
 	f, err := os.Open("/proc/locks")
@@ -96,8 +94,8 @@ func isGuard(s *procfs.Stat) bool {
 	if s.Name() != guardName {
 		return false
 	}
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.PID))
-	return err == nil && bytes.Contains(text, []byte("\nUid:\t0\t"))
+	ids, _ := procfs.Of(s.PID).Status("Uid") // the real user comes first
+	return strings.HasPrefix(ids, "0\t")
 }
 
 // guardsWithJournals lists the guards that have a journal, no matter in which directory. It
@@ -125,8 +123,7 @@ func isEmptyNamespace(namespace uint64) bool {
 func mayHaveProcesses(namespace uint64) bool {
 	pids, err := allProcesses()
 	return err != nil || slices.ContainsFunc(pids, func(pid int32) bool {
-		var st unix.Stat_t
-		err := unix.Stat(fmt.Sprintf("/proc/%d/ns/pid", pid), &st)
-		return err == nil && st.Ino == namespace || err != nil && !vanished(err)
+		inode, err := procfs.Of(pid).Namespace("pid")
+		return err == nil && inode == namespace || err != nil && !procfs.Gone(err)
 	})
 }

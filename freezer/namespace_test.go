@@ -187,7 +187,7 @@ func TestCgroupWithAGuardIsRefused(t *testing.T) {
 func TestRecoverLeavesOtherPIDNamespaces(t *testing.T) {
 	needIsolation(t)
 	point := newFS(t, "ext4")
-	f := must(openFS(must(readMounts()), point))
+	f := must(openFS(must(procfs.Self.Mounts()), point))
 	defer f.close()
 	victim := startRole(t, "sleepers 0")
 	_ = syscall.Kill(victim.pid(), syscall.SIGSTOP)

@@ -3,7 +3,6 @@ package freezer
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -28,18 +27,14 @@ func allHalted(s *procfs.Stat) (bool, byte) {
 	if !halted(s) || s.Threads <= 1 {
 		return halted(s), s.State
 	}
-	dir := fmt.Sprintf("/proc/%d/task/", s.PID)
-	threads, err := os.ReadDir(dir)
-	for _, t := range threads {
-		if t, err := procfs.ReadFile(dir + t.Name() + "/stat"); err == nil && !halted(&t) {
+	threads, err := procfs.Of(s.PID).Threads()
+	for _, thread := range threads {
+		if t, err := thread.Stat(); err == nil && !halted(&t) {
 			return false, t.State
 		}
 	}
-	return err == nil || vanished(err), s.State
+	return err == nil || procfs.Gone(err), s.State
 }
-
-// vanished reports whether an error means that the process has ended.
-func vanished(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) }
 
 // alive reports whether the process still exists. A later process with the same pid does not
 // count.
@@ -50,7 +45,7 @@ func (p process) alive() bool {
 
 // open returns a pidfd of the process. It opens the pidfd first and checks the start time
 // afterwards, so the pidfd never refers to a process that has reused the pid. If the process no
-// longer exists, the error is ESRCH or ENOENT: see vanished.
+// longer exists, the error is ESRCH or ENOENT: see procfs.Gone.
 func (p process) open(flags int) (pidfd int, err error) {
 	pidfd, err = unix.PidfdOpen(int(p.pid), flags)
 	if err == unix.EINVAL { // the pid was reused as a thread id
@@ -70,21 +65,9 @@ func (p process) open(flags int) (pidfd int, err error) {
 	return pidfd, nil
 }
 
-// checkProc returns an error unless /proc (proc(5)) shows the pids of our own pid namespace.
-func checkProc() error {
-	self, err := os.Readlink("/proc/self")
-	if err != nil {
-		return fmt.Errorf("cannot find processes without /proc: %w", err)
-	}
-	if self != strconv.Itoa(os.Getpid()) {
-		return errors.New("/proc shows the processes of another pid namespace: mount a new proc file system on /proc")
-	}
-	return nil
-}
-
 // eachBatch calls visit with all pids in ascending order, a batch at a time.
 func eachBatch(visit func(pids []int32)) error {
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return err
 	}
 	fd, err := unix.Open("/proc", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -132,9 +115,8 @@ func tracerOf(pid int32) int32 {
 
 // statusField reads a number from proc_pid_status(5); 0 if it is not there.
 func statusField(pid int32, field string) int32 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := bytes.Cut(text, []byte("\n"+field+":\t"))
-	n, _ := procfs.Number(rest, 31)
+	text, _ := procfs.Of(pid).Status(field)
+	n, _ := procfs.Number([]byte(text), 31)
 	return int32(n)
 }
 

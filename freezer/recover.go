@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -151,14 +152,14 @@ func hasLiveGuard(f *os.File) bool {
 	if err != nil || rec.Boot != bootID() || rec.foreign() {
 		return false
 	}
-	return checkProc() != nil || rec.Guard.alive() // a guard of an older version may be alive without the lock
+	return procfs.Check() != nil || rec.Guard.alive() // a guard of an older version may be alive without the lock
 }
 
 // undo undoes the entries of a journal in reverse order. It returns the entries that remain. An
 // entry remains if it could not be undone: the returned error then includes the reason. An entry
 // also remains if its process is in another pid namespace, but that is not an error.
 func undo(rec *record, r *Recovered) (left []entry, failed error) {
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return rec.entries, err
 	}
 	dead := rec.foreign() && isEmptyNamespace(rec.PIDNS) // all processes of the journal have ended
@@ -183,7 +184,7 @@ func (e *entry) undo(r *Recovered) error {
 	switch e.kind {
 	case entryPID:
 		pidfd, err := process{e.pid, e.start}.open(0)
-		if vanished(err) {
+		if procfs.Gone(err) {
 			return nil
 		}
 		if err != nil {

@@ -138,11 +138,11 @@ func Adopt(dir, id string) (*Guard, error) {
 	}
 	pidfd := -1
 	if !found[i].unseen {
-		if err := checkProc(); err != nil {
+		if err := procfs.Check(); err != nil {
 			return nil, err
 		}
 		pidfd, err = found[i].Guard.open(0)
-		if vanished(err) {
+		if procfs.Gone(err) {
 			return nil, gone
 		}
 		if err != nil {
@@ -207,7 +207,7 @@ func (r *record) count(report *Report) error {
 	if r.foreign() {
 		return nil
 	}
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return err
 	}
 	report.Processes = 0
@@ -246,7 +246,7 @@ func (r *record) state() State {
 	// A freeze is detached if its requester has ended. For a requester in another pid namespace
 	// we cannot check that, so we use the order's Detach instead.
 	s.Detached = r.Detach
-	if !r.foreign() && checkProc() == nil {
+	if !r.foreign() && procfs.Check() == nil {
 		s.Detached = !r.Requester.alive()
 	}
 	for _, e := range r.entries {

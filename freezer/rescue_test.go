@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -213,7 +214,7 @@ func thawByHand(tb testing.TB, point string) {
 // journals.
 func frozenFS(tb testing.TB, point string) bool {
 	tb.Helper()
-	f, err := openFS(must(readMounts()), point)
+	f, err := openFS(must(procfs.Self.Mounts()), point)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -26,7 +26,7 @@ type scope struct {
 // The parameter requester is the pid of the process that ordered the freeze or the survey. The
 // parameter guards lists the other guards, which must not be stopped because they have to thaw.
 func newScope(o *Order, requester int, guards []process) (*scope, error) {
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return nil, err
 	}
 	s := &scope{named: map[int32]uint64{}, excluded: map[int32]uint64{}}
@@ -148,7 +148,7 @@ func (s *scope) readProcess(pid int32) (e tableEntry, skip bool, err error) {
 		}
 		e.Stat, err = procfs.Read(int(pid))
 	}
-	if vanished(err) {
+	if procfs.Gone(err) {
 		e.PID, e.gone, err = pid, true, nil
 	}
 	return e, false, err

@@ -104,15 +104,3 @@ func TestFSUnderAProtectedOverlayIsRefused(t *testing.T) {
 		mustRun(t, "umount", over)
 	}
 }
-
-func TestParseFDInfo(t *testing.T) {
-	flags, mnt, ok := parseFDInfo("pos:\t0\nflags:\t0100002\nmnt_id:\t29\nino:\t7\n")
-	if !ok || flags != 0o100002 || mnt != 29 {
-		t.Errorf("got flags %o, mount %d, %v; want 100002, 29, true", flags, mnt, ok)
-	}
-	for _, bad := range []string{"", "pos:\t0\n", "flags:\t0100002\n", "mnt_id:\t29\n", "flags:\t9\nmnt_id:\t29\n", "flags:\t0\nmnt_id:\tx\n"} {
-		if _, _, ok := parseFDInfo(bad); ok {
-			t.Errorf("%q is accepted", bad)
-		}
-	}
-}

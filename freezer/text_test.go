@@ -9,17 +9,13 @@ import (
 	"time"
 )
 
-// FuzzProc covers the parsers of /proc/locks and /proc/PID/fdinfo.
+// FuzzProc covers the parser of /proc/locks.
 func FuzzProc(f *testing.F) {
 	f.Add("3: FLOCK  ADVISORY  WRITE 4711 00:19:1403 0 EOF")
 	f.Add("1: -> POSIX  ADVISORY  WRITE 0 ff:ff:18446744073709551615 0 EOF")
-	f.Add("pos:\t0\nflags:\t0100002\nmnt_id:\t29\nino:\t7\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		if l, ok := parseLock(text); ok && l.pid < 0 {
 			t.Errorf("%q: got %+v, with a negative pid", text, l)
-		}
-		if _, mnt, ok := parseFDInfo(text); ok && mnt < 0 {
-			t.Errorf("%q: got the negative mount id %d", text, mnt)
 		}
 	})
 }

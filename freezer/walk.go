@@ -278,7 +278,7 @@ func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, complet
 		}
 		if p.fds == unpinned {
 			fds, now, err := pin(p.PID)
-			if err != nil && !vanished(err) {
+			if err != nil && !procfs.Gone(err) {
 				return fresh, false, fmt.Errorf("open process %d: %w", p.PID, err)
 			}
 			if err != nil || now.Start != p.Start {

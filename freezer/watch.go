@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -143,7 +144,7 @@ func (w *watch) watchGuards() error {
 	if err != nil {
 		return err
 	}
-	if err := checkProc(); err != nil {
+	if err := procfs.Check(); err != nil {
 		return err
 	}
 	w.mu.Lock()
@@ -163,7 +164,7 @@ func (w *watch) watchGuards() error {
 		}
 		fd, err := r.Guard.open(unix.PIDFD_NONBLOCK)
 		if err != nil {
-			if !vanished(err) {
+			if !procfs.Gone(err) {
 				w.log("cannot watch a guard", "id", r.ID, "guard", r.Guard.pid, "error", err)
 			}
 			continue

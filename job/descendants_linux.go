@@ -1,11 +1,8 @@
 package job
 
 import (
-	"bytes"
-	"io"
 	"maps"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -157,7 +154,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 // pass calls hasTie for each process that is not yet in the map checked, and adds it to that map.
 // It returns the processes that have a tie, and whether there was any process to check.
 func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
-	for _, pid := range allPIDs() {
+	all, _ := procfs.PIDs()
+	for _, pid := range all {
 		if checked[pid] {
 			continue
 		}
@@ -203,30 +201,18 @@ func (k *descendantFinder) stop(pid int) {
 	}
 }
 
-// maxEnviron is how many bytes of an environment hasMark reads. execve(2) accepts less, but a
-// process can make its environment look larger (PR_SET_MM of prctl(2)).
-const maxEnviron = 6 << 20
-
 func (k *descendantFinder) hasMark(pid int) bool {
 	if k.mark == "" && k.secondMark == "" {
 		return false
 	}
-	f, err := os.Open("/proc/" + strconv.Itoa(pid) + "/environ")
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	env, err := io.ReadAll(io.LimitReader(f, maxEnviron))
-	if err != nil {
-		return false
-	}
-	for v := range bytes.SplitSeq(env, []byte{0}) {
-		value, ok := bytes.CutPrefix(v, []byte(markName+"="))
+	env, _ := procfs.Of(pid).Environ()
+	for v := range env {
+		value, ok := strings.CutPrefix(v, markName+"=")
 		if !ok {
 			continue
 		}
-		for mark := range bytes.SplitSeq(value, []byte(",")) {
-			if len(mark) > 0 && (string(mark) == k.mark || string(mark) == k.secondMark) {
+		for mark := range strings.SplitSeq(value, ",") {
+			if mark != "" && (mark == k.mark || mark == k.secondMark) {
 				return true
 			}
 		}
@@ -244,13 +230,9 @@ func (k *descendantFinder) hasFileOpen(pid int) bool {
 	if s, err := procfs.Read(pid); err == nil && s.Start < k.since {
 		return false
 	}
-	dir := "/proc/" + strconv.Itoa(pid) + "/fd/"
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return false
-	}
-	for _, e := range entries {
-		if text, err := os.Readlink(dir + e.Name()); err == nil && text == k.file {
+	files, _ := procfs.Of(pid).OpenFiles()
+	for _, name := range files {
+		if name == k.file {
 			return true
 		}
 	}
@@ -324,7 +306,7 @@ func endsWithin(fd, ms int) bool {
 // fileLink returns the text of a socket's or pipe's link in /proc/PID/fd, such as "socket:[123]".
 // For other files it returns "".
 func fileLink(f *os.File) string {
-	text, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(int(f.Fd())))
+	text, err := os.Readlink(procfs.Self.FDPath(int(f.Fd())))
 	if err != nil || !strings.HasPrefix(text, "socket:") && !strings.HasPrefix(text, "pipe:") {
 		return "" // an ordinary file is no tie: unrelated processes may have it open too
 	}

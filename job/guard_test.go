@@ -323,7 +323,8 @@ func TestDismissedGuardKillsNothing(t *testing.T) {
 func TestGoneReportsAKilledGuard(t *testing.T) {
 	g := startGuarded(t, `exec "$1" member command`, 1)
 	guard := 0
-	for _, pid := range allPIDs() {
+	all, _ := procfs.PIDs()
+	for _, pid := range all {
 		text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 		if argv := strings.Split(string(text), "\x00"); len(argv) > 2 && argv[0] == guardName && argv[2] == g.id && sameProgram(pid) {
 			guard = pid

@@ -1,14 +1,12 @@
 package job
 
 import (
-	"bytes"
-	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"sync"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -28,7 +26,7 @@ var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash",
 
 // inheritIgnored makes this program ignore the signals that were ignored when it was started.
 var inheritIgnored = sync.OnceFunc(func() {
-	mask := ignoredBy("self") // the signals that the runtime has not changed
+	mask := ignoredBy(procfs.Self) // the signals that the runtime has not changed
 	if signal.Ignored(syscall.SIGINT) {
 		// For a background command, a shell ignores SIGINT and SIGQUIT together (POSIX.1-2024,
 		// 2.12).
@@ -36,9 +34,8 @@ var inheritIgnored = sync.OnceFunc(func() {
 	}
 	parent := unix.Getppid()
 	if group, err := unix.Getpgid(parent); err == nil && group == unix.Getpgrp() {
-		inherited := ignoredBy(strconv.Itoa(parent))
-		name, _ := os.ReadFile("/proc/" + strconv.Itoa(parent) + "/comm")
-		if !slices.Contains(shells, string(bytes.TrimSpace(name))) {
+		inherited := ignoredBy(procfs.Of(parent))
+		if !slices.Contains(shells, procfs.Of(parent).Name()) {
 			// Python, Node and others ignore SIGPIPE and SIGXFSZ only for themselves, not for
 			// their children.
 			inherited &^= 1<<(syscall.SIGPIPE-1) | 1<<(syscall.SIGXFSZ-1)
@@ -54,26 +51,14 @@ var inheritIgnored = sync.OnceFunc(func() {
 var ignoresChildren uint64
 
 // ignoredBy returns the mask of the signals that a process ignores.
-func ignoredBy(pid string) uint64 { return maskOf(pid, "SigIgn:") }
-
-// maskOf reads a mask of signals from /proc/PID/status (proc_pid_status(5)).
-func maskOf(pid, field string) uint64 {
-	status, err := os.ReadFile("/proc/" + pid + "/status")
-	if err != nil {
-		return 0
-	}
-	for line := range bytes.Lines(status) {
-		if text, ok := bytes.CutPrefix(line, []byte(field)); ok {
-			mask, _ := strconv.ParseUint(string(bytes.TrimSpace(text)), 16, 64)
-			return mask
-		}
-	}
-	return 0
+func ignoredBy(process procfs.Dir) uint64 {
+	mask, _ := process.Signals("SigIgn")
+	return mask
 }
 
 // ignored returns the mask of the signals that the command must ignore: the signals that this
 // program ignores, and SIGCHLD if it was ignored when this program was started.
 func ignored() uint64 {
 	inheritIgnored()
-	return ignoredBy("self") | ignoresChildren
+	return ignoredBy(procfs.Self) | ignoresChildren
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -66,16 +67,13 @@ func socketPair() (ours *os.File, child int, err error) {
 
 // closeOthersOnExec sets close-on-exec on all descriptors except 0 to 2 and sock.
 func closeOthersOnExec(sock int) error {
-	entries, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 && fd != sock {
+	fds, err := procfs.Self.FDs()
+	for _, fd := range fds {
+		if fd > 2 && fd != sock {
 			unix.CloseOnExec(fd)
 		}
 	}
-	return nil
+	return err
 }
 
 // ownProgram is the path by which this program starts itself again.

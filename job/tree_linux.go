@@ -4,7 +4,6 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strconv"
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/procfs"
@@ -31,43 +30,13 @@ func signalDescendants(s syscall.Signal) int {
 }
 
 // descendantsOf lists the living descendants of some processes. For one root, parents come first.
-func descendantsOf(roots ...int) []process {
-	children := make(map[int][]process)
-	for _, pid := range allPIDs() {
-		if p, ok := readProcess(pid); ok {
-			children[p.parent] = append(children[p.parent], p)
-		}
-	}
-	var all []process
-	next := slices.Clone(roots)
-	for len(next) > 0 {
-		kids := children[next[0]]
-		// The process table was not read atomically, so reused pids could form a cycle. Visit each
-		// parent only once.
-		delete(children, next[0])
-		next = next[1:]
-		for _, p := range kids {
-			all = append(all, p)
-			next = append(next, p.pid)
-		}
+func descendantsOf(roots ...int) (all []process) {
+	table, _ := procfs.Table()
+	table = slices.DeleteFunc(table, func(s procfs.Stat) bool { return s.Ended() })
+	for _, s := range procfs.Descendants(table, roots...) {
+		all = append(all, processOf(s))
 	}
 	return all
-}
-
-// allPIDs lists the pids in /proc.
-func allPIDs() (pids []int) {
-	dir, err := os.Open("/proc")
-	if err != nil {
-		return nil
-	}
-	defer dir.Close()
-	names, _ := dir.Readdirnames(-1)
-	for _, name := range names {
-		if pid, err := strconv.Atoi(name); err == nil {
-			pids = append(pids, pid)
-		}
-	}
-	return pids
 }
 
 // Remaining counts the descendants of this process that are in its session. It returns the
@@ -100,7 +69,11 @@ func readProcess(pid int) (process, bool) {
 	if err != nil || s.Ended() {
 		return process{}, false
 	}
-	return process{pid: pid, parent: int(s.Parent), stopped: s.State == 'T'}, true
+	return processOf(s), true
+}
+
+func processOf(s procfs.Stat) process {
+	return process{pid: int(s.PID), parent: int(s.Parent), stopped: s.State == 'T'}
 }
 
 // signal sends a signal to the process p, unless its pid has been reused. It first opens a pidfd,

@@ -2,10 +2,10 @@ package job
 
 import (
 	"runtime"
-	"strconv"
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -119,7 +119,8 @@ func (w *witness) replace(keep uint64) {
 
 // pending returns the mask of the signals that are pending in the witness, without the stale ones.
 func (w *witness) pending() uint64 {
-	return maskOf(strconv.Itoa(w.pid), "ShdPnd:") &^ w.stale
+	mask, _ := procfs.Of(w.pid).Signals("ShdPnd")
+	return mask &^ w.stale
 }
 
 // end kills the witness and reaps it, unless Job.wait reaps it first. The pid must still belong to

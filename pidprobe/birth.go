@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"golang.org/x/sys/unix"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // A birth is a text that distinguishes a process from others with the same pid. A [Server] sends it
@@ -46,14 +46,13 @@ func (p Process) hasOtherBirth(birth []byte) bool {
 // birthSuffix is the hash part of all births made here, with the dot before it. It is "" if the
 // boot id cannot be read.
 var birthSuffix = sync.OnceValue(func() string {
-	var ns unix.Stat_t
 	here := Here()
 	if here == "" {
 		return ""
 	}
 	// On a kernel without time namespaces the file is missing, and nothing needs to be added.
-	if unix.Stat("/proc/self/ns/time", &ns) == nil {
-		here += "/" + strconv.FormatUint(ns.Ino, 10)
+	if inode, err := procfs.Self.Namespace("time"); err == nil {
+		here += "/" + strconv.FormatUint(inode, 10)
 	}
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(here))

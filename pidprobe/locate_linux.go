@@ -1,19 +1,18 @@
 package pidprobe
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"os"
 	"strconv"
+	"strings"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
 // These are variables so that tests can make them fail.
 var (
-	statNamespace = unix.Stat
-	readStatus    = os.ReadFile
+	readNamespace = procfs.Dir.Namespace
+	readStatus    = procfs.Dir.Status
 )
 
 // Locate finds a process by its pid in a pid namespace below ours, such as a container's. p.PID is
@@ -33,47 +32,38 @@ func Locate(p Process, namespace string) (Process, error) {
 	case !ownProc():
 		return p, fmt.Errorf("%w: /proc belongs to another pid namespace", ErrUnsure)
 	}
-	dir, err := os.Open("/proc")
-	if err != nil {
-		return p, fmt.Errorf("%w: %w", ErrUnsure, err)
-	}
-	defer dir.Close()
-	names, err := dir.Readdirnames(-1)
+	pids, err := procfs.PIDs()
 	if err != nil {
 		return p, fmt.Errorf("%w: %w", ErrUnsure, err)
 	}
 	inner := strconv.Itoa(int(p.PID))
 	var likely []Process // these have the right inner pid and start time, but their namespace is unreadable
-	_, err = os.ReadFile("/proc/1/status")
+	_, err = procfs.Of(1).Status("Pid")
 	doubt := err != nil // /proc hides processes of other users (proc(5), hidepid)
 	unread := false     // the status of a process could not be read, so that process may be p
-	for _, name := range names {
-		pid, err := ParsePID(name)
-		if err != nil {
+	for _, pid := range pids {
+		dir := procfs.Of(pid)
+		inode, nsErr := readNamespace(dir, "pid") // readable only if we may trace the process
+		if nsErr == nil && strconv.FormatUint(inode, 10) != namespace || procfs.Gone(nsErr) {
 			continue
 		}
-		var ns unix.Stat_t
-		statErr := statNamespace("/proc/"+name+"/ns/pid", &ns) // readable only if we may trace the process
-		if statErr == nil && strconv.FormatUint(ns.Ino, 10) != namespace || provesEnd(statErr) {
-			continue
-		}
-		status, err := readStatus("/proc/" + name + "/status")
-		if err != nil && !provesEnd(err) {
+		numbers, err := readStatus(dir, "NSpid")
+		if err != nil && !procfs.Gone(err) {
 			unread = true
 		}
-		if err != nil || innermostPID(status) != inner {
+		if err != nil || innermostPID(numbers) != inner {
 			continue
 		}
-		found := Process{Host: p.Host, PID: pid, Boot: p.Boot}
-		if st, ok := readStat(pid); ok {
+		found := Process{Host: p.Host, PID: int32(pid), Boot: p.Boot}
+		if st, ok := readStat(found.PID); ok {
 			found.Start = st.start
 		}
 		// The pid counts as reused only if both start times are known.
 		reused := p.Start != 0 && found.Start != 0 && found.Start != p.Start
 		switch {
-		case statErr == nil && reused && inOurTimeNamespace(name):
+		case nsErr == nil && reused && inOurTimeNamespace(dir):
 			return p, ErrDead
-		case statErr == nil:
+		case nsErr == nil:
 			return found, nil
 		case p.Start != 0 && found.Start == p.Start:
 			likely = append(likely, found)
@@ -92,31 +82,22 @@ func Locate(p Process, namespace string) (Process, error) {
 	return p, ErrDead
 }
 
-// provesEnd reports whether an error for a file in /proc/PID means that the process has ended.
-// Other errors, such as EMFILE and ENOMEM, say nothing about the process.
-func provesEnd(err error) bool {
-	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESRCH)
-}
-
 // inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)).
 // Start times that were read in different time namespaces cannot be compared.
-func inOurTimeNamespace(pid string) bool {
-	var ours, its unix.Stat_t
-	if err := unix.Stat("/proc/self/ns/time", &ours); err != nil {
+func inOurTimeNamespace(process procfs.Dir) bool {
+	ours, err := procfs.Self.Namespace("time")
+	if err != nil {
 		return err == unix.ENOENT // Linux before 5.6 has no time namespaces
 	}
-	return unix.Stat("/proc/"+pid+"/ns/time", &its) == nil && its.Ino == ours.Ino
+	its, err := process.Namespace("time")
+	return err == nil && its == ours
 }
 
 // innermostPID returns the pid of a process in its own pid namespace: the last number of NSpid
 // (proc_pid_status(5)). It is "" if the process is in our namespace.
-func innermostPID(status []byte) string {
-	for line := range bytes.Lines(status) {
-		if numbers, ok := bytes.CutPrefix(line, []byte("NSpid:")); ok {
-			if f := bytes.Fields(numbers); len(f) > 1 {
-				return string(f[len(f)-1])
-			}
-		}
+func innermostPID(numbers string) string {
+	if f := strings.Fields(numbers); len(f) > 1 {
+		return f[len(f)-1]
 	}
 	return ""
 }

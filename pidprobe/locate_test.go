@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -61,17 +62,16 @@ func TestLocate(t *testing.T) {
 	// If a process's namespace is unreadable, it counts as a match only if no other process can be one.
 	for errno, want := range map[unix.Errno]error{unix.ENOENT: nil, unix.EMFILE: ErrUnsure, unix.EACCES: ErrUnsure} {
 		t.Run(unix.ErrnoName(errno)+" from another status", func(t *testing.T) {
-			t.Cleanup(func() { statNamespace, readStatus = unix.Stat, os.ReadFile })
-			ours := "/proc/" + strconv.Itoa(os.Getpid()) + "/status"
-			statNamespace = func(string, *unix.Stat_t) error { return unix.EACCES }
-			readStatus = func(name string) ([]byte, error) {
-				switch name {
-				case "/proc/" + strconv.Itoa(pid) + "/status":
-					return os.ReadFile(name)
-				case ours:
-					return nil, errno
+			t.Cleanup(func() { readNamespace, readStatus = procfs.Dir.Namespace, procfs.Dir.Status })
+			readNamespace = func(procfs.Dir, string) (uint64, error) { return 0, unix.EACCES }
+			readStatus = func(d procfs.Dir, field string) (string, error) {
+				switch d {
+				case procfs.Of(pid):
+					return d.Status(field)
+				case procfs.Of(os.Getpid()):
+					return "", errno
 				}
-				return nil, unix.ENOENT // other tests' containers must not interfere
+				return "", unix.ENOENT // other tests' containers must not interfere
 			}
 			if _, err := Locate(Process{PID: 1, Start: got.Start}, namespace); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
@@ -92,17 +92,17 @@ func TestLocate(t *testing.T) {
 
 // failToRead makes Locate get an error for one file, until the test ends.
 func failToRead(t *testing.T, path string, errno unix.Errno) {
-	t.Cleanup(func() { statNamespace, readStatus = unix.Stat, os.ReadFile })
-	statNamespace = func(name string, st *unix.Stat_t) error {
-		if name == path {
-			return errno
+	t.Cleanup(func() { readNamespace, readStatus = procfs.Dir.Namespace, procfs.Dir.Status })
+	readNamespace = func(d procfs.Dir, kind string) (uint64, error) {
+		if d.Path("ns/"+kind) == path {
+			return 0, errno
 		}
-		return unix.Stat(name, st)
+		return d.Namespace(kind)
 	}
-	readStatus = func(name string) ([]byte, error) {
-		if name == path {
-			return nil, &os.PathError{Op: "open", Path: name, Err: errno}
+	readStatus = func(d procfs.Dir, field string) (string, error) {
+		if d.Path("status") == path {
+			return "", &os.PathError{Op: "open", Path: path, Err: errno}
 		}
-		return os.ReadFile(name)
+		return d.Status(field)
 	}
 }

@@ -1,8 +1,6 @@
 package pidprobe
 
 import (
-	"bytes"
-	"os"
 	"strconv"
 	"sync"
 
@@ -88,18 +86,12 @@ func readStat(pid int32) (stat, bool) {
 
 // ownProc reports whether /proc shows our own pid namespace. In a container it may show the
 // pid namespace of the host, in which the pids belong to other processes.
-var ownProc = sync.OnceValue(func() bool {
-	self, err := os.Readlink("/proc/self")
-	return err == nil && self == strconv.Itoa(os.Getpid())
-})
+var ownProc = sync.OnceValue(func() bool { return procfs.Check() == nil })
 
 // bootID returns the kernel's boot id, or "" if it cannot be read.
 var bootID = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return ""
-	}
-	return string(bytes.TrimSpace(b))
+	id, _ := procfs.BootID()
+	return id
 })
 
 // Here returns a name for the scope in which our pids are valid: the boot id and, after a
@@ -108,9 +100,8 @@ var bootID = sync.OnceValue(func() string {
 // name is the boot id alone. If the boot id is not known, the name is empty.
 func Here() string {
 	id := bootID()
-	var st unix.Stat_t
-	if id != "" && unix.Stat("/proc/self/ns/pid", &st) == nil {
-		id += "/" + strconv.FormatUint(st.Ino, 10)
+	if inode, err := procfs.Self.Namespace("pid"); id != "" && err == nil {
+		id += "/" + strconv.FormatUint(inode, 10)
 	}
 	return id
 }

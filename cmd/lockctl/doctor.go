@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // A purpose is something that a user wants to do on this host. doctor checks what each one needs.
@@ -170,7 +171,7 @@ func checkRoot(_ context.Context, c *check) {
 }
 
 func checkProc(_ context.Context, c *check) {
-	if self, err := os.Readlink("/proc/self"); err != nil || self != fmt.Sprint(os.Getpid()) {
+	if procfs.Check() != nil {
 		c.missing("mount -t proc proc /proc", "/proc does not show our pid namespace")
 		return
 	}
@@ -191,17 +192,17 @@ func checkPIDFD(_ context.Context, c *check) {
 }
 
 func checkCgroups(_ context.Context, c *check) {
-	mounts, err := mountTable()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		c.missing("mount -t proc proc /proc", "%v", err)
 		return
 	}
-	i := slices.IndexFunc(mounts, func(m mountEntry) bool { return m.kind == "cgroup2" })
+	i := slices.IndexFunc(mounts, func(m procfs.Mount) bool { return m.Type == "cgroup2" })
 	if i < 0 {
 		c.limited("mount -t cgroup2 none /sys/fs/cgroup; processes can also be frozen without cgroups", "no cgroups of version 2 are mounted")
 		return
 	}
-	at := mounts[i].point
+	at := mounts[i].Point
 	// The root cgroup has no cgroup.freeze, so look one level below as well.
 	found, _ := filepath.Glob(filepath.Join(at, "cgroup.freeze"))
 	if len(found) == 0 {
@@ -218,15 +219,15 @@ func checkCgroups(_ context.Context, c *check) {
 var freezable = []string{"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "jfs", "nilfs2", "gfs2", "bcachefs"}
 
 func checkFileSystems(_ context.Context, c *check) {
-	mounts, err := mountTable()
+	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		c.missing("mount -t proc proc /proc", "%v", err)
 		return
 	}
 	var found []string
 	for _, m := range mounts {
-		if slices.Contains(freezable, m.kind) {
-			found = append(found, m.point+" ("+m.kind+")")
+		if slices.Contains(freezable, m.Type) {
+			found = append(found, m.Point+" ("+m.Type+")")
 		}
 	}
 	if len(found) == 0 {
@@ -330,23 +331,4 @@ func adminAdvice(err error, uid int) string {
 		return "start lockerd here, or, if it runs as another user, run lockctl doctor as root"
 	}
 	return "start lockerd here"
-}
-
-type mountEntry struct{ point, kind string }
-
-// mountTable reads the mounts that this process sees: proc_pid_mountinfo(5).
-func mountTable() (all []mountEntry, err error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	escapes := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(text)) {
-		before, after, ok := strings.Cut(line, " - ")
-		at, kind := strings.Fields(before), strings.Fields(after)
-		if ok && len(at) > 4 && len(kind) > 0 {
-			all = append(all, mountEntry{escapes.Replace(at[4]), kind[0]})
-		}
-	}
-	return all, nil
 }

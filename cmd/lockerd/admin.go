@@ -119,36 +119,16 @@ func (a *adminPort) connected() []int {
 	a.mu.Lock()
 	all := slices.Collect(maps.Values(a.peers))
 	a.mu.Unlock()
-	return descendants(all, children("/proc"))
+	table, _ := procfs.Table()
+	return withDescendants(all, table)
 }
 
-// descendants returns the given processes and all their descendants.
-func descendants(pids []int, children map[int][]int) []int {
-	seen := map[int]bool{0: true} // leave out 0, which means that the pid is not known
-	var all []int
-	for len(pids) > 0 {
-		pid := pids[0]
-		if pids = pids[1:]; !seen[pid] {
-			seen[pid] = true
-			all = append(all, pid)
-			pids = append(pids, children[pid]...)
-		}
+// withDescendants returns the given processes and all their descendants, each once.
+func withDescendants(pids []int, table []procfs.Stat) []int {
+	pids = slices.DeleteFunc(pids, func(pid int) bool { return pid == 0 }) // 0: the pid is not known
+	for _, s := range procfs.Descendants(table, pids...) {
+		pids = append(pids, int(s.PID))
 	}
-	return all
-}
-
-// children reads the children of each process from proc(5).
-func children(proc string) map[int][]int {
-	of := map[int][]int{}
-	stats, _ := filepath.Glob(filepath.Join(proc, "[0-9]*", "stat")) // the only error is a bad pattern
-	for _, path := range stats {
-		b, err := os.ReadFile(path)
-		if err != nil {
-			continue // it has ended
-		}
-		if s, err := procfs.Parse(b); err == nil {
-			of[int(s.Parent)] = append(of[int(s.Parent)], int(s.PID))
-		}
-	}
-	return of
+	slices.Sort(pids)
+	return slices.Compact(pids)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 func TestAdminSocketDefault(t *testing.T) {
@@ -127,22 +128,10 @@ func TestAdminClientsAreNotFrozen(t *testing.T) {
 	}
 }
 
-// The name of a process may contain blanks and parentheses, and stat files may be incomplete.
-func TestChildrenOfProcessesWithOddNames(t *testing.T) {
-	proc := t.TempDir()
-	for pid, stat := range map[string]string{
-		"1": "1 (init) S 0 1 1 0", "7": "7 (a) b) (c 9 9) S 1 7 7 0", "8": "8 (x) S 7 8 8 0", "9": "9 (y) Z 8 8 8 0", "10": "10 (", "11": "",
-	} {
-		if err := os.Mkdir(filepath.Join(proc, pid), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(proc, pid, "stat"), []byte(stat+" -1 0 0 0 0 0 0 0 0 0 20 0 1 0 5"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	got := descendants([]int{7, 0, 8, 99}, children(proc))
-	slices.Sort(got)
-	if !slices.Equal(got, []int{7, 8, 9, 99}) {
-		t.Errorf("got descendants %v, want 7, 8, 9 and 99", got)
+// A client of another pid namespace has the pid 0, which is also the parent of init.
+func TestClientWithoutAPIDHasNoDescendants(t *testing.T) {
+	table := []procfs.Stat{{PID: 1}, {PID: 7, Parent: 1}, {PID: 8, Parent: 7}, {PID: 9, Parent: 8, State: 'Z'}}
+	if got := withDescendants([]int{7, 0, 8, 99}, table); !slices.Equal(got, []int{7, 8, 9, 99}) {
+		t.Errorf("got processes %v, want 7, 8, 9 and 99", got)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -217,14 +217,9 @@ func (b *batchCommand) mark() string {
 // may be too late: the job might exit before the signal reaches the second runner.
 func tellRunnersOfLoss(pid int) {
 	_ = syscall.Kill(pid, syscall.SIGTERM)
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // proc_tid_children(5)
-	for _, list := range lists {
-		children, _ := os.ReadFile(list)
-		for child := range strings.FieldsSeq(string(children)) {
-			args, _ := os.ReadFile("/proc/" + child + "/cmdline")
-			if n, err := strconv.Atoi(child); err == nil && strings.HasPrefix(string(args), batch.Name+"\x00") {
-				_ = syscall.Kill(n, syscall.SIGTERM)
-			}
+	for _, child := range procfs.Of(pid).Children() {
+		if procfs.Of(child).Argv0() == batch.Name {
+			_ = syscall.Kill(child, syscall.SIGTERM)
 		}
 	}
 }

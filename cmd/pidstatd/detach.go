@@ -11,11 +11,11 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -49,11 +49,10 @@ func detach(conn *net.UDPConn, args []string) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	// The daemon must not inherit other descriptors. If one of them is a pipe, its reader would
 	// wait until the daemon ends.
-	if fds, err := os.ReadDir("/proc/self/fd"); err == nil {
-		for _, e := range fds {
-			if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {
-				syscall.CloseOnExec(fd)
-			}
+	fds, _ := procfs.Self.FDs()
+	for _, fd := range fds {
+		if fd > 2 {
+			syscall.CloseOnExec(fd)
 		}
 	}
 	if err := cmd.Start(); err != nil {

@@ -3,16 +3,14 @@ package checkpoint
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/pstree"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/tty"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // outsideID is a session or group id whose leader is never in a checkpoint. Writing it into the
@@ -163,21 +161,16 @@ var ErrInUse = errors.New("is in use")
 // inUseError returns an error that names the process that uses the id, if it can be found.
 func inUseError(what string, id int) *Error {
 	e := fail(Temp, syscall.EBUSY, "the %s number %d %w", what, id, ErrInUse)
-	if name := nameOf(id); name != "" { // this also finds threads
+	if name := procfs.Of(id).Name(); name != "" { // this also finds threads
 		return fail(Temp, syscall.EBUSY, "%w by %q", e, name)
 	}
 	all, _ := readTable()
 	for pid, p := range all {
 		if p.group == id || p.session == id {
-			return fail(Temp, syscall.EBUSY, "%w by %q, process %d", e, nameOf(pid), pid)
+			return fail(Temp, syscall.EBUSY, "%w by %q, process %d", e, procfs.Of(pid).Name(), pid)
 		}
 	}
 	return e
-}
-
-func nameOf(pid int) string {
-	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/comm")
-	return strings.TrimSuffix(string(text), "\n")
 }
 
 // exists reports whether a process has this id. A negative id means the process group -id.

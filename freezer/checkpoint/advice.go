@@ -2,13 +2,13 @@ package checkpoint
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -67,27 +67,17 @@ func (m *Manifest) Advice() string {
 	return strings.Join(parts, "; ")
 }
 
-// maxEnviron is the largest size of an environment that execve(2) accepts, in bytes.
-const maxEnviron = 6 << 20
-
 // tmpdirs returns the values of TMPDIR that the processes were started with. The returned paths
 // are absolute and without symbolic links, like the paths in the images.
 func tmpdirs(members []process) (dirs []string) {
 	for _, p := range members {
-		proc := "/proc/" + strconv.Itoa(p.pid)
-		f, err := os.Open(proc + "/environ")
-		if err != nil {
-			continue // the process has ended
-		}
-		text, _ := io.ReadAll(io.LimitReader(f, maxEnviron))
-		_ = f.Close()
-		_, rest, _ := strings.Cut("\x00"+string(text), "\x00TMPDIR=")
-		dir, _, _ := strings.Cut(rest, "\x00")
+		proc := procfs.Of(p.pid)
+		dir, _ := proc.Getenv("TMPDIR") // empty if the process has ended
 		if dir == "" {
 			continue
 		}
 		if !filepath.IsAbs(dir) {
-			dir = proc + "/cwd/" + dir
+			dir = proc.Path("cwd/" + dir)
 		}
 		if dir, err := filepath.EvalSymlinks(dir); err == nil && !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // A job may have files open in directories that are cleaned up automatically, such as /tmp.
@@ -48,7 +50,7 @@ func TestCheckpointCollectsItsAdvice(t *testing.T) {
 	needCRIU(t)
 	j := startScript(t, `mkdir real; ln -s real link; mkfifo f; exec 3<>f; TMPDIR=link setsid sh -c 'echo $$; exec sleep 1000' & wait`)
 	j.await(t, "the job to execute sleep", func() bool {
-		return nameOf(j.number()) == "sleep" && len(tmpdirs([]process{{pid: j.number()}})) > 0
+		return procfs.Of(j.number()).Name() == "sleep" && len(tmpdirs([]process{{pid: j.number()}})) > 0
 	})
 	_, r := j.save(t, func(o *Order) { o.Target, o.Signal, o.NoSync = Tree(j.number()), 0, true })
 	want, err := filepath.EvalSymlinks(j.path("real"))

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -45,7 +46,8 @@ func inSigreturn(pid int) bool {
 // no candidate has it. See proc_pid_status(5).
 func findByInnerPID(candidates []int, number int) (pid int) {
 	for _, pid := range candidates {
-		if words := strings.Fields(statusField(pid, "NSpid")); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {
+		numbers, _ := procfs.Of(pid).Status("NSpid")
+		if words := strings.Fields(numbers); len(words) > 1 && words[len(words)-1] == strconv.Itoa(number) {
 			return pid
 		}
 	}
@@ -157,7 +159,7 @@ func TestCancelledRestartLeavesNoTemporaryProcess(t *testing.T) {
 	t.Run("zombie", func(t *testing.T) {
 		j := startJob(t, exec.Command("/bin/sh", "-c", `sleep 600 & echo 1 pid $!; exec sleep 600`))
 		zombie := j.field("pid")
-		await(t, "the parent to run a program that reaps nothing", func() bool { return nameOf(j.pid()) == "sleep" })
+		await(t, "the parent to run a program that reaps nothing", func() bool { return procfs.Of(j.pid()).Name() == "sleep" })
 		_ = syscall.Kill(zombie, syscall.SIGKILL)
 		await(t, "the child to end", func() bool { return onlyEnded(zombie) })
 		cancelRestartsWhileItLives(t, j, zombie)

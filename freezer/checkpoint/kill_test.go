@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -86,7 +87,7 @@ func findVictim(requester int, victim string) int {
 		case "keeper":
 			is = pid != requester && st.session == pid
 		case "criu":
-			is = pid != requester && st.session != pid && (nameOf(pid) == "criu" || strings.HasPrefix(nameOf(pid), "ld-linux"))
+			is = pid != requester && st.session != pid && (procfs.Of(pid).Name() == "criu" || strings.HasPrefix(procfs.Of(pid).Name(), "ld-linux"))
 		}
 		if !is {
 			continue

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -186,13 +187,7 @@ func (m *Manifest) checkHost() error {
 }
 
 // Boot returns the boot id of the kernel, as in Manifest.Boot.
-func Boot() (string, error) {
-	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", fmt.Errorf("read the boot id: %w", err)
-	}
-	return strings.TrimSpace(string(id)), nil
-}
+func Boot() (string, error) { return procfs.BootID() }
 
 // describeHost fills in the fields about this host.
 func (m *Manifest) describeHost() {

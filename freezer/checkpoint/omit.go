@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -55,20 +55,14 @@ func isRestoring(pid int) bool {
 		return true
 	}
 	_, _, marked := readMark(pid)
-	return !marked && nameOf(pid) == "cr_restart"
+	return !marked && procfs.Of(pid).Name() == "cr_restart"
 }
 
 // fdLinks returns the names that /proc shows for the open descriptors of a process.
 func fdLinks(pid int) (list []string) {
-	dir := "/proc/" + strconv.Itoa(pid) + "/fd"
-	names, err := os.ReadDir(dir)
-	if err != nil {
-		return nil
-	}
-	for _, n := range names {
-		if link, err := os.Readlink(dir + "/" + n.Name()); err == nil {
-			list = append(list, link)
-		}
+	files, _ := procfs.Of(pid).OpenFiles()
+	for _, name := range files {
+		list = append(list, name)
 	}
 	return list
 }

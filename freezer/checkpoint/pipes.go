@@ -6,10 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -34,24 +34,20 @@ func (e pipeEnd) opposite() pipeEnd { return pipeEnd{e.dev, e.ino, !e.write} }
 
 // pipeEnds returns the pipe ends that a process has open, each with its lowest descriptor.
 func pipeEnds(pid int) map[pipeEnd]int {
-	dir := "/proc/" + strconv.Itoa(pid)
-	names, err := os.ReadDir(dir + "/fd")
+	dir := procfs.Of(pid)
+	fds, err := dir.FDs()
 	if err != nil {
 		return nil // it has ended
 	}
 	ends := make(map[pipeEnd]int)
-	for _, n := range names {
+	for _, fd := range fds {
 		var st unix.Stat_t
-		if unix.Stat(dir+"/fd/"+n.Name(), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFIFO {
+		if unix.Stat(dir.FDPath(fd), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFIFO {
 			continue
 		}
 		// The link's permissions show whether the descriptor can read or write (proc_pid_fd(5)).
 		var link unix.Stat_t
-		if unix.Lstat(dir+"/fd/"+n.Name(), &link) != nil {
-			continue
-		}
-		fd, err := strconv.Atoi(n.Name())
-		if err != nil {
+		if unix.Lstat(dir.FDPath(fd), &link) != nil {
 			continue
 		}
 		for bit, write := range map[uint32]bool{unix.S_IRUSR: false, unix.S_IWUSR: true} {
@@ -187,7 +183,7 @@ func (p *outerPipe) String() string {
 		way = "to"
 	}
 	peer := slices.Min(p.peers)
-	return fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint", name, p.pid, way, nameOf(peer), peer)
+	return fmt.Sprintf("%s of process %d is a pipe %s %q, process %d, which is not in the checkpoint", name, p.pid, way, procfs.Of(peer).Name(), peer)
 }
 
 // checkPipes returns the pipes between the job's processes (members) and outside processes, or an

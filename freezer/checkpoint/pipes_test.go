@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // If a pipe connects a job with a process outside the job, the checkpoint is refused, and the
@@ -41,7 +43,7 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 			}
 			await(t, "the job to execute "+program, func() bool {
 				for _, pid := range tree(cmd.Process.Pid) {
-					if nameOf(pid) == program {
+					if procfs.Of(pid).Name() == program {
 						found = pid
 					}
 				}
@@ -169,7 +171,7 @@ func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 				: >go; wait`)
 			j.await(t, "all processes to open their FIFOs", func() bool {
 				j.mustLive(t)
-				sleepers := slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return nameOf(pid) != "sleep" })
+				sleepers := slices.DeleteFunc(tree(j.pid()), func(pid int) bool { return procfs.Of(pid).Name() != "sleep" })
 				stderr, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", j.number()))
 				return len(sleepers) == 5 && strings.HasSuffix(stderr, "2.fifo")
 			})

@@ -1,12 +1,7 @@
 package checkpoint
 
 import (
-	"errors"
-	"fmt"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 )
@@ -24,40 +19,34 @@ func (p process) lives() bool { return p.pid != 0 && !p.ended }
 
 func readProcess(pid int) (process, error) {
 	s, err := procfs.Read(pid)
-	if err != nil {
-		return process{}, err
-	}
+	return processOf(s), err
+}
+
+func processOf(s procfs.Stat) process {
 	return process{
 		pid: int(s.PID), parent: int(s.Parent), group: int(s.Group), session: int(s.Session), state: s.State, start: s.Start,
 		ended: s.Ended(),
-	}, nil
+	}
 }
 
 // table is the process table, by pid.
 type table map[int]process
 
 func readTable() (table, error) {
-	if self, err := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
-		return nil, errors.New("/proc does not show our pid namespace: run mount -t proc proc /proc")
+	all, err := readAll()
+	t := table{}
+	for _, s := range all {
+		t[int(s.PID)] = processOf(s)
 	}
-	dir, err := os.Open("/proc")
-	if err != nil {
+	return t, err
+}
+
+// readAll reads the state of all processes. It fails if /proc shows another pid namespace.
+func readAll() ([]procfs.Stat, error) {
+	if err := procfs.Check(); err != nil {
 		return nil, err
 	}
-	defer dir.Close()
-	names, err := dir.Readdirnames(-1)
-	if err != nil {
-		return nil, fmt.Errorf("read /proc: %w", err)
-	}
-	t := table{}
-	for _, name := range names {
-		if pid, err := strconv.Atoi(name); err == nil {
-			if p, err := readProcess(pid); err == nil {
-				t[pid] = p
-			}
-		}
-	}
-	return t, nil
+	return procfs.Table()
 }
 
 // descends reports whether a process descends from ancestor, or is ancestor itself.
@@ -75,37 +64,15 @@ func (t table) descends(pid, ancestor int) bool {
 	return false
 }
 
-// statusField returns a field of proc_pid_status(5), or "" if it cannot be read.
-func statusField(pid int, field string) string {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
-	if err != nil {
-		return ""
-	}
-	_, rest, _ := strings.Cut(string(text), "\n"+field+":\t")
-	word, _, _ := strings.Cut(rest, "\n")
-	return strings.TrimSpace(word)
-}
-
 // Processes lists a process and its descendants, each after its parent.
 func Processes(root int) (pids []int, err error) {
-	all, err := readTable()
-	if err != nil {
+	all, err := readAll()
+	if err != nil || !slices.ContainsFunc(all, func(s procfs.Stat) bool { return int(s.PID) == root }) {
 		return nil, err
 	}
-	children := map[int][]int{}
-	for pid, p := range all {
-		children[p.parent] = append(children[p.parent], pid)
-	}
-	if _, ok := all[root]; ok {
-		pids = []int{root}
-	}
-	for i := 0; i < len(pids); i++ {
-		below := children[pids[i]]
-		slices.Sort(below)
-		pids = append(pids, below...)
-		// The table was not read at one moment, so reused pids can make it circular. The loop
-		// uses the children of each process only once, so it always ends.
-		delete(children, pids[i])
+	pids = []int{root}
+	for _, s := range procfs.Descendants(all, root) {
+		pids = append(pids, int(s.PID))
 	}
 	return pids, nil
 }

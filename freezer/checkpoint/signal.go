@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strconv"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
 // catches reports whether a process has a handler for a signal (SigCgt of
 // proc_pid_status(5)).
 func catches(pid int, sig syscall.Signal) bool {
-	mask, err := strconv.ParseUint(statusField(pid, "SigCgt"), 16, 64)
+	mask, err := procfs.Of(pid).Signals("SigCgt")
 	return err == nil && mask>>(sig-1)&1 == 1
 }
 

@@ -6,9 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 type scope string
@@ -81,7 +82,7 @@ func (t Target) resolve(all table) (root int, members []process, err error) {
 			return 0, nil, fail(Args, syscall.EINVAL,
 				"process %[1]d descends from %[2]d but does not belong to the %[3]s, and CRIU saves only whole trees: checkpoint the tree of %[2]d", pid, root, t.scope)
 		}
-		if tracer := statusField(pid, "TracerPid"); tracer != "" && tracer != "0" {
+		if tracer, _ := procfs.Of(pid).Status("TracerPid"); tracer != "" && tracer != "0" {
 			return 0, nil, fail(Temp, syscall.EBUSY, "process %d is traced by %s", pid, tracer)
 		}
 		if where := wrongNamespace(pid, root); where != "" && p.lives() {
@@ -117,15 +118,15 @@ func wrongNamespace(pid, eldest int) string {
 		if ns.eldest {
 			with = eldest
 		}
-		want, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", with, ns.name))
+		want, err := procfs.Of(with).Namespace(ns.name)
 		if err != nil {
 			continue
 		}
-		got, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", pid, ns.name))
+		got, err := procfs.Of(pid).Namespace(ns.name)
 		if err != nil || got == want {
 			continue
 		}
-		if first, err := os.Readlink("/proc/1/ns/" + ns.name); ns.name == "mnt" && err == nil && got == first {
+		if first, err := procfs.Of(1).Namespace(ns.name); ns.name == "mnt" && err == nil && got == first {
 			return "the host's mount namespace, but this program is in another one, like every service with PrivateTmp or ProtectSystem (see deploy/lockerd.service.d/jobs.conf)"
 		}
 		return ns.say
@@ -162,12 +163,10 @@ func (t Target) eldest(all table, belongs func(process) bool) (root int, err err
 // directory of the first frozen one, or "". CRIU must be told about a frozen cgroup, or it waits in
 // vain for the process to stop.
 func frozenCgroup(pid int) (dir string, err error) {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
+	path, err := procfs.Of(pid).Cgroup()
 	if err != nil {
 		return "", err
 	}
-	_, rest, _ := strings.Cut("\n"+string(text), "\n0::")
-	path, _, _ := strings.Cut(rest, "\n")
 	for path != "" && path != "/" {
 		for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
 			dir := filepath.Join(mount, path)

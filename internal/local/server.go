@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -104,12 +105,11 @@ func (s *Server) StayReachable() error {
 // descriptor may be a pipe whose reader waits for EOF, or a connection that keeps a lock held (an
 // anchor).
 func Detach() error {
-	entries, err := os.ReadDir("/proc/self/fd")
+	fds, err := procfs.Self.FDs()
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		fd, _ := strconv.Atoi(e.Name())
+	for _, fd := range fds {
 		// Go opens all its descriptors with close-on-exec, so one without that flag was inherited.
 		if bits, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil && fd > 2 && bits&unix.FD_CLOEXEC == 0 {
 			_ = unix.Close(fd)

@@ -1,4 +1,3 @@
-// Package procfs reads /proc/PID/stat, which describes a process: see proc_pid_stat(5).
 package procfs
 
 import (
@@ -140,12 +139,12 @@ func ReadFrom(fd int) (Stat, error) {
 }
 
 // Read reads the stat of the process that has this pid now.
-func Read(pid int) (Stat, error) { return ReadFile("/proc/" + strconv.Itoa(pid) + "/stat") }
+func Read(pid int) (Stat, error) { return Of(pid).Stat() }
 
-// ReadFile reads the stat file of a process or a thread.
-func ReadFile(path string) (Stat, error) {
+// Stat reads the stat file of a process or a thread.
+func (d Dir) Stat() (Stat, error) {
 	// Package os is avoided, because it would try to add the file to the runtime's poller.
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(d.Path("stat"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return Stat{}, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // pollInterval is the pause between two checks when we have to poll.
@@ -198,9 +199,9 @@ func jobState(pid int, start uint64) (exists, running bool) {
 		return false, false
 	}
 	all := []int{pid}
-	if nameOf(pid) == checkpoint.StageName {
-		below, err := children(pid)
-		if err != nil || len(below) == 0 {
+	if procfs.Of(pid).Argv0() == checkpoint.StageName {
+		below := procfs.Of(pid).Children()
+		if len(below) == 0 {
 			return true, false
 		}
 		all = append(all, below...)

@@ -8,14 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // fakeLocks is a lock table. It records the calls of the executor.
@@ -172,7 +171,7 @@ func startShell(t *testing.T, name string) (pid, child int) {
 	if _, err := fmt.Fscan(out, &child); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the child to execute sleep", func() bool { return nameOf(child) == "sleep" })
+	await(t, "the child to execute sleep", func() bool { return procfs.Of(child).Argv0() == "sleep" })
 	return c.Process.Pid, child
 }
 
@@ -251,28 +250,6 @@ func TestRestartNeedsTheSuspendedLock(t *testing.T) {
 			t.Errorf("%s: got %+v, error %v; want %q", tt.name, h, err, tt.want)
 		}
 	}
-}
-
-// The function children finds the child processes of all threads, not only of the main one.
-func TestChildrenOfAllThreadsAreFound(t *testing.T) {
-	started := make(chan *exec.Cmd)
-	go func() {
-		runtime.LockOSThread()
-		c := exec.Command("sleep", "1000")
-		if err := c.Start(); err != nil {
-			t.Error(err)
-		}
-		started <- c
-		started <- nil // keeps this thread alive until the test has looked
-	}()
-	c := <-started
-	all, err := children(os.Getpid())
-	if err != nil || !slices.Contains(all, c.Process.Pid) {
-		t.Errorf("got the children %v, error %v; want %d among them", all, err, c.Process.Pid)
-	}
-	<-started
-	_ = c.Process.Kill()
-	_ = c.Wait()
 }
 
 // startSleep starts a process that sleeps until the end of the test.

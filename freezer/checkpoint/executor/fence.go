@@ -10,15 +10,16 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // fenceFile returns the fence file that a process's environment names, or "" if it names none.
 func fenceFile(pid int) (path string, err error) {
-	text, err := readProcFile(pid, "environ")
+	env, err := procfs.Of(pid).Environ()
 	if err != nil {
 		return "", fmt.Errorf("read the environment of process %d: %w", pid, err)
 	}
-	for v := range strings.SplitSeq(string(text), "\x00") {
+	for v := range env {
 		if p, ok := strings.CutPrefix(v, fencefile.Variable+"="); ok && fencefile.Is(p) {
 			path = p
 		}
@@ -63,9 +64,9 @@ func placeFenceOf(job *checkpoint.Job, newPIDs bool) (path string, err error) {
 	pid := job.PID()
 	if newPIDs {
 		// pid is a stage (see checkpoint.Job.PID), whose only child is the job's eldest process.
-		all, err := children(pid)
-		if err != nil || len(all) == 0 {
-			return "", errors.Join(errors.New("cannot find the job's eldest process"), err)
+		all := procfs.Of(pid).Children()
+		if len(all) == 0 {
+			return "", errors.New("cannot find the job's eldest process")
 		}
 		pid = all[0]
 	}

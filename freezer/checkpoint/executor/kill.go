@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -98,14 +96,13 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 // the batch has only the job's processes. After that it has the rest, such as CRIU. The job must die
 // first: it is stopped, and would start to run when CRIU ends.
 func leftInSession(session int, m *checkpoint.Manifest) (pids []int, err error) {
-	entries, err := os.ReadDir("/proc")
+	all, err := procfs.PIDs()
 	if err != nil {
 		return nil, err
 	}
 	var others []int
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || !lives(pid) || !inSession(pid, session) {
+	for _, pid := range all {
+		if !lives(pid) || !inSession(pid, session) {
 			continue
 		}
 		if slices.ContainsFunc(m.Processes, func(p checkpoint.Process) bool { return p.PID == pid }) {
@@ -160,8 +157,8 @@ func (v *victims) stopBelow() (more bool, err error) {
 	n := len(v.found)
 	for i := 0; i < len(v.found) && len(v.found) < maxTree; i++ {
 		p := v.found[i]
-		below, err := children(p.pid)
-		if start, e := startOf(p.pid); err != nil || e != nil || start != p.start {
+		below := procfs.Of(p.pid).Children()
+		if start, err := startOf(p.pid); err != nil || start != p.start {
 			continue // it has ended
 		}
 		for _, pid := range below {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -76,7 +77,7 @@ func TestJobOfLockershIsItsCommand(t *testing.T) {
 				var names []string
 				for _, pid := range tree(root) {
 					if pid != root {
-						names = append(names, filepath.Base(nameOf(pid)))
+						names = append(names, filepath.Base(procfs.Of(pid).Argv0()))
 					}
 				}
 				slices.Sort(names)
@@ -90,8 +91,8 @@ func TestJobOfLockershIsItsCommand(t *testing.T) {
 				return
 			}
 			input := func(pid int) string { link, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", pid)); return link }
-			if err != nil || nameOf(pid) != tt.job || input(pid) != input(root) {
-				t.Errorf("got the process %q with the input %q, error %v; want %q with the input of lockersh", nameOf(pid), input(pid), err, tt.job)
+			if err != nil || procfs.Of(pid).Argv0() != tt.job || input(pid) != input(root) {
+				t.Errorf("got the process %q with the input %q, error %v; want %q with the input of lockersh", procfs.Of(pid).Argv0(), input(pid), err, tt.job)
 			}
 		})
 	}

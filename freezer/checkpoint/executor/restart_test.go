@@ -23,6 +23,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // If fileVariable is set, the test program begins to carry out one order, and then hangs.
@@ -250,8 +251,8 @@ func (j *counting) kill() {
 		j.awaitEnd("a kill")
 	}
 	await(j.t, "the parents of restarted jobs to end", func() bool {
-		ours, err := children(os.Getpid()) // orphans are our children
-		return err == nil && !slices.ContainsFunc(ours, func(pid int) bool { return nameOf(pid) == parentName })
+		ours := procfs.Self.Children() // orphans are our children
+		return !slices.ContainsFunc(ours, func(pid int) bool { return procfs.Of(pid).Argv0() == parentName })
 	})
 }
 
@@ -376,9 +377,9 @@ func TestAbortedRestartNeverRunsTheJob(t *testing.T) {
 	defer cancel()
 	go func() {
 		for ctx.Err() == nil {
-			ours, _ := children(os.Getpid())
+			ours := procfs.Self.Children()
 			for _, pid := range ours {
-				if syscall.Kill(j.pids[0], 0) == nil && nameOf(pid) == parentName {
+				if syscall.Kill(j.pids[0], 0) == nil && procfs.Of(pid).Argv0() == parentName {
 					_ = syscall.Kill(pid, syscall.SIGKILL)
 					return
 				}
@@ -525,9 +526,9 @@ func TestRecoverRemovesFilesOfAKilledCheckpoint(t *testing.T) {
 	j := startCounting(t, 0)
 	records := t.TempDir()
 	c := j.runOrderUpTo(fileVariable+"="+j.file+".more", pidVariable+"="+strconv.Itoa(j.pids[0]), momentVariable+"=suspend", recordsVariable+"="+records)
-	shells, err := children(c.Process.Pid)
-	if err != nil || len(shells) != 1 {
-		t.Fatalf("got the child processes %v, error %v; want one", shells, err)
+	shells := procfs.Of(c.Process.Pid).Children()
+	if len(shells) != 1 {
+		t.Fatalf("got the child processes %v, want one", shells)
 	}
 	_ = syscall.Kill(-shells[0], syscall.SIGKILL) // kill the shell first, or it removes the directory
 	_ = c.Process.Kill()
@@ -617,7 +618,7 @@ func TestFenceFileIsFoundIfTheParentHasTheJobsPID(t *testing.T) {
 		_ = parent.Wait()
 	}()
 	await(t, "the job to begin", func() bool {
-		all, _ := children(parent.Process.Pid)
+		all := procfs.Of(parent.Process.Pid).Children()
 		if len(all) == 0 {
 			return false
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -155,7 +154,7 @@ func explainConnection(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
 	}
-	if p, e := parentOf(pid); e == nil && isLockersh(p) && nameOf(p) != batch.Name {
+	if p, e := parentOf(pid); e == nil && isLockersh(p) && procfs.Of(p).Argv0() != batch.Name {
 		return fmt.Errorf("process %d cannot be saved, because it has inherited a connection of lockersh: start the job with lockersh --checkpointable, and without --wait-all or --reentrant", pid)
 	}
 	return fmt.Errorf("%w; use cr_checkpoint on the job's host, which has options for this", err)
@@ -258,9 +257,8 @@ func jobOf(pid int, hold *Hold) (int, error) {
 		return 0, fmt.Errorf("process %d has ended, and another process has its number now", pid)
 	}
 	for isLockersh(pid) {
-		all, err := children(pid)
-		all = slices.DeleteFunc(all, isWitness)
-		if err != nil || len(all) != 1 {
+		all := slices.DeleteFunc(procfs.Of(pid).Children(), isWitness)
+		if len(all) != 1 {
 			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
 		}
 		pid = all[0]
@@ -271,9 +269,9 @@ func jobOf(pid int, hold *Hold) (int, error) {
 // isWitness reports whether a child of lockersh is its witness, an idle cat (see package job). The
 // command may be a cat too, but only the witness blocks all signals.
 func isWitness(pid int) bool {
-	const allBlocked = "\nSigBlk:\tfffffffffffbfeff\n" // SIGKILL and SIGSTOP cannot be blocked
-	status, _ := readProcFile(pid, "status")
-	return nameOf(pid) == "cat" && strings.Contains(string(status), allBlocked)
+	const all = ^uint64(1<<(syscall.SIGKILL-1) | 1<<(syscall.SIGSTOP-1)) // these two cannot be blocked
+	blocked, _ := procfs.Of(pid).Signals("SigBlk")
+	return procfs.Of(pid).Argv0() == "cat" && blocked == all
 }
 
 // isLockersh reports whether a process is a lockersh, or a lockersh-checkpoint, which runs a
@@ -291,50 +289,6 @@ func lockershAbove(pid int) (all []int) {
 		all = append(all, p)
 	}
 	return all
-}
-
-// nameOf returns argv[0] of a process.
-func nameOf(pid int) string {
-	text, _ := readProcFile(pid, "cmdline")
-	name, _, _ := strings.Cut(string(text), "\x00")
-	return name
-}
-
-// maxProcFile is the largest size of arguments and environment that execve(2) accepts, in bytes. A
-// process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
-const maxProcFile = 6 << 20
-
-// readProcFile reads a file of a process in /proc, such as "cmdline" or "environ".
-func readProcFile(pid int, which string) ([]byte, error) {
-	f, err := os.Open("/proc/" + strconv.Itoa(pid) + "/" + which)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxProcFile))
-}
-
-// children returns the children of a process. Each thread has a list of the children that it
-// has started (proc_tid_children(5)), so the lists of all threads are read.
-func children(pid int) (all []int, err error) {
-	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
-	if err != nil {
-		return nil, err
-	}
-	for _, path := range lists {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			continue // the thread has ended meanwhile, and another thread has its children now
-		}
-		for word := range strings.FieldsSeq(string(text)) {
-			child, err := strconv.Atoi(word)
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, child)
-		}
-	}
-	return all, nil
 }
 
 // tree returns pid, even if that process has ended, and all its descendants that can be found.
@@ -364,10 +318,9 @@ func stateOf(pid int) byte {
 // liveStateOf returns the state of a thread of the process that has not exited, or 0 if there is
 // none. A process can outlive its first thread, for which stateOf then returns 'Z'.
 func liveStateOf(pid int) byte {
-	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
-	threads, _ := os.ReadDir(dir)
+	threads, _ := procfs.Of(pid).Threads()
 	for _, t := range threads {
-		if s, err := procfs.ReadFile(dir + t.Name() + "/stat"); err == nil && s.State != 'Z' && !s.Ended() {
+		if s, err := t.Stat(); err == nil && s.State != 'Z' && !s.Ended() {
 			return s.State
 		}
 	}

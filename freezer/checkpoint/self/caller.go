@@ -120,12 +120,10 @@ func (c *caller) findJob(root func(int) int) (err error) {
 
 // ownerOf returns the effective user of a process.
 func ownerOf(pid int) (uid int, err error) {
-	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
+	line, err := procfs.Of(pid).Status("Uid")
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := strings.Cut(string(text), "\nUid:\t")
-	line, _, _ := strings.Cut(rest, "\n")
 	ids := strings.Fields(line)
 	if len(ids) != 4 {
 		return 0, errors.New("/proc/PID/status has no valid line Uid")

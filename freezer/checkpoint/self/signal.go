@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // Signals that ask a program to checkpoint itself: SIGRTMIN+6 and +7 of glibc.
@@ -40,16 +40,9 @@ func Notify(c chan<- os.Signal) error {
 // every real-time signal, even for those that it does not use. So a process that catches all
 // real-time signals counts only if it has called [Notify].
 func Catches(pid int, sig syscall.Signal) (bool, error) {
-	dir := "/proc/" + strconv.Itoa(pid)
-	text, err := os.ReadFile(dir + "/status")
+	caught, err := procfs.Of(pid).Signals("SigCgt")
 	if err != nil {
 		return false, fmt.Errorf("read the signal handlers of process %d: %w", pid, err)
-	}
-	_, rest, _ := strings.Cut(string(text), "\nSigCgt:\t")
-	word, _, _ := strings.Cut(rest, "\n")
-	caught, err := strconv.ParseUint(word, 16, 64)
-	if err != nil {
-		return false, fmt.Errorf("read the signal handlers of process %d: SigCgt is %.40q", pid, word)
 	}
 	if sig < 1 || caught>>(sig-1)&1 == 0 {
 		return false, nil
@@ -57,7 +50,7 @@ func Catches(pid int, sig syscall.Signal) (bool, error) {
 	if caught&realTimeMask != realTimeMask {
 		return true, nil
 	}
-	return hasMark(dir + "/fd")
+	return hasMark(pid)
 }
 
 // realTimeMask selects the real-time signals 35 to 64 in a signal mask such as SigCgt.
@@ -108,17 +101,15 @@ func forward(pid int, sig syscall.Signal) (sent bool, err error) {
 	}
 }
 
-func hasMark(dir string) (bool, error) {
-	names, err := os.ReadDir(dir)
-	if err != nil {
-		return false, err
-	}
-	for _, n := range names {
-		if link, _ := os.Readlink(dir + "/" + n.Name()); strings.HasPrefix(link, "/memfd:"+markName) {
+// hasMark reports whether a process has called [Notify].
+func hasMark(pid int) (bool, error) {
+	files, err := procfs.Of(pid).OpenFiles()
+	for _, name := range files {
+		if strings.HasPrefix(name, "/memfd:"+markName) {
 			return true, nil
 		}
 	}
-	return false, nil
+	return false, err
 }
 
 // outOfReach reports whether err means that a process has ended, or that we may not examine it.

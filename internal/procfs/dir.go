@@ -1,0 +1,134 @@
+package procfs
+
+import (
+	"io"
+	"iter"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Dir is the directory of a process or a thread in /proc.
+type Dir string
+
+// Self is the directory of this process, even if /proc shows an outer pid namespace.
+const Self Dir = "/proc/self"
+
+// Of returns the directory of the process with this pid.
+func Of[P int | int32](pid P) Dir { return Dir("/proc/" + strconv.Itoa(int(pid))) }
+
+// Path returns the path of a file in the directory.
+func (d Dir) Path(name string) string { return string(d) + "/" + name }
+
+// maxFile is the largest size of arguments and environment that execve(2) accepts, in bytes. A
+// process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
+const maxFile = 6 << 20
+
+// read returns the first bytes of a file, up to the limit.
+func (d Dir) read(name string, limit int64) (string, error) {
+	f, err := os.Open(d.Path(name))
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, limit))
+	return string(text), err
+}
+
+// Name returns the name of the process (proc_pid_comm(5)), or "" if it cannot be read.
+func (d Dir) Name() string {
+	text, _ := d.read("comm", maxFile)
+	return strings.TrimSuffix(text, "\n")
+}
+
+// Argv0 returns the first word of the command line, or "" if it cannot be read.
+func (d Dir) Argv0() string {
+	text, _ := d.read("cmdline", maxFile)
+	word, _, _ := strings.Cut(text, "\x00")
+	return word
+}
+
+// Environ returns the NAME=VALUE entries that the process was started with (proc_pid_environ(5)).
+// There are none for a zombie, and for a moment during execve(2). The sequence is never nil.
+func (d Dir) Environ() (iter.Seq[string], error) {
+	text, err := d.read("environ", maxFile)
+	return strings.FieldsFuncSeq(text, func(r rune) bool { return r == 0 }), err
+}
+
+// Getenv returns the first value of a variable in [Dir.Environ], or "".
+func (d Dir) Getenv(name string) (string, error) {
+	entries, err := d.Environ()
+	for entry := range entries {
+		if value, ok := strings.CutPrefix(entry, name+"="); ok {
+			return value, err
+		}
+	}
+	return "", err
+}
+
+// Status returns a field of proc_pid_status(5), such as "Uid". It is "" if the kernel lacks the field.
+func (d Dir) Status(name string) (string, error) {
+	text, err := d.read("status", maxFile)
+	return field(text, name), err
+}
+
+// field returns the value in the line "name: value" of a text, or "".
+func field(text, name string) string {
+	for line := range strings.Lines(text) {
+		if key, value, _ := strings.Cut(line, ":"); key == name {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
+
+// Signals returns a signal mask of proc_pid_status(5), such as "SigCgt". Bit n-1 stands for signal n.
+func (d Dir) Signals(name string) (mask uint64, err error) {
+	text, err := d.Status(name)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(text, 16, 64)
+}
+
+// Cgroup returns the path of the process's cgroup of version 2, or "" if the host has no such cgroups.
+func (d Dir) Cgroup() (string, error) {
+	text, err := d.read("cgroup", maxFile)
+	_, rest, _ := strings.Cut("\n"+text, "\n0::") // cgroups(7): version 2 has the hierarchy ID 0
+	path, _, _ := strings.Cut(rest, "\n")
+	return path, err
+}
+
+// Namespace returns the inode number of one of the process's namespaces, such as "pid" or "time".
+// The caller needs the right to trace the process (namespaces(7)).
+func (d Dir) Namespace(kind string) (uint64, error) {
+	var st unix.Stat_t
+	err := unix.Stat(d.Path("ns/"+kind), &st)
+	return st.Ino, err
+}
+
+// Threads returns the directories of the process's threads.
+func (d Dir) Threads() (threads []Dir, err error) {
+	ids, err := numberedEntries(d.Path("task"))
+	for _, id := range ids {
+		threads = append(threads, Dir(d.Path("task/"+strconv.Itoa(id))))
+	}
+	return threads, err
+}
+
+// Children returns the pids of the children of all threads (proc_tid_children(5)). It skips a
+// thread that it cannot read, for example because the thread has ended.
+func (d Dir) Children() (pids []int) {
+	threads, _ := d.Threads()
+	for _, thread := range threads {
+		text, _ := thread.read("children", maxFile)
+		for word := range strings.FieldsSeq(text) {
+			if pid, err := strconv.Atoi(word); err == nil {
+				pids = append(pids, pid)
+			}
+		}
+	}
+	return pids
+}

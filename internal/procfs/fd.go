@@ -1,0 +1,39 @@
+package procfs
+
+import (
+	"iter"
+	"os"
+	"strconv"
+)
+
+// FDs lists the open descriptors in ascending order. For [Self], the list includes the descriptor
+// that FDs itself has used and closed.
+func (d Dir) FDs() ([]int, error) { return numberedEntries(d.Path("fd")) }
+
+// FDPath returns the path of the link to an open file (proc_pid_fd(5)).
+func (d Dir) FDPath(fd int) string { return d.Path("fd/" + strconv.Itoa(fd)) }
+
+// OpenFiles returns each descriptor with the name of its file, such as "/etc/passwd" or
+// "pipe:[123]". It skips descriptors that are closed meanwhile. The sequence is never nil.
+func (d Dir) OpenFiles() (iter.Seq2[int, string], error) {
+	fds, err := d.FDs()
+	return func(yield func(int, string) bool) {
+		for _, fd := range fds {
+			if name, err := os.Readlink(d.FDPath(fd)); err == nil && !yield(fd, name) {
+				return
+			}
+		}
+	}, err
+}
+
+// FDInfo returns a descriptor's flags of open(2), and the [Mount.ID] of its file (proc_pid_fdinfo(5)).
+func (d Dir) FDInfo(fd int) (flags uint64, mount int, ok bool) {
+	text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
+	return parseFDInfo(text)
+}
+
+func parseFDInfo(text string) (flags uint64, mount int, ok bool) {
+	flags, flagsErr := strconv.ParseUint(field(text, "flags"), 8, 64)
+	mount, mountErr := strconv.Atoi(field(text, "mnt_id"))
+	return flags, mount, flagsErr == nil && mountErr == nil && mount >= 0
+}
