@@ -206,7 +206,7 @@ func TestWaitAllWaitsForDescendants(t *testing.T) {
 	}
 }
 
-// openSlowly is Open on a busy host. It calls meanwhile when the command runs, but before Job.run
+// openSlowly is Open on a busy host. It calls meanwhile when the command runs, but before the supervisor
 // has learned of that.
 func openSlowly(t *testing.T, j *Job, meanwhile func(*witness)) {
 	t.Helper()
@@ -235,9 +235,9 @@ func TestWaitAllPassesSignalsOnAfterAShortCommand(t *testing.T) {
 	}
 	openSlowly(t, j, func(*witness) {
 		awaitReaped(t, j.PID())
-		await(t, "Job.run to handle the command's end", func() bool {
+		await(t, "the supervisor to handle the command's end", func() bool {
 			select {
-			case j.opened <- struct{}{}: // Job.run is still idle
+			case j.opened <- struct{}{}: // the supervisor is still idle
 				return false
 			default:
 				return true

@@ -3,7 +3,6 @@ package job
 import (
 	"errors"
 	"os"
-	"os/signal"
 	"strings"
 	"sync"
 	"syscall"
@@ -61,38 +60,25 @@ func Shell(words []string) []string {
 // killPatience is how long we wait for killed processes to end.
 const killPatience = 5 * time.Second
 
-// groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
-// signals them one by one.
-const groupSignalTime = 100 * time.Millisecond
-
-// A signal to our process group may reach the [witness], an idle process in that group, before it
-// reaches us. noticeTime bounds that delay.
-const noticeTime = 20 * time.Millisecond
-
 // killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
 // process can fork after we have read the process table, and before it gets the signal.
 const killInterval = 20 * time.Millisecond
 
 // Job is a command that runs, or that will run after [Job.Open].
 type Job struct {
-	opts             Options
-	pid              int
-	gate             *os.File // our end of the socket to the process at the gate
-	tty              bool     // there is a controlling terminal
-	witness          *witness
-	changes          chan change
-	resume           chan bool     // run's answer to each change: true if the method wait must go on
-	opened           chan struct{} // Open sends on it just before the command runs
-	running          chan *witness // Open sends the witness once, when the command runs or has failed to start
-	lost             chan struct{}
-	once             sync.Once
-	ended            chan struct{}
-	done             chan struct{}
-	exit             Exit
-	groupInterrupted bool            // a SIGINT was sent to the whole group
-	stoppedToo       bool            // the command was stopped, and we have stopped ourselves
-	resumed          time.Time       // when we were last continued
-	late             chan lateSignal // signals that we passed on, and that the witness may receive late
+	opts    Options
+	pid     int
+	gate    *os.File // our end of the socket to the process at the gate
+	tty     bool     // there is a controlling terminal
+	changes chan change
+	resume  chan bool     // the supervisor's answer to each change: true if the method wait must go on
+	opened  chan struct{} // Open sends on it just before the command runs
+	running chan *witness // Open sends the witness once, when the command runs or has failed to start
+	lost    chan struct{}
+	once    sync.Once
+	ended   chan struct{}
+	done    chan struct{}
+	exit    Exit
 }
 
 // change is one result of wait4(2).
@@ -131,7 +117,6 @@ func Prepare(o Options) (*Job, error) {
 		gate:    gate,
 		tty:     HasTerminal(),
 		changes: make(chan change),
-		late:    make(chan lateSignal, lastSignal),
 		resume:  make(chan bool),
 		opened:  make(chan struct{}),
 		running: make(chan *witness),
@@ -145,7 +130,7 @@ func Prepare(o Options) (*Job, error) {
 		_ = gate.Close()
 		return nil, &StartError{Name: o.Argv[0], Err: err}
 	}
-	go j.run()
+	go j.supervise()
 	return j, nil
 }
 
@@ -243,14 +228,19 @@ func (j *Job) Lost() { j.once.Do(func() { close(j.lost) }) }
 // EndRemaining ends the processes that the command has left running, in the same way as Lost. Use
 // it after Done is closed, when Lost does nothing. It returns how many have survived SIGKILL.
 func (j *Job) EndRemaining() (left int) {
-	if j.opts.Grace > 0 {
-		signalDescendants(j.opts.LostSignal)
-		signalDescendants(syscall.SIGCONT)
-	}
+	j.askToEnd()
 	for until := time.Now().Add(j.opts.Grace); time.Now().Before(until) && len(descendants()) > 0; {
 		time.Sleep(killInterval)
 	}
 	return KillBelow()
+}
+
+// askToEnd sends LostSignal to the command and its descendants, unless they are to be killed at once.
+func (j *Job) askToEnd() {
+	if j.opts.Grace > 0 {
+		signalDescendants(j.opts.LostSignal)
+		signalDescendants(syscall.SIGCONT) // a stopped process acts on a signal only when it is continued
+	}
 }
 
 // StopWithRemaining stops this process if the terminal has stopped a process that the command has
@@ -270,208 +260,14 @@ func (j *Job) StopWithRemaining() {
 	}
 }
 
-// run owns the job's state from start to end.
-func (j *Job) run() {
-	defer close(j.done)
-	defer func() { j.witness.end() }()
-
-	var (
-		opened  bool
-		running = j.running      // nil once received
-		early   []int            // other children that were reaped before then; one may be the witness
-		ended   bool             // the command itself has been reaped
-		signals <-chan os.Signal // signals to pass on; nil before the command runs
-		halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops); nil before the command runs
-		lost    = j.lost         // nil after Lost
-		kill    <-chan time.Time // when to send SIGKILL next
-		giveUp  time.Time        // when to stop sending SIGKILL; zero before the first one
-	)
-	defer func() { signal.Stop(halts) }()
-	end := func() {
-		if !ended {
-			ended = true
-			close(j.ended)
-		}
-	}
-	defer end()
-	begin := func(w *witness) {
-		j.witness, running = w, nil
-		signals, halts = j.opts.Signals, notifyStops()
-		for _, pid := range early {
-			j.dropWitness(pid)
-		}
-	}
-	for {
-		select {
-		case c := <-j.changes:
-			switch {
-			case c.err != nil: // no child is left
-				return
-			case !opened:
-				if c.pid == j.pid && !c.status.Stopped() {
-					j.resume <- false
-					return
-				}
-			case c.status.Stopped():
-				// With WaitAll, the terminal may stop the processes that the command has left in our
-				// group. SIGSTOP does not count: it may be meant for just one of them.
-				leftBehind := ended && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
-				if (c.pid == j.pid || leftBehind) && !j.exit.Lost {
-					j.stopToo(c.pid)
-				}
-			case c.pid == j.pid:
-				if running != nil {
-					begin(<-running)
-				}
-				j.exit.Code, j.exit.Signaled = exitCode(c.status), c.status.Signaled()
-				j.exit.Interrupted = (j.tty || j.groupInterrupted) && c.status.Signaled() && c.status.Signal() == syscall.SIGINT
-				j.witness.end()
-				j.witness = nil
-				if !j.exit.Lost && !j.opts.WaitAll {
-					if c.status.Signaled() {
-						j.exit.Remains, _ = Remaining(nil)
-					}
-					j.resume <- false
-					return
-				}
-				end()
-			case running != nil:
-				early = append(early, c.pid)
-			default:
-				j.dropWitness(c.pid)
-			}
-			j.resume <- true
-		case <-j.opened:
-			opened = true
-		case w := <-running:
-			begin(w)
-		case s := <-signals:
-			if ended || j.opts.WaitAll && hasEnded(j.pid) {
-				// With WaitAll, the signal goes to the processes that the command has left behind.
-				// hasEnded covers the moment when the command has exited, but j.changes has not
-				// reported it yet.
-				signalDescendants(s.(syscall.Signal))
-			} else {
-				j.forward(s.(syscall.Signal))
-			}
-		case s := <-halts:
-			if !ended {
-				j.forward(s.(syscall.Signal))
-			}
-		case l := <-j.late:
-			// A moment ago, forward passed l.signal on, because the witness had not received it. If
-			// the witness has received it since, there are two possible causes:
-			//   - The same signal reached the witness late. The witness must forget it, or the next
-			//     such signal would count as sent to the group.
-			//   - A new signal was sent to the group, and we have not read our copy yet. The
-			//     witness must keep it, or forward would send the command a duplicate.
-			// In the second case our copy arrives within noticeTime. So check again after that
-			// time, and forget the signal only if we have no unread signals then.
-			switch {
-			case !j.witness.has(l.signal):
-			case l.seen && len(signals)+len(halts) == 0:
-				j.witness.forget(l.signal)
-			default:
-				j.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
-			}
-		case <-lost:
-			lost = nil
-			j.exit.Lost = true
-			j.witness.end()
-			j.witness = nil
-			kill = time.After(j.opts.Grace)
-			if j.opts.Grace > 0 {
-				signalDescendants(j.opts.LostSignal)
-				// A stopped process does not act on a signal before it is continued.
-				signalDescendants(syscall.SIGCONT)
-			}
-		case <-kill:
-			now := time.Now() // the time from the channel is stale if this process was stopped
-			if giveUp.IsZero() {
-				giveUp = now.Add(killPatience)
-			}
-			if now.Before(giveUp) {
-				kill = time.After(killInterval)
-				signalDescendants(syscall.SIGKILL)
-				continue
-			}
-			j.exit.Left = len(descendants())
-			if !ended { // the command survived SIGKILL, and we no longer wait for it
-				j.exit.Code, j.exit.Signaled = 128+int(syscall.SIGKILL), true
-			}
-			// The method wait goes on calling wait4 until the remaining processes have ended.
-			// Start a goroutine that receives its results. Only these two goroutines outlive
-			// Done.
-			go func() {
-				for c := range j.changes {
-					if c.err != nil {
-						return
-					}
-					j.resume <- true
-				}
-			}()
-			return
-		}
-	}
-}
-
-// dropWitness forgets the witness if it is the child that has been reaped. Another process may get
-// that pid, and must not be killed in place of the witness.
-func (j *Job) dropWitness(reaped int) {
-	if j.witness != nil && j.witness.pid == reaped {
-		j.witness.close()
-		j.witness = nil
-	}
-}
-
-// forward passes a signal on to the command if the signal was sent to us alone.
-func (j *Job) forward(s syscall.Signal) {
-	switch {
-	case s == syscall.SIGCONT && j.stoppedToo:
-		j.stoppedToo, j.resumed = false, time.Now()
-	case s == syscall.SIGTSTP && (j.stoppedToo || time.Since(j.resumed) < groupSignalTime):
-		// Do not pass this SIGTSTP on. There are two ways to get here:
-		//   - Usually, Ctrl-Z stopped the command, and we stopped ourselves before we had read our
-		//     copy of the signal. Then fg continued both, and now we read that old copy. The
-		//     command is running, so stopToo does nothing.
-		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
-		//     pending SIGCONT (signal(7)). The command is stopped again, so stopToo stops us too.
-		j.stopToo(j.pid)
-		return
-	}
-	if j.witness.saw(s) {
-		j.groupInterrupted = j.groupInterrupted || s == syscall.SIGINT
-		return
-	}
-	_ = syscall.Kill(j.pid, s)
-	j.checkWitnessLater(groupSignalTime, lateSignal{signal: s})
-}
-
-// lateSignal is a signal that we passed on to the command, and that the witness may have
-// received afterwards.
-type lateSignal struct {
-	signal syscall.Signal
-	seen   bool // the witness already had the signal at the last check
-}
-
-// checkWitnessLater sends l to j.late after the time d. Job.run then checks whether the witness has
-// received the signal.
-func (j *Job) checkWitnessLater(d time.Duration, l lateSignal) {
-	time.AfterFunc(d, func() {
-		select {
-		case j.late <- l:
-		default: // the channel has room for one signal of each kind; more are not expected
-		}
-	})
-}
-
 // stopToo stops this process after its child pid has stopped. The shell that waits for us then sees a
 // stopped job, as if it had started the command itself.
-func (j *Job) stopToo(pid int) {
+func (j *Job) stopToo(pid int) (stopped bool) {
 	// Stop only if our parent is a shell with job control, which can continue us. Also check that
 	// the child is still stopped: it may have been continued before we learned of the stop.
-	if j.tty && !orphanedGroup() && isStopped(pid) {
-		j.stoppedToo = true
-		stopSelf()
+	if !j.tty || orphanedGroup() || !isStopped(pid) {
+		return false
 	}
+	stopSelf()
+	return true
 }
