@@ -107,17 +107,18 @@ func (s *supervisor) finish() {
 
 // childChanged handles a child that has stopped or ended, and reports whether the job is done.
 func (s *supervisor) childChanged(c change) (done bool) {
+	isCommand := c.pid == s.pid && s.phase != phaseReaped // later, a descendant may reuse the pid
 	switch {
 	case s.phase == phaseAtGate:
-		return c.pid == s.pid && !c.status.Stopped()
+		return isCommand && !c.status.Stopped()
 	case c.status.Stopped():
 		// With WaitAll, the terminal may stop the processes that the command has left in our
 		// group. SIGSTOP does not count: it may be meant for just one of them.
 		leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
-		if (c.pid == s.pid || leftBehind) && !s.exit.Lost {
+		if (isCommand || leftBehind) && !s.exit.Lost {
 			s.stopWith(c.pid)
 		}
-	case c.pid == s.pid:
+	case isCommand:
 		return s.commandEnded(c.status)
 	case s.phase == phaseStarting:
 		s.reapedEarly = append(s.reapedEarly, c.pid)
@@ -139,10 +140,8 @@ func (s *supervisor) commandEnded(status syscall.WaitStatus) (done bool) {
 	if done && status.Signaled() {
 		s.exit.Remains, _ = Remaining(nil)
 	}
-	if s.phase != phaseReaped {
-		s.phase = phaseReaped
-		close(s.ended)
-	}
+	s.phase = phaseReaped
+	close(s.ended)
 	return done
 }
 
