@@ -130,27 +130,6 @@ func killInSession(ctx context.Context, session int, pids []int) error {
 	return v.kill(ctx)
 }
 
-// inSession reports whether a process is in a session, or descends from a process in it.
-func inSession(pid, session int) bool {
-	for pid > 1 {
-		s, err := procfs.Read(pid)
-		if err != nil {
-			return false
-		}
-		if int(s.Session) == session {
-			return true
-		}
-		pid = int(s.Parent)
-	}
-	return false
-}
-
-// lives reports whether a process exists and has not ended.
-func lives(pid int) bool {
-	s, err := procfs.Read(pid)
-	return err == nil && !s.Ended()
-}
-
 // stopBelow stops all children of the processes found so far, and reports whether there were
 // new ones.
 func (v *victims) stopBelow() (more bool, err error) {

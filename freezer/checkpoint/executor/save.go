@@ -19,40 +19,9 @@ import (
 
 // prepareCheckpoint checks a checkpoint, and returns the function that carries it out.
 func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s CheckpointSpec, locks Locks) (run func(context.Context) (string, error), err error) {
-	o := checkpoint.Order{File: s.File, Compress: s.Zstd}
-	switch {
-	case (s.PID != 0) == (s.Lock != ""):
-		return nil, errors.New("name either a process or a lock to checkpoint")
-	case s.PID < 0:
-		return nil, fmt.Errorf("%d is not a process number", s.PID)
-	}
-	if err := checkFile(s.File); err != nil {
+	o, err := s.order()
+	if err != nil {
 		return nil, err
-	}
-	switch s.After {
-	case "", "run":
-		if s.Suspend && s.After != "" {
-			return nil, errors.New("a job whose lock is suspended cannot run on")
-		}
-	case "stop":
-		o.Signal = syscall.SIGSTOP
-	case "kill":
-		o.Signal = syscall.SIGKILL
-	default:
-		return nil, fmt.Errorf("choose run, stop or kill for the job after the checkpoint, not %q", s.After)
-	}
-	if s.Suspend {
-		if s.After == "stop" {
-			return nil, errors.New("a job whose lock is suspended is killed, and cannot be stopped instead")
-		}
-		// The file must be new: an existing one may contain the job of another suspended lock.
-		o.Signal, o.Exclusive = syscall.SIGKILL, true
-	}
-	if st, err := os.Stat(filepath.Dir(s.File)); err != nil || !st.IsDir() {
-		return nil, fmt.Errorf("there is no directory %s on this node", filepath.Dir(s.File))
-	}
-	if _, err := os.Lstat(s.File); err == nil && s.Suspend {
-		return nil, fmt.Errorf("%s already exists, and may contain a saved job whose lock is suspended: choose a new name", s.File)
 	}
 	hold, err := findHold(ctx, s, locks)
 	if err != nil {
@@ -91,59 +60,106 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 		if now, err := startOf(pid); err != nil || now != start { // the pid may have been reused since Prepare
 			return "", fmt.Errorf("process %d has ended", pid)
 		}
-		forget, err := x.record(order, filepath.Dir(s.File))
-		if err != nil {
-			return "", err
-		}
-		defer forget()
-		release, err := lockFenceFile(ctx, pid)
-		if err != nil {
-			return "", err
-		}
-		defer release()
-		o := o
-		if o.Signal == 0 {
-			o.Copied = release // the job runs on, so it need not wait until the file is written
-		}
-		if !s.Suspend {
-			r, err := checkpoint.Checkpoint(ctx, o)
-			if err != nil {
-				return "", explainConnection(err, pid)
-			}
-			return describe(r, o.Signal), nil
-		}
-		o.Suspended = true
-		sus := &suspension{order: order, locks: locks, hold: hold, file: s.File}
-		o.Safe = func(m *checkpoint.Manifest) error {
-			sus.manifest = m
-			return x.suspend(ctx, sus)
-		}
-		r, err := checkpoint.Checkpoint(ctx, o)
-		switch {
-		case !sus.kept:
-			return "", explainConnection(err, pid)
-		case err != nil:
-			// The lock is suspended, but CRIU has failed to kill the job. This can happen if
-			// lockersh learns of the suspension and kills the job first.
-			x.log("CRIU has not killed the job; killing it now", "order", order, "file", s.File, "error", err)
-		}
-		ended := make(chan struct{})
-		x.work.Go(func() {
-			defer close(ended)
-			x.endJob(x.ctx, sus)
-		})
-		text := fmt.Sprintf("; %s is suspended, with fence %d", strings.Join(hold.Locks, " "), hold.Fence)
-		select {
-		case <-ended:
-			text = ", ended" + text
-		case <-ctx.Done():
-			return "", fmt.Errorf("the job is in %s%s; the job was killed, but it is unknown whether it has ended", s.File, text)
-		}
-		if r == nil {
-			return countProcesses(len(sus.manifest.Processes)) + text + advice(sus.manifest), nil
-		}
-		return describeSize(r) + text + advice(sus.manifest), nil
+		return x.save(ctx, o, pid, &suspension{order: order, locks: locks, hold: hold, file: s.File})
 	}, nil
+}
+
+// order checks the options and the file of s, and translates them. The result has no target yet.
+func (s CheckpointSpec) order() (checkpoint.Order, error) {
+	o := checkpoint.Order{File: s.File, Compress: s.Zstd, Suspended: s.Suspend}
+	switch {
+	case (s.PID != 0) == (s.Lock != ""):
+		return o, errors.New("name either a process or a lock to checkpoint")
+	case s.PID < 0:
+		return o, fmt.Errorf("%d is not a process number", s.PID)
+	}
+	if err := checkFile(s.File); err != nil {
+		return o, err
+	}
+	switch s.After {
+	case "", "run":
+		if s.Suspend && s.After != "" {
+			return o, errors.New("a job whose lock is suspended cannot run on")
+		}
+	case "stop":
+		o.Signal = syscall.SIGSTOP
+	case "kill":
+		o.Signal = syscall.SIGKILL
+	default:
+		return o, fmt.Errorf("choose run, stop or kill for the job after the checkpoint, not %q", s.After)
+	}
+	if s.Suspend {
+		if s.After == "stop" {
+			return o, errors.New("a job whose lock is suspended is killed, and cannot be stopped instead")
+		}
+		// The file must be new: an existing one may contain the job of another suspended lock.
+		o.Signal, o.Exclusive = syscall.SIGKILL, true
+	}
+	if st, err := os.Stat(filepath.Dir(s.File)); err != nil || !st.IsDir() {
+		return o, fmt.Errorf("there is no directory %s on this node", filepath.Dir(s.File))
+	}
+	if _, err := os.Lstat(s.File); err == nil && s.Suspend {
+		return o, fmt.Errorf("%s already exists, and may contain a saved job whose lock is suspended: choose a new name", s.File)
+	}
+	return o, nil
+}
+
+// save makes a prepared checkpoint of the process tree below pid, and describes the result.
+func (x *Executor) save(ctx context.Context, o checkpoint.Order, pid int, sus *suspension) (string, error) {
+	forget, err := x.record(sus.order, filepath.Dir(o.File))
+	if err != nil {
+		return "", err
+	}
+	defer forget()
+	release, err := lockFenceFile(ctx, pid)
+	if err != nil {
+		return "", err
+	}
+	defer release()
+	if o.Signal == 0 {
+		o.Copied = release // the job runs on, so it need not wait until the file is written
+	}
+	if o.Suspended {
+		return x.saveAndSuspend(ctx, o, pid, sus)
+	}
+	r, err := checkpoint.Checkpoint(ctx, o)
+	if err != nil {
+		return "", explainConnection(err, pid)
+	}
+	return describe(r, o.Signal), nil
+}
+
+// saveAndSuspend writes the file, suspends the job's hold, and then ends the job.
+func (x *Executor) saveAndSuspend(ctx context.Context, o checkpoint.Order, pid int, sus *suspension) (string, error) {
+	o.Safe = func(m *checkpoint.Manifest) error {
+		sus.manifest = m
+		return x.suspend(ctx, sus)
+	}
+	r, err := checkpoint.Checkpoint(ctx, o)
+	switch {
+	case !sus.kept:
+		return "", explainConnection(err, pid)
+	case err != nil:
+		// The lock is suspended, but CRIU has failed to kill the job. This can happen if
+		// lockersh learns of the suspension and kills the job first.
+		x.log("CRIU has not killed the job; killing it now", "order", sus.order, "file", o.File, "error", err)
+	}
+	ended := make(chan struct{})
+	x.work.Go(func() {
+		defer close(ended)
+		x.endJob(x.ctx, sus)
+	})
+	text := fmt.Sprintf("; %s is suspended, with fence %d", strings.Join(sus.hold.Locks, " "), sus.hold.Fence)
+	select {
+	case <-ended:
+		text = ", ended" + text
+	case <-ctx.Done():
+		return "", fmt.Errorf("the job is in %s%s; the job was killed, but it is unknown whether it has ended", o.File, text)
+	}
+	if r == nil {
+		return countProcesses(len(sus.manifest.Processes)) + text + advice(sus.manifest), nil
+	}
+	return describeSize(r) + text + advice(sus.manifest), nil
 }
 
 // explainConnection adds advice to the error for a job that cannot be saved because of a
@@ -241,88 +257,4 @@ func holdsOf(ctx context.Context, locks Locks, pids []int) (list []Hold, err err
 		}
 	}
 	return list, err
-}
-
-// jobOf returns the root of the process tree to save, which is normally pid. If pid is a lockersh,
-// the root is its child, the command, because the connection of lockersh cannot be saved. A hold
-// usually names the command's process. It names lockersh itself if the hold must outlast the
-// command, as with lockersh --wait-all or --once-retry. The child may be another lockersh or a
-// lockersh-checkpoint, so jobOf descends until it finds a different program.
-func jobOf(pid int, hold *Hold) (int, error) {
-	start, err := startOf(pid)
-	if err != nil {
-		return 0, fmt.Errorf("there is no process %d on this node", pid)
-	}
-	if hold != nil && hold.PID == pid && hold.Start != 0 && hold.Start != start {
-		return 0, fmt.Errorf("process %d has ended, and another process has its number now", pid)
-	}
-	for isLockersh(pid) {
-		all := slices.DeleteFunc(procfs.Of(pid).Children(), isWitness)
-		if len(all) != 1 {
-			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
-		}
-		pid = all[0]
-	}
-	return pid, nil
-}
-
-// isWitness reports whether a child of lockersh is its witness, an idle cat (see package job). The
-// command may be a cat too, but only the witness blocks all signals.
-func isWitness(pid int) bool {
-	const all = ^uint64(1<<(syscall.SIGKILL-1) | 1<<(syscall.SIGSTOP-1)) // these two cannot be blocked
-	blocked, _ := procfs.Of(pid).Signals("SigBlk")
-	return procfs.Of(pid).Argv0() == "cat" && blocked == all
-}
-
-// isLockersh reports whether a process is a lockersh, or a lockersh-checkpoint, which runs a
-// command for lockersh.
-func isLockersh(pid int) bool {
-	exe, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
-	name := filepath.Base(strings.TrimSuffix(exe, " (deleted)")) // the program's file may have been replaced
-	return err == nil && (name == "lockersh" || name == batch.Program)
-}
-
-// lockershAbove returns the unbroken chain of lockersh processes above pid, beginning with its
-// parent. They all end when the process pid ends.
-func lockershAbove(pid int) (all []int) {
-	for p, err := parentOf(pid); err == nil && isLockersh(p); p, err = parentOf(p) {
-		all = append(all, p)
-	}
-	return all
-}
-
-// tree returns pid, even if that process has ended, and all its descendants that can be found.
-func tree(pid int) []int {
-	all, _ := checkpoint.Processes(pid)
-	return append(all, pid)
-}
-
-// startOf reads when a process began, in clock ticks since boot.
-func startOf(pid int) (uint64, error) {
-	s, err := procfs.Read(pid)
-	return s.Start, err
-}
-
-// parentOf reads the number of a process's parent.
-func parentOf(pid int) (int, error) {
-	s, err := procfs.Read(pid)
-	return int(s.Parent), err
-}
-
-// stateOf reads the state of a process's first thread; 0 if the process does not exist.
-func stateOf(pid int) byte {
-	s, _ := procfs.Read(pid)
-	return s.State
-}
-
-// liveStateOf returns the state of a thread of the process that has not exited, or 0 if there is
-// none. A process can outlive its first thread, for which stateOf then returns 'Z'.
-func liveStateOf(pid int) byte {
-	threads, _ := procfs.Of(pid).Threads()
-	for _, t := range threads {
-		if s, err := t.Stat(); err == nil && s.State != 'Z' && !s.Ended() {
-			return s.State
-		}
-	}
-	return 0
 }
