@@ -65,6 +65,7 @@ type criuProcess struct {
 	verdict   *os.File // locked until we decide what happens to the processes
 	finished  chan error
 	patience  time.Duration // how long abort waits for CRIU to end, before it kills CRIU
+	exited    bool          // CRIU is known to have ended by itself, so it need not be aborted
 }
 
 // startCRIU starts CRIU. With keepFrozen, CRIU keeps the processes frozen until release is

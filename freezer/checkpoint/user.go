@@ -29,52 +29,66 @@ var ErrNotTheirs = errors.New("it does not belong to this user alone")
 // ptrace(2). All user and group ids of each process must be the user's. No process may have
 // capabilities or be non-dumpable (PR_SET_DUMPABLE).
 func (u *User) checkMayRead(dir string, m *Manifest) error {
-	refuse := func(p Process, why string) error {
-		return fail(Env, syscall.EPERM, "%w: process %d (%s) %s", ErrNotTheirs, p.PID, p.Command, why)
-	}
 	for _, p := range m.Processes {
 		if p.Ended {
 			continue
 		}
-		for _, tid := range append([]int{p.PID}, p.Threads...) {
-			cores, err := readImage[*criucore.CoreEntry](filepath.Join(dir, fmt.Sprintf("core-%d.img", tid)))
-			if err != nil {
-				return err
-			}
-			known := false
-			for _, core := range cores {
-				c := core.GetThreadCore().GetCreds()
-				if c == nil {
-					continue
-				}
-				known = true
-				for _, id := range []uint32{c.GetUid(), c.GetEuid(), c.GetSuid(), c.GetFsuid()} {
-					if int(id) != u.UID {
-						return refuse(p, fmt.Sprintf("runs as user %d", id))
-					}
-				}
-				for _, id := range []uint32{c.GetGid(), c.GetEgid(), c.GetSgid(), c.GetFsgid()} {
-					if int(id) != u.GID && !slices.Contains(u.Groups, int(id)) {
-						return refuse(p, fmt.Sprintf("runs with group %d", id))
-					}
-				}
-				if slices.ContainsFunc(c.GetCapPrm(), func(bits uint32) bool { return bits != 0 }) {
-					return refuse(p, "has capabilities")
-				}
-			}
-			if !known {
-				return refuse(p, "has no user in the images")
-			}
-		}
-		memory, err := readImage[*mm.MmEntry](filepath.Join(dir, fmt.Sprintf("mm-%d.img", p.PID)))
+		why, err := u.refusalOfProcess(dir, p)
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(memory, func(e *mm.MmEntry) bool { return e.GetDumpable() != 1 }) {
-			return refuse(p, "hides its memory (PR_SET_DUMPABLE)")
+		if why != "" {
+			return fail(Env, syscall.EPERM, "%w: process %d (%s) %s", ErrNotTheirs, p.PID, p.Command, why)
 		}
 	}
 	return nil
+}
+
+// refusalOfProcess returns the reason why the user may not read the images of a process, or "".
+func (u *User) refusalOfProcess(dir string, p Process) (why string, err error) {
+	for _, tid := range append([]int{p.PID}, p.Threads...) {
+		cores, err := readImage[*criucore.CoreEntry](filepath.Join(dir, fmt.Sprintf("core-%d.img", tid)))
+		if err != nil {
+			return "", err
+		}
+		if why := u.refusalOfThread(cores); why != "" {
+			return why, nil
+		}
+	}
+	memory, err := readImage[*mm.MmEntry](filepath.Join(dir, fmt.Sprintf("mm-%d.img", p.PID)))
+	if slices.ContainsFunc(memory, func(e *mm.MmEntry) bool { return e.GetDumpable() != 1 }) {
+		why = "hides its memory (PR_SET_DUMPABLE)"
+	}
+	return why, err
+}
+
+// refusalOfThread says how the credentials of a thread differ from the user's. It returns "" if they match.
+func (u *User) refusalOfThread(cores []*criucore.CoreEntry) string {
+	known := false
+	for _, core := range cores {
+		c := core.GetThreadCore().GetCreds()
+		if c == nil {
+			continue
+		}
+		known = true
+		for _, id := range []uint32{c.GetUid(), c.GetEuid(), c.GetSuid(), c.GetFsuid()} {
+			if int(id) != u.UID {
+				return fmt.Sprintf("runs as user %d", id)
+			}
+		}
+		for _, id := range []uint32{c.GetGid(), c.GetEgid(), c.GetSgid(), c.GetFsgid()} {
+			if int(id) != u.GID && !slices.Contains(u.Groups, int(id)) {
+				return fmt.Sprintf("runs with group %d", id)
+			}
+		}
+		if slices.ContainsFunc(c.GetCapPrm(), func(bits uint32) bool { return bits != 0 }) {
+			return "has capabilities"
+		}
+	}
+	if !known {
+		return "has no user in the images"
+	}
+	return ""
 }
 
 // do calls f with the user's rights on files. These rights apply only in the goroutine that
@@ -178,30 +192,8 @@ func (u *User) create(path string) (f *userFile, err error) {
 			return err
 		}
 		for range 3 {
-			fd, err := unix.Openat(int(f.dir.Fd()), f.part(), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
-			if err == nil {
-				if err = f.lock(fd); err == nil {
-					f.File = os.NewFile(uintptr(fd), path)
-					return nil
-				}
-				_ = unix.Close(fd)
-				if err == unix.EWOULDBLOCK || err == unix.ENOENT {
-					// Another checkpoint has mistaken our new file for a leftover, and is replacing it.
-					continue
-				}
-				return &os.PathError{Op: "lock", Path: path + partSuffix, Err: err}
-			}
-			if err != unix.EEXIST {
-				return &os.PathError{Op: "create", Path: path + partSuffix, Err: err}
-			}
-			if fd, err = f.openLeftover(); err == nil {
-				if err = f.lock(fd); err == nil {
-					err = unix.Unlinkat(int(f.dir.Fd()), f.part(), 0)
-				}
-				_ = unix.Close(fd)
-			}
-			if err != nil && err != unix.ENOENT {
-				return fail(Temp, syscall.EBUSY, "cannot replace the unfinished file %s%s: %w", path, partSuffix, err)
+			if retry, err := f.tryCreate(path); !retry {
+				return err
 			}
 		}
 		return fail(Temp, syscall.EBUSY, "other checkpoints create %s%s again and again", path, partSuffix)
@@ -211,6 +203,47 @@ func (u *User) create(path string) (f *userFile, err error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// tryCreate makes one attempt to create and lock the unfinished file.
+func (f *userFile) tryCreate(path string) (retry bool, err error) {
+	fd, err := unix.Openat(int(f.dir.Fd()), f.part(), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+	if err == unix.EEXIST {
+		if err := f.removeLeftover(); err != nil && err != unix.ENOENT {
+			return false, fail(Temp, syscall.EBUSY, "cannot replace the unfinished file %s%s: %w", path, partSuffix, err)
+		}
+		return true, nil
+	}
+	if err != nil {
+		return false, &os.PathError{Op: "create", Path: path + partSuffix, Err: err}
+	}
+	if err = f.lock(fd); err == nil {
+		f.File = os.NewFile(uintptr(fd), path)
+		return false, nil
+	}
+	_ = unix.Close(fd)
+	if err == unix.EWOULDBLOCK || err == unix.ENOENT {
+		return true, nil // another checkpoint has mistaken our new file for a leftover, and is replacing it
+	}
+	return false, &os.PathError{Op: "lock", Path: path + partSuffix, Err: err}
+}
+
+// removeLeftover removes an existing unfinished file, unless another checkpoint has locked it.
+func (f *userFile) removeLeftover() error {
+	fd, err := f.openLeftover()
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return f.remove(fd)
+}
+
+// remove locks and removes the unfinished file that is open at fd.
+func (f *userFile) remove(fd int) error {
+	if err := f.lock(fd); err != nil {
+		return err
+	}
+	return unix.Unlinkat(int(f.dir.Fd()), f.part(), 0)
 }
 
 // openLeftover opens an existing unfinished file, so that it can be locked. On NFS, an exclusive
@@ -273,13 +306,6 @@ func (f *userFile) publish(sync bool) error {
 
 // discard removes the unfinished file. If our file already has its final name, discard removes
 // nothing: a file with the name f.part() then belongs to another checkpoint.
-func (f *userFile) discard() {
-	_ = f.user.do(func() error {
-		if err := f.lock(int(f.Fd())); err != nil {
-			return err
-		}
-		return unix.Unlinkat(int(f.dir.Fd()), f.part(), 0)
-	})
-}
+func (f *userFile) discard() { _ = f.user.do(func() error { return f.remove(int(f.Fd())) }) }
 
 func (f *userFile) close() { closeAll(f.File, f.dir) }
