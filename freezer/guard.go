@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -484,88 +483,4 @@ func (g *guard) answer(p *packets, m message) {
 	if err := p.send(m, -1); errors.Is(err, ErrOrder) || errors.Is(err, unix.EMSGSIZE) {
 		_ = p.send(errorMessage(opFailed, fmt.Errorf("the answer is too large, use fewer targets: %w", err)), -1)
 	}
-}
-
-// lockDir locks the directory of the journals. Until the caller calls unlock, other guards can
-// neither open their targets nor freeze.
-func lockDir(ctx context.Context, dir string) (unlock func(), err error) {
-	f, err := os.Open(dir)
-	if err != nil {
-		return nil, err
-	}
-	for until := time.Now().Add(DefaultWithin); ; time.Sleep(retryPause) {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		switch {
-		case err == nil:
-			return func() { _ = f.Close() }, nil
-		case err != unix.EAGAIN && err != unix.EINTR:
-			err = fmt.Errorf("lock %s: %w", dir, err)
-		case ctx.Err() != nil:
-			err = context.Cause(ctx)
-		case time.Now().After(until):
-			err = &kindError{kind: ErrHeld, text: fmt.Sprintf("another guard has been opening or freezing its targets for more than %v: try again later", DefaultWithin)}
-		default:
-			continue
-		}
-		_ = f.Close()
-		return nil, err
-	}
-}
-
-func (g *guard) socketPath() string { return filepath.Join(g.dir, g.journal.rec.ID+socketSuffix) }
-
-// maxAdopters is the largest number of connections besides the requester's.
-const maxAdopters = 16
-
-// listenForAdopters opens the socket to which [Adopt] connects. It is in the directory of the
-// journals, which only the guard's user may enter.
-func (g *guard) listenForAdopters() error {
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return fmt.Errorf("create a socket: %w", err)
-	}
-	if err = unix.Bind(fd, &unix.SockaddrUnix{Name: g.socketPath()}); err == nil {
-		err = unix.Listen(fd, maxAdopters)
-	}
-	if err != nil {
-		_ = unix.Close(fd)
-		return fmt.Errorf("listen at %s: %w", g.socketPath(), err)
-	}
-	file := os.NewFile(uintptr(fd), "listener")
-	conn, err := file.SyscallConn()
-	if err != nil {
-		return err
-	}
-	go func() { // it lasts as long as the process
-		for {
-			peer := -1
-			_ = conn.Read(func(s uintptr) bool {
-				var err error
-				peer, _, err = unix.Accept4(int(s), unix.SOCK_CLOEXEC)
-				return err != unix.EAGAIN
-			})
-			if peer >= 0 {
-				g.events <- event{msg: message{Op: opConnect}, fd: peer}
-			} else {
-				time.Sleep(retryPause) // accept has failed, for example for lack of descriptors
-			}
-		}
-	}()
-	return nil
-}
-
-// adopt accepts a connection from a process other than the requester.
-func (g *guard) adopt(fd int) {
-	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-	if err != nil || int(peer.Uid) != os.Geteuid() || len(g.adopters) >= maxAdopters {
-		_ = unix.Close(fd)
-		return
-	}
-	p, err := newPackets(fd)
-	if err != nil {
-		_ = unix.Close(fd)
-		return
-	}
-	g.adopters[p] = true
-	go g.listen(p)
 }

@@ -3,6 +3,7 @@ package freezer
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -382,4 +383,30 @@ func journals(dir string) (found []record, err error) {
 // the file of a hookRun.
 func lockIfOrphaned(f *os.File) bool {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+}
+
+// lockDir locks the directory of the journals. Until the caller calls unlock, other guards can
+// neither open their targets nor freeze.
+func lockDir(ctx context.Context, dir string) (unlock func(), err error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	for until := time.Now().Add(DefaultWithin); ; time.Sleep(retryPause) {
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		switch {
+		case err == nil:
+			return func() { _ = f.Close() }, nil
+		case err != unix.EAGAIN && err != unix.EINTR:
+			err = fmt.Errorf("lock %s: %w", dir, err)
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case time.Now().After(until):
+			err = &kindError{kind: ErrHeld, text: fmt.Sprintf("another guard has been opening or freezing its targets for more than %v: try again later", DefaultWithin)}
+		default:
+			continue
+		}
+		_ = f.Close()
+		return nil, err
+	}
 }

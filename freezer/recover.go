@@ -93,25 +93,8 @@ func recoverOne(path string) (*Recovered, error) {
 		return nil, fmt.Errorf("open a journal: %w", err)
 	}
 	defer f.Close()
-	for until := time.Now().Add(DefaultWithin); !lockIfOrphaned(f); {
-		if hasLiveGuard(f) {
-			return nil, nil
-		}
-		if time.Now().After(until) {
-			// Older versions of the guard do not take the lock that hasLiveGuard checks. If such
-			// a guard is in another pid namespace, we cannot check its pid either. It may be
-			// alive, so leave its journal alone.
-			if rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal)); err == nil && rec.foreign() {
-				return nil, nil
-			}
-			return nil, fmt.Errorf("another process is thawing what %s lists, and has not finished within %v: try again later", path, DefaultWithin)
-		}
-		// Another process is recovering this journal. Wait until it has finished.
-		time.Sleep(retryPause)
-	}
-	var st unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &st); err != nil || st.Nlink == 0 {
-		return nil, err // another process has recovered it
+	if locked, err := lockForRecovery(f); !locked {
+		return nil, err
 	}
 	rec, err := readRecord(f)
 	if err != nil && !errors.Is(err, errJournal) {
@@ -137,6 +120,30 @@ func recoverOne(path string) (*Recovered, error) {
 	}
 	_ = os.Remove(strings.TrimSuffix(path, journalSuffix) + socketSuffix)
 	return r, errors.Join(err, os.Remove(path))
+}
+
+// lockForRecovery locks a journal whose guard has ended. It returns false if the guard may be alive,
+// or if another process has recovered the journal meanwhile.
+func lockForRecovery(f *os.File) (locked bool, err error) {
+	for until := time.Now().Add(DefaultWithin); !lockIfOrphaned(f); {
+		if hasLiveGuard(f) {
+			return false, nil
+		}
+		if time.Now().After(until) {
+			// Older versions of the guard do not take the lock that hasLiveGuard checks. If such
+			// a guard is in another pid namespace, we cannot check its pid either. It may be
+			// alive, so leave its journal alone.
+			if rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal)); err == nil && rec.foreign() {
+				return false, nil
+			}
+			return false, fmt.Errorf("another process is thawing what %s lists, and has not finished within %v: try again later", f.Name(), DefaultWithin)
+		}
+		// Another process is recovering this journal. Wait until it has finished.
+		time.Sleep(retryPause)
+	}
+	var st unix.Stat_t
+	err = unix.Fstat(int(f.Fd()), &st)
+	return err == nil && st.Nlink > 0, err
 }
 
 // hasLiveGuard reports whether the guard of a journal is alive. The journal's flock(2) lock is

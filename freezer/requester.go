@@ -5,13 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -119,147 +116,6 @@ func Start(ctx context.Context, dir string) (*Guard, error) {
 		return nil, fmt.Errorf("start a guard: %w", err)
 	}
 	return newGuard(dir, "", sock, fd), nil
-}
-
-// Adopt connects to the guard of another program's freeze: see [List]. The caller can query
-// the freeze, extend it and end it. The freeze does not end with the caller.
-func Adopt(dir, id string) (*Guard, error) {
-	if dir == "" {
-		dir = Dir()
-	}
-	found, err := liveRecords(dir)
-	if err != nil {
-		return nil, err
-	}
-	i := slices.IndexFunc(found, func(r record) bool { return r.ID == id })
-	gone := fmt.Errorf("%w: there is no freeze with the ID %s", ErrThawed, OneLine(id))
-	if i < 0 {
-		return nil, gone
-	}
-	pidfd := -1
-	if !found[i].unseen {
-		if err := procfs.Check(); err != nil {
-			return nil, err
-		}
-		pidfd, err = found[i].Guard.open(0)
-		if procfs.Gone(err) {
-			return nil, gone
-		}
-		if err != nil {
-			return nil, fmt.Errorf("open guard %d: %w", found[i].Guard.pid, err)
-		}
-	}
-	sock, err := connect(filepath.Join(dir, id+socketSuffix))
-	if err != nil {
-		_ = unix.Close(pidfd)
-		return nil, err
-	}
-	g := newGuard(dir, id, sock, pidfd)
-	g.staysFrozen.Store(true)
-	return g, nil
-}
-
-// connect opens a connection to the socket of a guard.
-func connect(path string) (*packets, error) {
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("create a socket: %w", err)
-	}
-	if err := unix.Connect(fd, &unix.SockaddrUnix{Name: path}); err != nil {
-		_ = unix.Close(fd)
-		return nil, fmt.Errorf("connect to the guard at %s: %w", path, err)
-	}
-	return newPackets(fd)
-}
-
-// List returns the freezes of all living guards whose journals are in a directory; "" means
-// [Dir]. Report.Processes counts the processes that are stopped now. Report.Running counts the
-// processes that got SIGSTOP but are running: either the freeze is partial and they never stopped, or
-// another program has continued them. For a guard in another pid namespace, Report.Processes counts
-// all processes that got SIGSTOP.
-func List(dir string) ([]State, error) {
-	if dir == "" {
-		dir = Dir()
-	}
-	found, err := liveRecords(dir)
-	if err != nil {
-		return nil, err
-	}
-	states := []State{}
-	for i := range found {
-		if !found[i].Since.IsZero() { // otherwise the order is only prepared, and nothing is frozen
-			s := found[i].state()
-			if s.Report.Processes > 0 {
-				if err := found[i].count(&s.Report); err != nil {
-					return nil, err
-				}
-			}
-			states = append(states, s)
-		}
-	}
-	return states, nil
-}
-
-// count sets report.Processes and report.Running from the current states of a journal's
-// processes. The journal itself says only which ones got SIGSTOP. If the pids belong to another
-// pid namespace, they cannot be checked, and the report stays unchanged.
-func (r *record) count(report *Report) error {
-	if r.foreign() {
-		return nil
-	}
-	if err := procfs.Check(); err != nil {
-		return err
-	}
-	report.Processes = 0
-	for _, e := range r.entries {
-		if e.kind != entryPID {
-			continue
-		}
-		st, err := procfs.Read(int(e.pid))
-		if err != nil || st.Start != e.start || st.Ended() {
-			continue
-		}
-		if still, state := allHalted(&st); still || state != 'R' && inFrozenCgroup(e.pid) {
-			report.Processes++
-		} else {
-			report.Running++
-		}
-	}
-	return nil
-}
-
-// overdueAfter is how long a thaw may take after the deadline before the freeze counts as
-// overdue.
-const overdueAfter = time.Second
-
-func (r *record) state() State {
-	s := State{
-		ID: r.ID, Guard: int(r.Guard.pid), Requester: int(r.Requester.pid),
-		Targets: r.Targets, Since: r.Since, Left: -1, Lease: r.Lease,
-	}
-	if r.Until > 0 {
-		s.Left = max(r.Until-boottime(), 0)
-		if late := boottime() - r.Until; late > overdueAfter {
-			s.Overdue = late
-		}
-	}
-	// A freeze is detached if its requester has ended. For a requester in another pid namespace
-	// we cannot check that, so we use the order's Detach instead.
-	s.Detached = r.Detach
-	if !r.foreign() && procfs.Check() == nil {
-		s.Detached = !r.Requester.alive()
-	}
-	for _, e := range r.entries {
-		switch e.kind {
-		case entryPID:
-			s.Report.Processes++
-		case entryCgroup:
-			s.Report.Cgroups = append(s.Report.Cgroups, e.path)
-		case entryFS:
-			s.Report.FileSystems = append(s.Report.FileSystems, e.path)
-		}
-	}
-	return s
 }
 
 // errLeftToGuard is the final error of a connection that was closed during a detached or adopted

@@ -31,37 +31,8 @@ func newScope(o *Order, requester int, guards []process) (*scope, error) {
 	}
 	s := &scope{named: map[int32]uint64{}, excluded: map[int32]uint64{}}
 	for _, t := range o.Targets {
-		switch t.Kind {
-		case KindMachine:
-			s.machine = true
-		case KindTree, KindProcesses:
-			for _, pid := range t.PIDs {
-				st, err := procfs.Read(pid)
-				process := statusField(int32(pid), "Tgid")
-				switch {
-				case err != nil || st.Ended():
-					return nil, fmt.Errorf("%w: there is no process %d", ErrNoTarget, pid)
-				case process != 0 && process != st.PID: // /proc/TID exists for threads, though /proc does not list it
-					return nil, fmt.Errorf("%w: %d is not a process, but a thread of process %d", ErrNoTarget, pid, process)
-				case st.Flags&kernelThread != 0:
-					return nil, fmt.Errorf("%w: process %d is a kernel thread", ErrOrder, pid)
-				case t.Kind == KindProcesses && slices.Contains(s.listed, st.PID):
-					// Ignore a pid that is listed twice.
-				case t.Kind == KindTree:
-					s.roots = append(s.roots, st.PID)
-				default:
-					s.listed = append(s.listed, st.PID)
-				}
-				s.named[st.PID] = st.Start
-				if isGuard(&st) {
-					s.excluded[st.PID] = st.Start
-				}
-			}
-		case KindSession:
-			if !sessionExists(t.PIDs[0]) {
-				return nil, fmt.Errorf("%w: there is no session %d", ErrNoTarget, t.PIDs[0])
-			}
-			s.sessions = append(s.sessions, int32(t.PIDs[0]))
+		if err := s.add(t); err != nil {
+			return nil, err
 		}
 	}
 	for _, pid := range append([]int{1, os.Getpid(), requester}, o.Except...) {
@@ -86,6 +57,49 @@ func newScope(o *Order, requester int, guards []process) (*scope, error) {
 		}
 	}
 	return s, nil
+}
+
+// add checks a target, and adds its processes to the scope.
+func (s *scope) add(t Target) error {
+	switch t.Kind {
+	case KindMachine:
+		s.machine = true
+	case KindSession:
+		if !sessionExists(t.PIDs[0]) {
+			return fmt.Errorf("%w: there is no session %d", ErrNoTarget, t.PIDs[0])
+		}
+		s.sessions = append(s.sessions, int32(t.PIDs[0]))
+	case KindTree, KindProcesses:
+		for _, pid := range t.PIDs {
+			if err := s.addNamed(t.Kind, pid); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// addNamed adds a single process, or the root of a tree.
+func (s *scope) addNamed(kind Kind, pid int) error {
+	st, err := procfs.Read(pid)
+	process := statusField(int32(pid), "Tgid")
+	switch {
+	case err != nil || st.Ended():
+		return fmt.Errorf("%w: there is no process %d", ErrNoTarget, pid)
+	case process != 0 && process != st.PID: // /proc/TID exists for threads, though /proc does not list it
+		return fmt.Errorf("%w: %d is not a process, but a thread of process %d", ErrNoTarget, pid, process)
+	case st.Flags&kernelThread != 0:
+		return fmt.Errorf("%w: process %d is a kernel thread", ErrOrder, pid)
+	case kind == KindTree:
+		s.roots = append(s.roots, st.PID)
+	case !s.isListed(st.PID):
+		s.listed = append(s.listed, st.PID)
+	}
+	s.named[st.PID] = st.Start
+	if isGuard(&st) {
+		s.excluded[st.PID] = st.Start
+	}
+	return nil
 }
 
 // allNamedEnded reports whether all processes that the order names have ended.

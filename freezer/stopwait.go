@@ -25,7 +25,7 @@ func (w *processHolding) awaitStopped(ctx context.Context, members []*member) er
 			continue
 		}
 		states := make([]procfs.Stat, len(waiting))
-		inParallel(len(waiting), func(_, i int) {
+		inParallel(len(waiting), func(i int) {
 			m := waiting[i]
 			if !m.halted && m.stuck == "" {
 				m.halted, states[i] = m.hasStopped()
@@ -108,7 +108,7 @@ func (w *processHolding) runningAgain() (running []*member) {
 	}
 	states := make([]procfs.Stat, len(members))
 	stopped := make([]bool, len(members))
-	inParallel(len(members), func(_, i int) { stopped[i], states[i] = members[i].hasStopped() })
+	inParallel(len(members), func(i int) { stopped[i], states[i] = members[i].hasStopped() })
 	for i, m := range members {
 		switch {
 		case !stopped[i] && (states[i].State == 'R' || !inFrozenCgroup(m.pid)):

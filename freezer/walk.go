@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
@@ -181,143 +179,6 @@ func (w *processHolding) reportUnstoppable(s *procfs.Stat, pid int32, why string
 	return fmt.Errorf("%w: process %d (%s) %s", ErrUnstoppable, pid, OneLine(p.Name), why)
 }
 
-// pass looks at all processes except those that we have stopped, and returns those that must
-// be stopped. complete is true if the pass cannot have missed any.
-func (w *processHolding) pass() (fresh []*member, complete bool, err error) {
-	before, err := lastPID()
-	if err != nil {
-		return nil, false, err
-	}
-	var table []tableEntry
-	var failed error
-	err = w.list(func(pids []int32) {
-		pids = slices.DeleteFunc(pids, func(pid int32) bool { return w.alive[pid] != nil })
-		part := make([]tableEntry, len(pids))
-		skip := make([]bool, len(pids))
-		errs := make([]error, workerCount(len(pids)))
-		inParallel(len(pids), func(worker, i int) {
-			var err error
-			if part[i], skip[i], err = w.readProcess(pids[i]); err != nil {
-				errs[worker] = err
-			}
-		})
-		failed = errors.Join(failed, errors.Join(errs...))
-		for i := range part {
-			if !skip[i] {
-				table = append(table, part[i])
-			}
-		}
-	})
-	if err = errors.Join(err, failed); err != nil {
-		if errors.Is(err, unix.EMFILE) {
-			err = fmt.Errorf("there are too many processes: the guard needs two open files for each of them, and has reached its limit (RLIMIT_NOFILE): %w", unix.EMFILE)
-		}
-		for i := range table {
-			table[i].fds.close()
-		}
-		return nil, false, fmt.Errorf("read the process table: %w", err)
-	}
-	after, err := lastPID()
-	if err != nil {
-		return nil, false, err
-	}
-	// The pass skips the pids of members. Suppose that a member was killed, and a new process
-	// has reused its pid. Then the pass has skipped the new process too, and is incomplete.
-	dead, wrapped := w.dropKilled(), w.keepsOrphans() && after < before
-	fresh, complete, err = w.selectNew(table)
-	switch {
-	case dead > 0:
-		w.whyIncomplete = fmt.Sprintf("%s had ended after SIGSTOP", plural(dead, "process", "processes"))
-	case wrapped:
-		w.whyIncomplete = "the pids started again from the lowest one"
-	}
-	return fresh, complete && dead == 0 && !wrapped, err
-}
-
-// selectNew returns the processes of a table that have to be stopped.
-func (w *processHolding) selectNew(table []tableEntry) (fresh []*member, complete bool, err error) {
-	complete = true
-	parents := make(map[int32]int32, len(w.alive))
-	for pid, m := range w.alive {
-		parents[pid] = m.parent
-	}
-	zombies := map[int32]uint64{}
-	w.traced, w.stoppedByOthers, w.partlyStopped = nil, nil, nil
-	markIncomplete := func(pid int32, what string) { // the pass may have missed children of this process
-		complete, w.whyIncomplete = false, fmt.Sprintf("process %d %s", pid, what)
-	}
-	marks := w.markTarget(table, parents)
-	for i := range table {
-		p := &table[i]
-		switch {
-		case p.gone:
-			if w.keepsOrphans() {
-				markIncomplete(p.PID, "ended")
-			}
-			continue
-		case !marks[i] || w.excludes(&p.Stat):
-			p.fds.close()
-			continue
-		case p.Ended():
-			if zombies[p.PID] = p.Start; w.zombies[p.PID] != p.Start && w.keepsOrphans() {
-				markIncomplete(p.PID, "had ended")
-			}
-			p.fds.close()
-			continue
-		case p.State == 'T' || p.State == 't':
-			// Another program has stopped it, so we must not continue it.
-			if p.State == 't' {
-				w.traced = append(w.traced, p.PID)
-			}
-			w.stoppedByOthers = append(w.stoppedByOthers, p.Stat)
-			if all, _ := allHalted(&p.Stat); !all {
-				w.partlyStopped = append(w.partlyStopped, p.Stat)
-			}
-			p.fds.close()
-			continue
-		}
-		if p.fds == unpinned {
-			fds, now, err := pin(p.PID)
-			if err != nil && !procfs.Gone(err) {
-				return fresh, false, fmt.Errorf("open process %d: %w", p.PID, err)
-			}
-			if err != nil || now.Start != p.Start {
-				fds.close()
-				markIncomplete(p.PID, "ended before it could be opened")
-				continue
-			}
-			p.fds = fds
-		}
-		fresh = append(fresh, &member{fds: p.fds, pid: p.PID, parent: p.Parent, start: p.Start})
-	}
-	w.zombies = zombies
-	return fresh, complete, nil
-}
-
-// dropKilled finds the members that have been killed, removes them from the map alive, and
-// returns their number.
-func (w *processHolding) dropKilled() (dead int) {
-	polls := make([]unix.PollFd, 0, len(w.alive))
-	members := make([]*member, 0, len(w.alive))
-	for _, m := range w.alive {
-		polls = append(polls, unix.PollFd{Fd: int32(m.fds.pidfd), Events: unix.POLLIN})
-		members = append(members, m)
-	}
-	for {
-		_, err := unix.Poll(polls, 0)
-		if err != unix.EINTR {
-			break
-		}
-	}
-	for i, m := range members {
-		if polls[i].Revents != 0 {
-			delete(w.alive, m.pid)
-			dead++
-		}
-	}
-	return dead
-}
-
 // stop signals processes, parents first, and waits until they have stopped.
 func (w *processHolding) stop(ctx context.Context, fresh []*member) error {
 	levels := generations(fresh)
@@ -417,24 +278,21 @@ func (w *processHolding) signal(level []*member) error {
 		}
 	}
 	now := time.Now()
-	errs := make([]error, workerCount(len(level)))
-	inParallel(len(level), func(worker, i int) {
+	err := tryInParallel(len(level), func(i int) error {
 		m := level[i]
 		m.signalled, m.halted = now, false
 		switch err := unix.PidfdSendSignal(m.fds.pidfd, unix.SIGSTOP, nil, 0); {
 		case err == unix.ESRCH:
 			m.halted = true
 		case err != nil:
-			errs[worker] = fmt.Errorf("stop process %d: %w", m.pid, err)
+			return fmt.Errorf("stop process %d: %w", m.pid, err)
 		}
+		return nil
 	})
-	if err := errors.Join(errs...); err != nil {
-		if errors.Is(err, unix.EPERM) {
-			return fmt.Errorf("%w: %w", ErrPermission, err)
-		}
-		return err
+	if errors.Is(err, unix.EPERM) {
+		return fmt.Errorf("%w: %w", ErrPermission, err)
 	}
-	return nil
+	return err
 }
 
 // checkTraced reports a process in a ptrace stop as unstoppable, unless we have stopped its
@@ -509,7 +367,7 @@ func describe(s *procfs.Stat, why string) Process {
 func (w *processHolding) countContinued() {
 	members := slices.Concat(w.batches...)
 	running := make([]bool, len(members))
-	inParallel(len(members), func(_, i int) {
+	inParallel(len(members), func(i int) {
 		m := members[i]
 		if m.stuck != "" {
 			return
@@ -547,14 +405,13 @@ func (w *processHolding) thaw() error {
 	}
 	var failed error
 	for _, level := range slices.Backward(generations(slices.Concat(w.batches...))) {
-		errs := make([]error, workerCount(len(level)))
-		inParallel(len(level), func(worker, i int) {
+		failed = errors.Join(failed, tryInParallel(len(level), func(i int) error {
 			m := level[i]
 			if err := unix.PidfdSendSignal(m.fds.pidfd, unix.SIGCONT, nil, 0); err != nil && err != unix.ESRCH {
-				errs[worker] = fmt.Errorf("continue process %d: %w", m.pid, err)
+				return fmt.Errorf("continue process %d: %w", m.pid, err)
 			}
-		})
-		failed = errors.Join(failed, errors.Join(errs...))
+			return nil
+		}))
 	}
 	return failed
 }
@@ -563,36 +420,4 @@ func (w *processHolding) release() {
 	for _, m := range slices.Concat(w.batches...) {
 		m.fds.close()
 	}
-}
-
-// parallelFrom is the smallest number of system calls that is worth spreading over several threads.
-const parallelFrom = 64
-
-// workerCount returns how many goroutines inParallel uses for n calls.
-func workerCount(n int) int {
-	if n < parallelFrom {
-		return 1
-	}
-	return runtime.GOMAXPROCS(0)
-}
-
-// inParallel calls f for i from 0 to n-1, in workerCount(n) goroutines. worker is the index of
-// the goroutine, so calls with the same worker never run at the same time.
-func inParallel(n int, f func(worker, i int)) {
-	workers := workerCount(n)
-	if workers == 1 {
-		for i := range n {
-			f(0, i)
-		}
-		return
-	}
-	var wg sync.WaitGroup
-	for worker := range workers {
-		wg.Go(func() {
-			for i := n * worker / workers; i < n*(worker+1)/workers; i++ {
-				f(worker, i)
-			}
-		})
-	}
-	wg.Wait()
 }
