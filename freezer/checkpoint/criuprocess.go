@@ -71,41 +71,41 @@ type criuProcess struct {
 // startCRIU starts CRIU. With keepFrozen, CRIU keeps the processes frozen until release is
 // called.
 func startCRIU(private *privateDir, criu string, args []string, keepFrozen bool) (_ *criuProcess, err error) {
-	k := &criuProcess{private: private, finished: make(chan error, 1), patience: giveUpTimeout}
+	c := &criuProcess{private: private, finished: make(chan error, 1), patience: giveUpTimeout}
 	var keepAliveEnd, statusEnd *os.File
 	defer func() {
 		closeAll(keepAliveEnd, statusEnd)
 		if err != nil {
-			closeAll(k.keepAlive, k.status, k.frozen, k.verdict)
+			closeAll(c.keepAlive, c.status, c.frozen, c.verdict)
 		}
 	}()
-	if keepAliveEnd, k.keepAlive, err = os.Pipe(); err != nil {
+	if keepAliveEnd, c.keepAlive, err = os.Pipe(); err != nil {
 		return nil, err
 	}
-	if k.status, statusEnd, err = os.Pipe(); err != nil {
+	if c.status, statusEnd, err = os.Pipe(); err != nil {
 		return nil, err
 	}
 	if keepFrozen {
-		if err := k.prepareHook(); err != nil {
+		if err := c.prepareHook(); err != nil {
 			return nil, err
 		}
 		args = append(args, "--action-script", private.path("hook"))
 	}
-	k.cmd = exec.Command("/bin/sh", append([]string{"-c", criuScript, "checkpoint-keeper", private.dir, criu}, args...)...)
-	k.cmd.ExtraFiles = []*os.File{keepAliveEnd, statusEnd, private.lock, private.handle}
+	c.cmd = exec.Command("/bin/sh", append([]string{"-c", criuScript, "checkpoint-shell", private.dir, criu}, args...)...)
+	c.cmd.ExtraFiles = []*os.File{keepAliveEnd, statusEnd, private.lock, private.handle}
 	output, err := outputFile(private.path(dumpLog))
 	if err != nil {
 		return nil, err
 	}
 	defer output.Close()
-	k.cmd.Stdout, k.cmd.Stderr = output, output
-	k.cmd.Dir = "/"
-	k.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := k.cmd.Start(); err != nil {
+	c.cmd.Stdout, c.cmd.Stderr = output, output
+	c.cmd.Dir = "/"
+	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := c.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start CRIU: %w", err)
 	}
-	go func() { k.finished <- k.result() }() // returns when CRIU has ended; see criuProcess.end
-	return k, nil
+	go func() { c.finished <- c.result() }() // returns when CRIU has ended; see criuProcess.end
+	return c, nil
 }
 
 func closeAll(files ...*os.File) {
@@ -116,21 +116,21 @@ func closeAll(files ...*os.File) {
 	}
 }
 
-func (k *criuProcess) prepareHook() (err error) {
-	if err := os.WriteFile(k.private.path("hook"), []byte(hookScript), 0o700); err != nil {
+func (c *criuProcess) prepareHook() (err error) {
+	if err := os.WriteFile(c.private.path("hook"), []byte(hookScript), 0o700); err != nil {
 		return err
 	}
-	if err := unix.Mkfifo(k.private.path("held"), 0o600); err != nil {
+	if err := unix.Mkfifo(c.private.path("held"), 0o600); err != nil {
 		return fmt.Errorf("make a pipe: %w", err)
 	}
-	if k.frozen, err = os.OpenFile(k.private.path("held"), os.O_RDWR|unix.O_NONBLOCK, 0); err != nil {
+	if c.frozen, err = os.OpenFile(c.private.path("held"), os.O_RDWR|unix.O_NONBLOCK, 0); err != nil {
 		return err
 	}
-	if k.verdict, err = os.OpenFile(k.private.path("verdict"), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+	if c.verdict, err = os.OpenFile(c.private.path("verdict"), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
 		return err
 	}
-	if err := unix.Flock(int(k.verdict.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return fmt.Errorf("lock %s: %w", k.verdict.Name(), err)
+	if err := unix.Flock(int(c.verdict.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return fmt.Errorf("lock %s: %w", c.verdict.Name(), err)
 	}
 	return nil
 }
@@ -139,8 +139,8 @@ func (k *criuProcess) prepareHook() (err error) {
 var errCRIU = errors.New("CRIU failed")
 
 // result waits for CRIU's status.
-func (k *criuProcess) result() error {
-	text, err := io.ReadAll(k.status)
+func (c *criuProcess) result() error {
+	text, err := io.ReadAll(c.status)
 	if err != nil {
 		return err
 	}
@@ -157,16 +157,16 @@ func (k *criuProcess) result() error {
 }
 
 // waitFrozen returns when the images are complete, and the processes are still frozen.
-func (k *criuProcess) waitFrozen(ctx context.Context) error {
+func (c *criuProcess) waitFrozen(ctx context.Context) error {
 	said := make(chan error, 1)
 	go func() {
-		_, err := k.frozen.Read(make([]byte, 16))
+		_, err := c.frozen.Read(make([]byte, 16))
 		said <- err
 	}()
 	select {
 	case err := <-said:
 		return err
-	case err := <-k.finished:
+	case err := <-c.finished:
 		if err == nil {
 			err = errors.New("CRIU ended before it reported complete images")
 		}
@@ -177,9 +177,9 @@ func (k *criuProcess) waitFrozen(ctx context.Context) error {
 }
 
 // wait returns when CRIU has ended.
-func (k *criuProcess) wait(ctx context.Context) error {
+func (c *criuProcess) wait(ctx context.Context) error {
 	select {
-	case err := <-k.finished:
+	case err := <-c.finished:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -188,35 +188,35 @@ func (k *criuProcess) wait(ctx context.Context) error {
 
 // release lets CRIU finish. CRIU then kills, stops or continues the frozen processes, as its
 // command line says.
-func (k *criuProcess) release() error {
-	f, err := os.OpenFile(k.private.path("go"), os.O_WRONLY|os.O_CREATE, 0o600)
+func (c *criuProcess) release() error {
+	f, err := os.OpenFile(c.private.path("go"), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	_ = f.Close()
-	return k.verdict.Close()
+	return c.verdict.Close()
 }
 
 // end lets the processes run on, if they are still frozen, and waits for CRIU and the shell. If
 // early is true, it first makes CRIU give up. Afterwards the private directory is gone, and no
 // process writes there any more.
-func (k *criuProcess) end(early bool) {
-	closeAll(k.verdict, k.keepAlive)
+func (c *criuProcess) end(early bool) {
+	closeAll(c.verdict, c.keepAlive)
 	if early {
-		k.abort()
+		c.abort()
 	}
 	// The shell normally ends after CRIU. But if the shell was killed, CRIU may still run in the
 	// shell's process group. It is safe to signal that group: its number cannot be reused
 	// before we have reaped the shell.
-	if !k.shellExited() {
-		k.abort()
+	if !c.shellExited() {
+		c.abort()
 	}
 	// CRIU probes some kernel features in a stopped child. If CRIU is killed during such a probe,
 	// the child stays behind in the group.
-	k.killGroup()
-	_ = k.cmd.Wait()
-	closeAll(k.status, k.frozen)
-	k.private.remove()
+	c.killGroup()
+	_ = c.cmd.Wait()
+	closeAll(c.status, c.frozen)
+	c.private.remove()
 }
 
 // abort makes CRIU end early, if possible without killing it. CRIU runs its own code inside the
@@ -224,24 +224,24 @@ func (k *criuProcess) end(early bool) {
 //
 // abort therefore sets CRIU's file size limit to 0 (RLIMIT_FSIZE of getrlimit(2)). CRIU's next
 // write fails, and CRIU restores the registers and exits. abort kills CRIU only if that takes
-// longer than k.patience.
-func (k *criuProcess) abort() {
+// longer than c.patience.
+func (c *criuProcess) abort() {
 	none := &unix.Rlimit{}
-	k.eachInGroup(k.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
-	k.killGroup()
+	c.eachInGroup(c.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
+	c.killGroup()
 }
 
 // killGroup kills all processes in the shell's process group, except the shell.
-func (k *criuProcess) killGroup() {
-	k.eachInGroup(killTimeout, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
+func (c *criuProcess) killGroup() {
+	c.eachInGroup(killTimeout, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
 }
 
 // shellExited waits for the end of the shell without reaping it. It returns false if the shell was
 // killed.
-func (k *criuProcess) shellExited() bool {
+func (c *criuProcess) shellExited() bool {
 	var info unix.Siginfo
 	for {
-		switch err := unix.Waitid(unix.P_PID, k.cmd.Process.Pid, &info, unix.WEXITED|unix.WNOWAIT, nil); err {
+		switch err := unix.Waitid(unix.P_PID, c.cmd.Process.Pid, &info, unix.WEXITED|unix.WNOWAIT, nil); err {
 		case unix.EINTR:
 		case nil:
 			return info.Code == cldExited
@@ -265,27 +265,27 @@ const (
 // eachInGroup calls do for every living process in the shell's process group. It skips the shell,
 // which must stay to wait for CRIU. It repeats the calls until these processes and the shell have
 // all ended, or until the timeout has passed.
-func (k *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
-	shell := k.cmd.Process.Pid
+func (c *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
+	shell := c.cmd.Process.Pid
 	repeat(timeout, func(all table) (done bool) {
 		done = !all[shell].lives()
 		for pid, p := range all {
 			if p.group == shell && pid != shell && p.lives() {
 				done = false
-				k.withPidfd(pid, do)
+				c.withPidfd(pid, do)
 			}
 		}
 		return done
 	})
 }
 
-func (k *criuProcess) withPidfd(pid int, do func(pid, pidfd int)) {
+func (c *criuProcess) withPidfd(pid int, do func(pid, pidfd int)) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return
 	}
 	defer unix.Close(fd)
-	if p, err := readProcess(pid); err == nil && p.group == k.cmd.Process.Pid { // the pid may have been reused
+	if p, err := readProcess(pid); err == nil && p.group == c.cmd.Process.Pid { // the pid may have been reused
 		do(pid, fd)
 	}
 }

@@ -36,7 +36,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	victims := []string{"requester", "criu", "keeper"}
+	victims := []string{"requester", "criu", "shell"}
 	stats := map[string]*killStats{}
 	for _, v := range victims {
 		stats[v] = &killStats{span: 150 * time.Millisecond}
@@ -74,7 +74,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 }
 
 // findVictim finds the process to kill: the requester itself, or one of its descendants. The
-// "keeper" is the shell around CRIU. It leads a session, and CRIU is its child. findVictim
+// "shell" runs criuScript. It leads a session, and CRIU is its child. findVictim
 // returns a pidfd, or -1 if the process does not exist yet.
 func findVictim(requester int, victim string) int {
 	for _, pid := range tree(requester) {
@@ -84,7 +84,7 @@ func findVictim(requester int, victim string) int {
 		}
 		is := pid == requester
 		switch victim {
-		case "keeper":
+		case "shell":
 			is = pid != requester && st.session == pid
 		case "criu":
 			is = pid != requester && st.session != pid && (procfs.Of(pid).Name() == "criu" || strings.HasPrefix(procfs.Of(pid).Name(), "ld-linux"))
