@@ -284,6 +284,15 @@ var layers = map[string]layer{
 		ours: []string{"freezer", "getopt"},
 		why:  "it has the shared code of the commands that freeze",
 	},
+	"cmd/internal/columns": {
+		modules: []string{"golang.org/x/sys"},
+		why:     "it only lays out text",
+	},
+	"cmd/internal/hostcheck": {
+		ours:    []string{"freezer/checkpoint", "internal/procfs"},
+		modules: []string{"golang.org/x/sys"},
+		why:     "it looks only at its own host, and needs no node",
+	},
 	"cmd/internal/getopttest": {
 		ours:    []string{"getopt"},
 		modules: []string{"github.com/spf13/pflag"},
@@ -300,7 +309,8 @@ var layers = map[string]layer{
 	},
 	"cmd/...": {
 		ours: []string{
-			"client", "cmd/internal/freezing", "cluster", "cluster/api", "cluster/backup", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
+			"client", "cmd/internal/columns", "cmd/internal/freezing", "cmd/internal/hostcheck",
+			"cluster", "cluster/api", "cluster/backup", "fsm", "freezer", "freezer/checkpoint", "freezer/checkpoint/executor",
 			"freezer/checkpoint/fencefile", "freezer/checkpoint/self", "getopt", "internal/explain", "internal/keys", "internal/local", "internal/product", "internal/procfs", "internal/services", "job", "pidprobe", "transport",
 		},
 		modules: []string{"*"},

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/internal/explain"
 )
 
@@ -215,3 +216,14 @@ func yesNo(b bool) string {
 	}
 	return "no"
 }
+
+// columns returns a table. It fits the terminal, unless the user has given --wide.
+func (p *program) columns() *columns.Table {
+	if p.wide {
+		return p.wideColumns()
+	}
+	return columns.New(p.out, columns.TerminalWidth(p.out.Writer))
+}
+
+// wideColumns returns a table that is never shortened. Use it if the last column contains sentences.
+func (p *program) wideColumns() *columns.Table { return columns.New(p.out, 0) }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/getopt"
 )
@@ -39,7 +40,7 @@ output. The cluster keeps serving meanwhile. Only administrators can save.`,
 		Example: `  lockctl snapshot save /backup/locks.backup`,
 		Args:    oneFile,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "-" && terminalWidth(p.out.Writer) > 0 {
+			if args[0] == "-" && columns.TerminalWidth(p.out.Writer) > 0 {
 				return errors.New("a backup is not text: give a file, or redirect the output")
 			}
 			if info, err := os.Stat(args[0]); err == nil && !info.Mode().IsRegular() && args[0] != "-" {

@@ -1,4 +1,4 @@
-package main
+package columns
 
 import (
 	"fmt"
@@ -9,7 +9,7 @@ import (
 
 func TestLongCellDoesNotWidenItsColumn(t *testing.T) {
 	var out strings.Builder
-	c := &columns{out: &out}
+	c := New(&out, 0)
 	long := strings.Repeat("n", 1024)
 	fmt.Fprintf(c, "LOCK\tOWNER\tHELD\n%s\tme\t1s\ncafé\tsomebody\t\nbuild\tme\t20s\n", long)
 	if err := c.Flush(); err != nil {
@@ -23,7 +23,7 @@ func TestLongCellDoesNotWidenItsColumn(t *testing.T) {
 
 func TestTableFitsATerminalAndKeepsItsNumbers(t *testing.T) {
 	var out strings.Builder
-	c := &columns{out: &out, width: minScreen}
+	c := New(&out, minScreen)
 	const fence = "1887436800000001"
 	fmt.Fprintln(c, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE")
 	for _, end := range []string{"1", "2"} {

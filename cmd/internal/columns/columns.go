@@ -1,4 +1,6 @@
-package main
+// Package columns prints aligned tables. Unlike text/tabwriter, it can shorten a table to fit a
+// terminal, and one very long cell does not widen its whole column.
+package columns
 
 import (
 	"io"
@@ -23,26 +25,18 @@ const (
 	gap = 2 // spaces between columns
 )
 
-// columns is a table. Write collects lines of tab-separated cells, and Flush prints them aligned.
-type columns struct {
+// A Table collects the lines that are written to it. Tabs separate the cells of a line.
+type Table struct {
 	out   io.Writer
-	width int // maximum width of the whole table; 0 means that no cell is shortened
+	width int
 	text  strings.Builder
 }
 
-// columns returns a table. It fits the terminal, unless the user has given --wide.
-func (p *program) columns() *columns {
-	if p.wide {
-		return p.wideColumns()
-	}
-	return &columns{out: p.out, width: terminalWidth(p.out.Writer)}
-}
+// New returns a table of at most the given width. With width 0, no cell is shortened.
+func New(out io.Writer, width int) *Table { return &Table{out: out, width: width} }
 
-// wideColumns returns a table that is never shortened. Use it if the last column contains sentences.
-func (p *program) wideColumns() *columns { return &columns{out: p.out} }
-
-// terminalWidth returns how wide a table may be, or 0 if w is not a terminal.
-func terminalWidth(w io.Writer) int {
+// TerminalWidth returns how wide a table may be, or 0 if w is not a terminal.
+func TerminalWidth(w io.Writer) int {
 	f, ok := w.(*os.File)
 	if !ok {
 		return 0
@@ -54,19 +48,19 @@ func terminalWidth(w io.Writer) int {
 	return max(int(size.Col), minScreen)
 }
 
-func (c *columns) Write(p []byte) (int, error) { return c.text.Write(p) }
+func (t *Table) Write(p []byte) (int, error) { return t.text.Write(p) }
 
-// Flush prints the lines.
-func (c *columns) Flush() error {
+// Flush prints the lines, aligned.
+func (t *Table) Flush() error {
 	var rows [][]string
-	for line := range strings.Lines(c.text.String()) {
+	for line := range strings.Lines(t.text.String()) {
 		rows = append(rows, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
 	}
-	c.text.Reset()
-	if c.width > 0 {
-		fit(rows, c.width)
+	t.text.Reset()
+	if t.width > 0 {
+		fit(rows, t.width)
 	}
-	widths := measure(rows, func(n int) bool { return c.width > 0 || n <= maxColumn })
+	widths := measure(rows, func(n int) bool { return t.width > 0 || n <= maxColumn })
 	var b strings.Builder
 	for _, row := range rows {
 		for i, cell := range row {
@@ -77,7 +71,7 @@ func (c *columns) Flush() error {
 		}
 		b.WriteByte('\n')
 	}
-	_, err := io.WriteString(c.out, b.String())
+	_, err := io.WriteString(t.out, b.String())
 	return err
 }
 

@@ -1,0 +1,41 @@
+package hostcheck
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+func TestCgroupsAreLimitedUntilOneCanBeFrozen(t *testing.T) {
+	root := t.TempDir()
+	mounts := []procfs.Mount{{Type: "cgroup", Point: "/old"}, {Type: "cgroup2", Point: root}}
+	for advice, mounts := range map[string][]procfs.Mount{"mount -t cgroup2": mounts[:1], "make a cgroup": mounts} {
+		if got := cgroupsIn(mounts); got.State != StateLimited || !strings.HasPrefix(got.Do, advice) {
+			t.Errorf("got %+v, want limited with the advice %q", got, advice)
+		}
+	}
+	if err := os.CopyFS(root, fstest.MapFS{"jobs/cgroup.freeze": {}}); err != nil {
+		t.Fatal(err)
+	}
+	if got := cgroupsIn(mounts); got != (Result{State: StateFine, Found: root}) {
+		t.Errorf("with a cgroup below the root: got %+v, want ok at %s", got, root)
+	}
+}
+
+func TestAtMostFiveFreezableFileSystemsAreListed(t *testing.T) {
+	mounts := []procfs.Mount{{Type: "nfs4", Point: "/home"}, {Type: "tmpfs", Point: "/run"}}
+	if got := fileSystemsIn(mounts); got.State != StateMissing || got.Do == "" {
+		t.Errorf("with only NFS and tmpfs: got %+v, want missing with advice", got)
+	}
+	for i := range 7 {
+		mounts = append(mounts, procfs.Mount{Type: "xfs", Point: fmt.Sprint("/", i)})
+	}
+	want := Result{State: StateFine, Found: "/0 (xfs), /1 (xfs), /2 (xfs), /3 (xfs), /4 (xfs) and 2 more"}
+	if got := fileSystemsIn(mounts); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
