@@ -246,7 +246,7 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 			fence[e.Node], afterGap[e.Node] = e.Fence, false
 		case e.Kind == "away" && !afterGap[e.Node]:
 			disconnectedFrom[t] = fence[e.Node] + 1
-		case e.Kind == "back", e.Kind == "withdrawn", e.Kind == "superseded" && e.Cause != "":
+		case e.Kind == "back", dropsWaiter(e):
 			if from, ok := disconnectedFrom[t]; ok && from <= fence[e.Node] {
 				for _, l := range e.Locks {
 					spans[waiterKey{e.Owner, l}] = append(spans[waiterKey{e.Owner, l}], fenceRange{from, fence[e.Node]})
@@ -256,86 +256,4 @@ func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 		}
 	}
 	return spans
-}
-
-// queue checks that the waiters for one exclusive lock are served in the order of the queue. A
-// waiter may be overtaken only while its node is disconnected, between the events "away" and
-// "back".
-//
-// Each stream is checked by itself, from one gap to the next. A node that receives a snapshot skips
-// events, so a jump in its fences or tickets also counts as a gap. Differences between the nodes' streams
-// are left to another check, [streams].
-func queue(events []history.Event) Result {
-	r := Result{Verdict: Pass}
-	type nodeLock struct{ node, lock string }
-	waiting := map[nodeLock][]uint64{} // tickets, in the order of the queue
-	fence, ticket := map[string]uint64{}, map[string]uint64{}
-	forget := func(node string) {
-		for s := range waiting {
-			if s.node == node {
-				delete(waiting, s)
-			}
-		}
-	}
-	for _, e := range events {
-		if e.Gap {
-			forget(e.Node)
-			delete(fence, e.Node)
-			delete(ticket, e.Node)
-			continue
-		}
-		if e.Kind == "granted" && skips(fence, e.Node, e.Fence) || e.Kind == "queued" && skips(ticket, e.Node, e.Ticket) {
-			forget(e.Node)
-		}
-		if len(e.Locks) != 1 || e.Mode != "exclusive" {
-			// Requests for several locks, shared requests and requests for slots may overtake each
-			// other.
-			continue
-		}
-		s := nodeLock{e.Node, e.Locks[0]}
-		q := waiting[s]
-		i := slices.Index(q, e.Ticket)
-		switch e.Kind {
-		case "queued":
-			waiting[s] = append(q, e.Ticket)
-		case "away":
-			if i >= 0 {
-				waiting[s] = slices.Delete(q, i, i+1)
-			}
-		case "back":
-			if i < 0 {
-				at := slices.IndexFunc(q, func(t uint64) bool { return t > e.Ticket })
-				if at < 0 {
-					at = len(q)
-				}
-				waiting[s] = slices.Insert(q, at, e.Ticket)
-			}
-		case "withdrawn", "superseded":
-			// If "superseded" has no cause, a newer request took over the waiter, which keeps its place.
-			if i >= 0 && (e.Kind == "withdrawn" || e.Cause != "") {
-				waiting[s] = slices.Delete(q, i, i+1)
-			}
-		case "granted":
-			r.Looked++
-			// The granted ticket need not be in q. Suppose that a request waits for any of several
-			// locks. Its "queued" event names several locks, so the loop ignored it. Its "granted"
-			// event names only one lock, and gets here. That grant is legal if the request was
-			// queued before all waiters in q.
-			if len(q) > 0 && (e.Ticket == 0 || e.Ticket > q[0]) {
-				r.problem(0, "%s: on %s, fence %d was granted to ticket %d of %s, but ticket %d was ahead in the queue", e.Locks[0], e.Node, e.Fence, e.Ticket, e.Owner, q[0])
-			}
-			if i >= 0 {
-				waiting[s] = slices.Delete(q, i, i+1)
-			}
-		}
-	}
-	return r
-}
-
-// skips stores n in last[node], and reports whether n breaks the node's sequence of consecutive
-// numbers. It returns false for a node's first number.
-func skips(last map[string]uint64, node string, n uint64) bool {
-	was := last[node]
-	last[node] = n
-	return was != 0 && n != was+1
 }
