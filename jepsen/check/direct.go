@@ -96,57 +96,69 @@ func (s certainHold) String() string {
 
 // certainHolds lists the certain holds of each lock.
 func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
-	released := map[uint64]time.Duration{}
-	broken := map[string][]interval{} // by lock: breaks without a fence, which end any hold
-	for _, p := range pairs {
-		switch p.Call.F {
-		case history.Release, history.Break:
-			if f := p.Call.Fence; f != 0 {
-				if t, ok := released[f]; !ok || p.Call.Time < t {
-					released[f] = p.Call.Time
-				}
-			} else if p.Call.F == history.Break {
-				for _, l := range p.Call.Locks {
-					broken[l] = append(broken[l], interval{p.Call.Time, p.End()})
-				}
-			}
-		}
-	}
-	died := deaths(in.Ops)
+	ends := newPossibleEnds(in, pairs)
 	locks := map[string][]certainHold{}
 	for _, p := range pairs {
 		if !granted(p) {
 			continue
 		}
-		to := history.Forever
-		if t, ok := released[p.Return.Fence]; ok {
-			to = t
-		}
-		if p.Call.Limit > 0 {
-			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Limit))
-		}
-		if p.Call.Lease > 0 {
-			// Assume that the lease was never renewed, because a fault may have blocked all renewals.
-			to = min(to, p.Call.Time+in.End.minRealTime(p.Call.Lease))
-		}
-		if t, ok := died[p.Call.Owner]; ok {
-			to = min(to, t)
-		}
 		for _, l := range p.Return.Locks {
-			end := to
-			for _, b := range broken[l] {
-				// A break may end this hold, unless the break returned before the acquire was
-				// called.
-				if b.from >= p.Call.Time || b.to > p.Call.Time {
-					end = min(end, max(b.from, p.Call.Time))
-				}
-			}
-			if end > p.Return.Time {
+			if end := ends.earliest(p, l); end > p.Return.Time {
 				locks[l] = append(locks[l], certainHold{p.Return.Time, end, p.Call.Mode, p.Call.Slots, p})
 			}
 		}
 	}
 	return locks
+}
+
+// possibleEnds has the actions of the harness that may end holds.
+type possibleEnds struct {
+	run      End
+	released map[uint64]time.Duration // by fence: the first call of a release or break of that hold
+	broken   map[string][]interval    // by lock: breaks without a fence, which end any hold
+	died     map[string]time.Duration // by owner
+}
+
+func newPossibleEnds(in Input, pairs []history.Pair) *possibleEnds {
+	e := &possibleEnds{run: in.End, released: map[uint64]time.Duration{}, broken: map[string][]interval{}, died: deaths(in.Ops)}
+	for _, p := range pairs {
+		switch f := p.Call.Fence; {
+		case f != 0 && (p.Call.F == history.Release || p.Call.F == history.Break):
+			if t, ok := e.released[f]; !ok || p.Call.Time < t {
+				e.released[f] = p.Call.Time
+			}
+		case p.Call.F == history.Break:
+			for _, l := range p.Call.Locks {
+				e.broken[l] = append(e.broken[l], interval{p.Call.Time, p.End()})
+			}
+		}
+	}
+	return e
+}
+
+// earliest returns the first moment at which the acquire p may have lost its hold of a lock.
+func (e *possibleEnds) earliest(p history.Pair, lock string) time.Duration {
+	end := history.Forever
+	if t, ok := e.released[p.Return.Fence]; ok {
+		end = t
+	}
+	if p.Call.Limit > 0 {
+		end = min(end, p.Call.Time+e.run.minRealTime(p.Call.Limit))
+	}
+	if p.Call.Lease > 0 {
+		// Assume that the lease was never renewed, because a fault may have blocked all renewals.
+		end = min(end, p.Call.Time+e.run.minRealTime(p.Call.Lease))
+	}
+	if t, ok := e.died[p.Call.Owner]; ok {
+		end = min(end, t)
+	}
+	for _, b := range e.broken[lock] {
+		// A break may end this hold, unless the break returned before the acquire was called.
+		if b.from >= p.Call.Time || b.to > p.Call.Time {
+			end = min(end, max(b.from, p.Call.Time))
+		}
+	}
+	return end
 }
 
 // exclusion checks that certain holds of one lock do not overlap, unless they may share it.
