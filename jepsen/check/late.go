@@ -35,34 +35,55 @@ const (
 // interval is the time between two moments.
 type interval struct{ from, to time.Duration }
 
+// fault is the time from the injection of a fault until its heal, or until Forever if it was
+// never healed.
+type fault struct {
+	kind string
+	interval
+}
+
+func (f fault) healed() bool { return f.to != history.Forever }
+
+// readFaults returns the faults of a history.
+func readFaults(ops []history.Op) (all []fault) {
+	open := map[string]time.Duration{}
+	for _, op := range ops {
+		switch {
+		case op.Process != history.Nemesis:
+		case op.Type == history.Invoke:
+			open[op.F] = op.Time
+		case op.Type == history.OK:
+			all = append(all, fault{op.F, interval{open[op.F], op.Time}})
+			delete(open, op.F)
+		}
+	}
+	for kind, from := range open {
+		all = append(all, fault{kind, interval{from, history.Forever}})
+	}
+	return all
+}
+
 // disturbances returns the intervals with a fault or without a leader. Each interval ends
 // settleTime after the fault was healed, or after there was a leader again. The intervals are
 // sorted, and overlapping ones are joined.
 func disturbances(ops []history.Op) []interval {
 	var all []interval
-	open := map[string]time.Duration{}
+	for _, f := range readFaults(ops) {
+		if f.healed() {
+			f.to += settleTime
+		}
+		all = append(all, f.interval)
+	}
 	leaderless := time.Duration(-1)
 	for _, op := range ops {
 		switch {
-		case op.Process != history.Nemesis:
-		case op.F == "leader" && op.Value == "":
-			if leaderless < 0 {
-				leaderless = op.Time
-			}
-		case op.F == "leader":
-			if leaderless >= 0 {
-				all = append(all, interval{leaderless, op.Time + settleTime})
-			}
+		case op.Process != history.Nemesis || op.F != "leader":
+		case op.Value == "" && leaderless < 0:
+			leaderless = op.Time
+		case op.Value != "" && leaderless >= 0:
+			all = append(all, interval{leaderless, op.Time + settleTime})
 			leaderless = -1
-		case op.Type == history.Invoke:
-			open[op.F] = op.Time
-		case op.Type == history.OK:
-			all = append(all, interval{open[op.F], op.Time + settleTime})
-			delete(open, op.F)
 		}
-	}
-	for _, from := range open {
-		all = append(all, interval{from, history.Forever})
 	}
 	if leaderless >= 0 {
 		all = append(all, interval{leaderless, history.Forever})
@@ -87,19 +108,16 @@ func overlap(from, to time.Duration, others []interval) (sum time.Duration) {
 	return sum
 }
 
-// longFaults returns the faults that lasted longer than longFault.
-func longFaults(ops []history.Op) (all []interval) {
-	open := map[string]time.Duration{}
-	for _, op := range ops {
-		switch {
-		case op.Process != history.Nemesis:
-		case op.Type == history.Invoke:
-			open[op.F] = op.Time
-		case op.Type == history.OK && op.Time-open[op.F] > longFault:
-			all = append(all, interval{open[op.F], op.Time})
+// excusedDelay returns how much the faults during a hold may have delayed its end. trouble is the
+// result of disturbances.
+func excusedDelay(hold interval, trouble []interval, injected []fault) time.Duration {
+	most := maxExcuse
+	for _, f := range injected {
+		if f.healed() && f.to >= hold.from && f.from <= hold.to {
+			most += max(0, f.to-f.from-longFault)
 		}
 	}
-	return all
+	return min(overlap(hold.from, hold.to, trouble), most)
 }
 
 // deadline is when a hold must end, and why.
@@ -159,7 +177,7 @@ func stopped(ops []history.Op) map[string][]interval {
 func lateEnds(s *runData) Result {
 	r := Result{Verdict: Pass}
 	died, stops := deaths(s.Ops), stopped(s.Ops)
-	trouble, longOnes := disturbances(s.Ops), longFaults(s.Ops)
+	trouble, injected := disturbances(s.Ops), readFaults(s.Ops)
 	last := time.Duration(0) // time of the last event
 	for _, e := range s.Events {
 		last = max(last, e.Time)
@@ -170,28 +188,13 @@ func lateEnds(s *runData) Result {
 		}
 		for f, g := range s.audit.grantsOf(p) {
 			began := max(g.Time, p.Return.Time)
-			e, ok := s.audit.ends[f]
-			if ok && e.Cause == "broken" {
-				// Another client or the janitor broke this hold. The janitor breaks the holds
-				// of owners whose last operation has an unknown outcome.
-				continue
-			}
-			ended := e.Time
+			ended, ok := endToJudge(s.audit, f, last)
 			if !ok {
-				if !s.audit.sawAllBetween(f, 0) {
-					continue
-				}
-				ended = last // the hold lasted at least until then
+				continue
 			}
 			for _, d := range deadlines(s, p, began, died, stops) {
 				r.Looked++
-				most := maxExcuse
-				for _, f := range longOnes {
-					if f.to >= began && f.from <= ended {
-						most += f.to - f.from - longFault
-					}
-				}
-				excuse := min(overlap(began, ended, trouble), most)
+				excuse := excusedDelay(interval{began, ended}, trouble, injected)
 				if by := d.at + d.grace + excuse; ended > by && d.until > by {
 					r.problem(p.Return.Index, "the hold of %s (op %d, fence %d) existed until %v, but %s required its end at %v (plus %v, and %v for faults)",
 						p.Call.Owner, p.Return.Index, f, ended, d.why, d.at, d.grace, excuse)
@@ -200,4 +203,15 @@ func lateEnds(s *runData) Result {
 		}
 	}
 	return r
+}
+
+// endToJudge returns when the hold with that fence ended. For a hold that never ended, it returns
+// lastEvent. ok is false if the end may be in a gap of the streams, or if the hold was broken.
+func endToJudge(a *audit, fence uint64, lastEvent time.Duration) (ended time.Duration, ok bool) {
+	if e, seen := a.ends[fence]; seen {
+		// A break comes from another client or from the janitor. The janitor breaks the holds of
+		// owners whose last operation has an unknown outcome.
+		return e.Time, e.Cause != "broken"
+	}
+	return lastEvent, a.sawAllBetween(fence, 0)
 }

@@ -94,19 +94,14 @@ func readSchedules(s *runData) (all []schedule) {
 // transitDelays returns the times in which a fault may keep a request in transit. TCP doubles
 // its pause between retransmissions, so the effect may last twice as long as the fault.
 func transitDelays(ops []history.Op) (all []interval) {
-	open := map[string]time.Duration{}
-	for _, op := range ops {
-		switch {
-		case op.Process != history.Nemesis || slices.Contains(promptFaults, op.F):
-		case op.Type == history.Invoke:
-			open[op.F] = op.Time
-		case op.Type == history.OK:
-			all = append(all, interval{open[op.F], 2*op.Time - open[op.F]})
-			delete(open, op.F)
+	for _, f := range readFaults(ops) {
+		if slices.Contains(promptFaults, f.kind) {
+			continue
 		}
-	}
-	for _, from := range open {
-		all = append(all, interval{from, history.Forever})
+		if f.healed() {
+			f.to += f.to - f.from
+		}
+		all = append(all, f.interval)
 	}
 	return all
 }
