@@ -196,17 +196,9 @@ func firings(all []schedule) Result {
 		slices.Sort(numbers)
 		for _, number := range slices.Compact(numbers) {
 			own := slices.DeleteFunc(slices.Clone(s), func(q onceRequest) bool { return q.Call.Firing != number })
-			others := slices.DeleteFunc(slices.Clone(s), func(q onceRequest) bool { return q.Call.Firing == number || !q.counts })
-			first, runs, spread, covered := own[0], 0, false, false
-			for _, q := range own {
-				if q.counts {
-					runs++
-					spread = spread || q.madeBy-first.Call.Time+clockError >= q.Call.Window
-				}
-				covered = covered || q.skipped() && others.mayHaveRun(q, q.Return.Time)
-			}
-			allFailed := runs == 0 && len(own.runs()) == len(own) // with Retry: every request ran the job
-			if runs > 1 && spread || runs == 0 && (covered || allFailed) {
+			first := own[0]
+			runs, conclusive := s.countRuns(own)
+			if !conclusive {
 				continue
 			}
 			r.Looked++
@@ -217,4 +209,23 @@ func firings(all []schedule) Result {
 		}
 	}
 	return r
+}
+
+// countRuns returns how many runs of a firing count. own has the requests of that firing.
+// conclusive is false in the cases that [firings] leaves out.
+func (s schedule) countRuns(own schedule) (runs int, conclusive bool) {
+	first, spread := own[0], false
+	for _, q := range own {
+		if q.counts {
+			runs++
+			spread = spread || q.madeBy-first.Call.Time+clockError >= q.Call.Window
+		}
+	}
+	if runs > 0 {
+		return runs, runs == 1 || !spread
+	}
+	others := slices.DeleteFunc(slices.Clone(s), func(q onceRequest) bool { return q.Call.Firing == first.Call.Firing || !q.counts })
+	covered := slices.ContainsFunc(own, func(q onceRequest) bool { return q.skipped() && others.mayHaveRun(q, q.Return.Time) })
+	allFailed := len(own.runs()) == len(own) // with Retry: every request ran the job
+	return 0, !covered && !allFailed
 }
