@@ -109,32 +109,15 @@ func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if err := parse(fs, args, 0, 0); err != nil {
 		return exitPass, err
 	}
-	for _, k := range *with {
-		if !nemesis.Known(k) {
-			return exitUsage, usageError{fmt.Errorf("no fault %q", k)}
-		}
+	jobs, err := combinations(*only, *with)
+	if err != nil {
+		return exitUsage, usageError{err}
 	}
 	if o.Seed == 0 {
 		o.Seed = rand.Uint64N(1 << 32)
 	}
 	if o.Time < briefRun {
 		o.Rhythm = gen.Brisk
-	}
-	var jobs []job
-	for _, w := range workload.All {
-		for _, n := range sets {
-			able := w.Far || !slices.ContainsFunc(n, nemesis.NeedsFar)
-			able = able && !(w.TrueClocks && slices.ContainsFunc(n, nemesis.NeedsClock))
-			able = able && (len(*with) == 0 || slices.ContainsFunc(*with, func(k string) bool { return slices.Contains(n, k) }))
-			if able && (len(*only) == 0 || slices.Contains(*only, w.Name)) {
-				jobs = append(jobs, job{workload: w.Name, nemesis: n})
-			}
-		}
-	}
-	for _, name := range *only {
-		if _, ok := workload.Named(name); !ok {
-			return exitUsage, usageError{fmt.Errorf("no workload %q", name)}
-		}
 	}
 	var i, of int
 	if n, err := fmt.Sscanf(*part, "%d/%d", &i, &of); n != 2 || err != nil || i < 1 || i > of {
@@ -163,6 +146,43 @@ func cmdAll(ctx context.Context, args []string, out io.Writer) (int, error) {
 		defer cancel()
 	}
 	return o.many(ctx, out, mine, !*keepGoing)
+}
+
+// combinations returns a job for each workload under each set of faults that it can run with. It
+// keeps only the named workloads, and only the sets with one of the named faults. An empty list of
+// names keeps all.
+func combinations(workloads, faults []string) ([]job, error) {
+	for _, k := range faults {
+		if !nemesis.Known(k) {
+			return nil, fmt.Errorf("no fault %q", k)
+		}
+	}
+	for _, name := range workloads {
+		if _, ok := workload.Named(name); !ok {
+			return nil, fmt.Errorf("no workload %q", name)
+		}
+	}
+	var jobs []job
+	for _, w := range workload.All {
+		for _, set := range sets {
+			if selects(workloads, w.Name) && selects(faults, set...) && canRun(w, set) {
+				jobs = append(jobs, job{workload: w.Name, nemesis: set})
+			}
+		}
+	}
+	return jobs, nil
+}
+
+// selects says whether filter is empty or has one of the names.
+func selects(filter []string, names ...string) bool {
+	return len(filter) == 0 || slices.ContainsFunc(names, func(n string) bool { return slices.Contains(filter, n) })
+}
+
+// canRun says whether a workload can run under all of the faults.
+func canRun(w workload.Workload, faults []string) bool {
+	return !slices.ContainsFunc(faults, func(k string) bool {
+		return nemesis.NeedsFar(k) && !w.Far || nemesis.NeedsClock(k) && w.TrueClocks
+	})
 }
 
 func cmdSoak(ctx context.Context, args []string, out io.Writer) (int, error) {
