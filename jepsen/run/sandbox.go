@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -56,10 +57,11 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
 	defer os.Remove(dir) // empty, since the sandbox had its files on its own tmpfs
-	reports, reportsEnd, err := os.Pipe()
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("make a sandbox: %w", err)
 	}
+	reports, reportsEnd := os.NewFile(uintptr(ends[0]), "reports"), os.NewFile(uintptr(ends[1]), "reports")
 	defer reports.Close()
 
 	cmd := exec.Command("/proc/self/exe", args...)
@@ -115,12 +117,14 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 // thawOnExit thaws the file systems that the sandbox leaves frozen. Otherwise they would stay
 // frozen for ever, and keep their loop devices.
 //
-// The sandbox announces each freeze and thaw through a pipe, which thawOnExit reads from the
-// parameter reports. thawOnExit holds a descriptor of each frozen file system, and thaws them all
-// when the pipe closes. The pipe closes when the sandbox's first process exits. Waiting for that
-// process with wait(2) would hang: the kernel first waits for all other processes of the sandbox,
-// and a node that is blocked on a frozen disk cannot die before the thaw.
-func thawOnExit(reports io.Reader, pid int) {
+// The sandbox announces each freeze and thaw through the socket reports, and waits for one byte as
+// the answer. It must wait, because thawOnExit can open a file system only while the sandbox lives.
+//
+// thawOnExit holds a descriptor of each frozen file system, and thaws them all when the socket
+// closes. The socket closes when the sandbox's first process exits. Waiting for that process with
+// wait(2) would hang: the kernel first waits for all other processes of the sandbox, and a node that
+// is blocked on a frozen disk cannot die before the thaw.
+func thawOnExit(reports io.ReadWriter, pid int) {
 	open := map[string]*os.File{}
 	lines := bufio.NewScanner(reports)
 	for lines.Scan() {
@@ -134,6 +138,7 @@ func thawOnExit(reports io.Reader, pid int) {
 				open[dir] = f
 			}
 		}
+		_, _ = reports.Write([]byte{0}) // fails if the sandbox has ended
 	}
 	for _, f := range open {
 		_ = unix.IoctlSetInt(int(f.Fd()), IoctlThaw, 0) // fails if it has been thawed already
@@ -166,15 +171,19 @@ func Enter() (dir string, freezing func(dir string, frozen bool), err error) {
 	if err != nil {
 		return "", nil, fmt.Errorf("prepare the sandbox: %w", err)
 	}
-	pipe := os.NewFile(reportFD, "guard")
+	var oneReport sync.Mutex // keeps a caller from reading the answer to another caller
+	reports := os.NewFile(reportFD, "reports")
 	unix.CloseOnExec(reportFD)
 	freezing = func(dir string, frozen bool) {
 		what := "thaw"
 		if frozen {
 			what = "freeze"
 		}
-		// The write fails only if the parent has ended. Pdeathsig then kills this process too.
-		_, _ = fmt.Fprintf(pipe, "%s %s\n", what, dir)
+		oneReport.Lock()
+		defer oneReport.Unlock()
+		// These calls fail only if the parent has ended. Pdeathsig then kills this process too.
+		_, _ = fmt.Fprintf(reports, "%s %s\n", what, dir)
+		_, _ = reports.Read(make([]byte, 1))
 	}
 	return dir, freezing, nil
 }

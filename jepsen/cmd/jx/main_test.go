@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"log"
 	"os"
 	"strings"
 	"testing"
@@ -18,6 +19,12 @@ const crashVar = "JX_TEST_CRASH"
 func TestMain(m *testing.M) {
 	if os.Getenv(crashVar) != "" {
 		os.Exit(2)
+	}
+	if len(os.Args) == 3 && os.Args[1] == freezeAndDieArg {
+		if err := freezeAndDie(os.Args[2]); err != nil {
+			log.Fatal(err)
+		}
+		os.Exit(0)
 	}
 	testscript.Main(m, map[string]func(){"jx": main})
 }

@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -37,28 +39,94 @@ func TestSweepThawsAbandonedFileSystem(t *testing.T) {
 	if err := unix.Unmount(d.Dir, unix.MNT_DETACH); err != nil {
 		t.Fatal(err)
 	}
-	left := func() bool {
-		paths, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, p := range paths {
-			if b, _ := os.ReadFile(p); strings.Contains(string(b), d.Dir) {
-				return true
-			}
-		}
-		return false
-	}
-	if !left() {
+	if loopDevice(d.Dir) == "" {
 		t.Fatal("the frozen file system has no loop device, so there is nothing to sweep")
 	}
 	var out, errs bytes.Buffer
 	if code := dispatch(context.Background(), []string{"sweep"}, &out, &errs); code != exitPass || !strings.Contains(out.String(), d.Dir) {
 		t.Errorf("status %d, want 0 and %s thawed: %s%s", code, d.Dir, out.String(), errs.String())
 	}
-	for end := time.Now().Add(30 * time.Second); left(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); loopDevice(d.Dir) != ""; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("the file system still has its loop device; sweep printed %s", out.String())
+		}
+	}
+}
+
+// loopDevice returns the loop device of the disk that was made for dir, or "" if it has none.
+func loopDevice(dir string) string {
+	paths, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is valid
+	for _, p := range paths {
+		if b, _ := os.ReadFile(p); strings.Contains(string(b), dir) {
+			return "/dev/" + strings.Split(p, "/")[3]
+		}
+	}
+	return ""
+}
+
+// freezeAndDieArg, as the first argument, makes this program call freezeAndDie.
+const freezeAndDieArg = "freeze-and-die"
+
+// freezeAndDie starts a sandbox that makes a disk and prints its directory. When the file trigger
+// exists, the sandbox freezes the disk and ends.
+func freezeAndDie(trigger string) error {
+	if !run.Inside() {
+		code, err := run.Sandbox(os.Stdout, freezeAndDieArg, trigger)
+		if code != 0 {
+			return fmt.Errorf("the sandbox exited with %d", code)
+		}
+		return err
+	}
+	dir, freezing, err := run.Enter()
+	if err != nil {
+		return err
+	}
+	d, err := disk.New(dir, "n1")
+	if err != nil {
+		return err
+	}
+	fmt.Println(d.Dir)
+	for ; ; time.Sleep(time.Millisecond) {
+		if _, err := os.Stat(trigger); err == nil {
+			freezing(d.Dir, true)
+			return d.Freeze()
+		}
+	}
+}
+
+// A sandbox may freeze a disk and die while its parent gets no processor time.
+func TestSlowParentThawsTheDiskOfADeadSandbox(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("creating file systems needs root")
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	trigger := filepath.Join(t.TempDir(), "trigger")
+	parent := exec.CommandContext(t.Context(), "/proc/self/exe", freezeAndDieArg, trigger)
+	parent.Stderr = os.Stderr
+	out, err := parent.StdoutPipe()
+	must(err)
+	must(parent.Start())
+	var dir string
+	_, err = fmt.Fscanln(out, &dir)
+	must(err)
+	if loopDevice(dir) == "" {
+		t.Fatalf("%s has no loop device", dir)
+	}
+
+	must(parent.Process.Signal(unix.SIGSTOP))
+	must(os.WriteFile(trigger, nil, 0o600))
+	time.Sleep(2 * time.Second) // long enough for a sandbox that does not wait for its parent to end
+	must(parent.Process.Signal(unix.SIGCONT))
+	must(parent.Wait())
+
+	for end := time.Now().Add(30 * time.Second); loopDevice(dir) != ""; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the disk still has its loop device; a thaw now returns %v", thaw(loopDevice(dir)))
 		}
 	}
 }
