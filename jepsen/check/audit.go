@@ -224,6 +224,10 @@ type fenceRange struct{ first, last uint64 }
 // when the node is back or the waiter is withdrawn or superseded. The range starts after the stream's
 // last grant before "away". It is dropped if it never closes, or if the stream reports lost events
 // between that grant and the close.
+//
+// A server ends its streams when it receives a snapshot, so Event.Gap marks that loss too. A jump in
+// the fences without this marker leaves the range open. In [queue], an assumed gap can only prevent
+// an alarm. Here it would remove an excuse, and turn lawful grants into violations.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string

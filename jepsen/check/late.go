@@ -110,6 +110,11 @@ func overlap(from, to time.Duration, others []interval) (sum time.Duration) {
 
 // excusedDelay returns how much the faults during a hold may have delayed its end. trouble is the
 // result of disturbances.
+//
+// A fault counts even if it was healed before the deadline. The cluster does not count the time of an
+// election towards a limit or lease, so an early fault postpones the end. For the death of a process,
+// this rule is generous by at most the hold's age at that death. The workloads kill their processes
+// within seconds of the grant.
 func excusedDelay(hold interval, trouble []interval, injected []fault) time.Duration {
 	most := maxExcuse
 	for _, f := range injected {
