@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/netns"
 )
 
@@ -188,10 +189,7 @@ func (c *Cluster) Follow(now func() time.Duration) *Tail {
 		t.done.Go(func() {
 			for ctx.Err() == nil {
 				t.follow(ctx, n, now)
-				select {
-				case <-time.After(reconnectDelay):
-				case <-ctx.Done():
-				}
+				_ = ctxtime.Sleep(ctx, reconnectDelay)
 			}
 		})
 	}

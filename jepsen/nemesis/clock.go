@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 var errNoClock = errors.New("the nodes were built without adjustable clocks")
@@ -48,7 +49,7 @@ func strobe(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, 
 	moved := make(chan error, 1)
 	go func() {
 		var err error
-		for there := true; err == nil && sleep(untilHealed, every) == nil; {
+		for there := true; err == nil && ctxtime.Sleep(untilHealed, every) == nil; {
 			there = !there
 			to := time.Duration(0)
 			if there {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // memberNote is the value of Op.F in notes about servers that are removed and replaced.
@@ -37,7 +38,7 @@ func transfer(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for sleep(untilHealed, time.Duration((0.5+rng.Float64())*float64(transferPause))) == nil {
+		for ctxtime.Sleep(untilHealed, time.Duration((0.5+rng.Float64())*float64(transferPause))) == nil {
 			// Do not cancel a transfer that has begun, because its outcome would be unknown.
 			did, err := e.handOver(context.Background(), rng)
 			if err != nil {

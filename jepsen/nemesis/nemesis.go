@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Env is the target of the faults.
@@ -116,7 +117,7 @@ const injectTime = 60 * time.Second
 func Run(ctx context.Context, e *Env, faults []gen.Fault) error {
 	began := time.Now()
 	for _, f := range faults {
-		if sleep(ctx, time.Until(began.Add(f.At))) != nil {
+		if ctxtime.Sleep(ctx, time.Until(began.Add(f.At))) != nil {
 			return nil
 		}
 		if err := Supervise(e.Cluster); err != nil {
@@ -146,23 +147,12 @@ func (e *Env) inject(ctx context.Context, f gen.Fault) error {
 		return err
 	}
 	e.Rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: f.Kind, Value: did})
-	_ = sleep(ctx, f.For)
+	_ = ctxtime.Sleep(ctx, f.For)
 	if heal != nil {
 		err = heal()
 	}
 	e.Rec.Add(history.Op{Process: history.Nemesis, Type: history.OK, F: f.Kind, Value: "healed"})
 	return err
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // leader returns the leader, or a random node if there is none.

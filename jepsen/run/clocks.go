@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // clockFile is the name of the file with the clock samples of a run. The file exists only if
@@ -29,7 +30,7 @@ func (s *session) watchClocks(ctx context.Context) {
 		return
 	}
 	last := map[string]db.Clock{}
-	for sleep(ctx, lookEvery) == nil {
+	for ctxtime.Sleep(ctx, lookEvery) == nil {
 		for _, n := range s.cluster.Nodes {
 			now, err := n.Clock()
 			was := last[n.Name]

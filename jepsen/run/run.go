@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/nemesis"
 	"github.com/lockerd/lockerd/jepsen/workload"
 )
@@ -191,9 +192,9 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 //   - No lock was granted since the heal. Dead processes may hold all locks until their deaths are
 //     noticed.
 func (s *session) keepWorking(ctx context.Context, healed time.Duration) {
-	_ = sleep(ctx, minWorkTime)
+	_ = ctxtime.Sleep(ctx, minWorkTime)
 	for until := time.Now().Add(workTime); !s.workedEnough(healed) && time.Now().Before(until) && ctx.Err() == nil; {
-		_ = sleep(ctx, lookEvery)
+		_ = ctxtime.Sleep(ctx, lookEvery)
 	}
 }
 
@@ -242,7 +243,7 @@ func (s *session) conclude(ctx context.Context, end *check.End) {
 		if end.Kept, err = s.clean(ctx); err == nil && len(end.Kept) == 0 {
 			break
 		}
-		if sleep(ctx, lookEvery) != nil {
+		if ctxtime.Sleep(ctx, lookEvery) != nil {
 			break
 		}
 	}
@@ -251,7 +252,7 @@ func (s *session) conclude(ctx context.Context, end *check.End) {
 	}
 	for until := time.Now().Add(agreeTime); time.Now().Before(until) && !end.Agree; {
 		end.Digests, end.Fence, end.Agree = s.digests(ctx)
-		if sleep(ctx, lookEvery) != nil {
+		if ctxtime.Sleep(ctx, lookEvery) != nil {
 			break
 		}
 	}
@@ -432,15 +433,4 @@ func readJSON(path string, v any) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

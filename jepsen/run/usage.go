@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/check"
 	"github.com/lockerd/lockerd/jepsen/db"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // usageTries is how many times a node is asked, since it may answer slowly on a busy machine.
@@ -21,7 +22,7 @@ func (s *session) usage(ctx context.Context) map[string]db.Usage {
 				all[n.Name] = u
 				break
 			}
-			if sleep(ctx, lookEvery) != nil {
+			if ctxtime.Sleep(ctx, lookEvery) != nil {
 				break
 			}
 		}
@@ -46,7 +47,7 @@ func (s *session) growth(ctx context.Context, before map[string]db.Usage) (list 
 			large = large || g.Large()
 			list = append(list, g)
 		}
-		if !large || !time.Now().Before(until) || sleep(ctx, lookEvery) != nil {
+		if !large || !time.Now().Before(until) || ctxtime.Sleep(ctx, lookEvery) != nil {
 			return list
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/check"
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // leaderNote is the value of Op.F in notes that say which node leads.
@@ -26,7 +27,7 @@ func (s *session) watchLeader(ctx context.Context) {
 			s.rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: leaderNote, Value: is})
 			was = is
 		}
-		_ = sleep(ctx, lookEvery)
+		_ = ctxtime.Sleep(ctx, lookEvery)
 	}
 }
 
@@ -37,7 +38,7 @@ const janitorProcess = 1_000_000
 // takes locks. If the client does not know the outcome of an operation, it abandons that name, and
 // continues with a new one; see package workload.
 func (s *session) janitor(ctx context.Context) {
-	for sleep(ctx, 3*lookEvery) == nil {
+	for ctxtime.Sleep(ctx, 3*lookEvery) == nil {
 		if s.env.AnyAbandoned() {
 			_, _ = s.clean(ctx) // an error now does no harm: the next round tries again
 		}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Counter is a test in which processes add 1 to a number in a file.
@@ -189,7 +191,7 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 		// The test sends "write" while the command is stopped. So the command writes as soon
 		// as the pause ends.
 		fmt.Fprintln(conn, "write")
-		pause(ctx, c.Pause)
+		_ = ctxtime.Sleep(ctx, c.Pause)
 		continueAll(lc.pid())
 	} else {
 		fmt.Fprintln(conn, "write")

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Death is a test that kills holders, and measures the time until a waiter's command begins.
@@ -190,7 +192,7 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 		return 0, false, err
 	}
 	// A lease is renewed three times per lease time. Kill at a random moment between two renewals.
-	if !pause(ctx, rand.N(x.lease/3)) {
+	if ctxtime.Sleep(ctx, rand.N(x.lease/3)) != nil {
 		return 0, false, context.Cause(ctx)
 	}
 	all := family(holder.pid())
@@ -224,7 +226,7 @@ func (x death) awaitWaiter(ctx context.Context) error {
 		if err == nil && n == 1 {
 			return nil
 		}
-		if !pause(ctx, pollEvery) {
+		if ctxtime.Sleep(ctx, pollEvery) != nil {
 			return fmt.Errorf("wait until the next client is queued: %w: %d waiters, want 1: %w", context.Cause(ctx), n, err)
 		}
 	}

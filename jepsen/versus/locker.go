@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/proc"
 )
 
@@ -163,7 +164,7 @@ func (l *locker) start(ctx context.Context) error {
 			if s := l.servers[i]; !s.Running() {
 				return fmt.Errorf("%s has ended: %s: %s", s.Name, s.Exit(), lastLine(s.Log))
 			}
-			if !pause(ctx, pollEvery) {
+			if ctxtime.Sleep(ctx, pollEvery) != nil {
 				return fmt.Errorf("wait for %s to be ready: %w: %w", l.servers[i].Name, context.Cause(ctx), err)
 			}
 		}
@@ -180,18 +181,6 @@ func lastLine(path string) string {
 func (l *locker) stop() {
 	for _, s := range l.servers {
 		s.Kill()
-	}
-}
-
-// pause waits for d. It returns false if ctx ends earlier.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // lifetime is how long a child sleeps if nobody kills it, in seconds. It is longer than any
@@ -49,7 +50,7 @@ func (c *Client) holdForChild(ctx context.Context, a gen.Action) error {
 		kill()
 		return err
 	}
-	_ = pause(ctx, a.Hold)
+	_ = ctxtime.Sleep(ctx, a.Hold)
 	if a.Roll < 0.5 {
 		c.release(h)
 		kill()

@@ -6,6 +6,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // useOriginalProtocol performs an action like a client of IPC::Locker. Each hold gets a user of its
@@ -24,7 +25,7 @@ func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 	if h == nil {
 		return err
 	}
-	_ = pause(ctx, a.Hold)
+	_ = ctxtime.Sleep(ctx, a.Hold)
 	c.release(h)
 	return nil
 }

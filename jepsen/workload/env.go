@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Breaker asks the node with the given index to break all holds of a lock, and returns their
@@ -164,7 +165,7 @@ func (w Workload) Run(ctx context.Context, e *Env) error {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				a := actions.Next()
-				if pause(ctx, a.Pause) != nil {
+				if ctxtime.Sleep(ctx, a.Pause) != nil {
 					return
 				}
 				if err := w.Act(ctx, c, a); err != nil {
@@ -178,15 +179,4 @@ func (w Workload) Run(ctx context.Context, e *Env) error {
 		return err
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

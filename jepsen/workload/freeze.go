@@ -18,6 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Site is a node as the workload "freeze" sees it. Each site has two targets that orders can
@@ -168,7 +169,7 @@ func (f *freezeOrder) run(ctx context.Context, request any, attached bool, end e
 	if attached {
 		r, closed = await(ctx, lines, duration, "closed")
 	} else {
-		_ = pause(ctx, duration) // returns early if the run ends
+		_ = ctxtime.Sleep(ctx, duration) // returns early if the run ends
 	}
 	switch {
 	case closed:

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // HolderCommand is the subcommand that runs Holder.
@@ -191,7 +192,7 @@ func (c *Client) addByHolder(ctx context.Context, a gen.Action) error {
 func (c *Client) stopHolder(ctx context.Context, h *holder, lock string, duration time.Duration) {
 	c.env.Rec.Add(history.Op{Process: c.process, Type: history.Info, F: history.Stopped, Locks: []string{lock}, Owner: c.user})
 	_ = h.cmd.Process.Signal(syscall.SIGSTOP)
-	_ = pause(ctx, duration)
+	_ = ctxtime.Sleep(ctx, duration)
 	_ = h.cmd.Process.Signal(syscall.SIGCONT)
 	c.env.Rec.Add(history.Op{Process: c.process, Type: history.Info, F: history.Continued, Locks: []string{lock}, Owner: c.user})
 }

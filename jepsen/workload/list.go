@@ -7,6 +7,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // All lists the workloads under the names that users give.
@@ -184,7 +185,7 @@ func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Opti
 	if h == nil {
 		return err
 	}
-	_ = pause(ctx, a.Hold) // returns early if the run ends
+	_ = ctxtime.Sleep(ctx, a.Hold) // returns early if the run ends
 	c.release(h)
 	return nil
 }

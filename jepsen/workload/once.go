@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // The workload "once" gives each lock a schedule of firings. A firing is a round in which every
@@ -46,7 +48,7 @@ func fire(ctx context.Context, e *Env) error {
 	rng := rand.New(rand.NewPCG(e.Seed, 0x0ce))
 	began, step := time.Now(), firingPeriod/time.Duration(e.Locks)
 	var all sync.WaitGroup
-	for n := 0; pause(ctx, time.Until(began.Add(time.Duration(n)*step))) == nil; n++ {
+	for n := 0; ctxtime.Sleep(ctx, time.Until(began.Add(time.Duration(n)*step))) == nil; n++ {
 		lock, round := n%e.Locks, n/e.Locks
 		for i := range e.Clients {
 			q := request{
@@ -73,7 +75,7 @@ func fire(ctx context.Context, e *Env) error {
 // run makes the request, and runs the job unless the request is skipped. Each request has its own
 // user and process number, because the client's previous job may still be running.
 func (q request) run(ctx context.Context, e *Env) error {
-	if pause(ctx, q.delay) != nil {
+	if ctxtime.Sleep(ctx, q.delay) != nil {
 		return nil
 	}
 	c := &Client{env: e, number: q.client, firing: q.firing}
@@ -84,7 +86,7 @@ func (q request) run(ctx context.Context, e *Env) error {
 	if h == nil {
 		return err
 	}
-	_ = pause(ctx, q.job) // the job ends early when the workload ends
+	_ = ctxtime.Sleep(ctx, q.job) // the job ends early when the workload ends
 	c.end(h, q.status, func(ctx context.Context) error { return h.locker.Finish(ctx, q.status) })
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // ProberCommand is the subcommand that runs Prober.
@@ -86,7 +87,7 @@ func (p *prober) run(ctx context.Context, rec *history.Recorder) {
 		}
 	}()
 	note := history.Op{Process: p.number, Type: history.Info, F: history.Probe, Locks: []string{p.target}}
-	for pause(ctx, probeEvery) == nil {
+	for ctxtime.Sleep(ctx, probeEvery) == nil {
 		asked := rec.Now()
 		if _, err := fmt.Fprintln(p.in); err != nil {
 			break

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
+	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Register is the data that a lock protects: a set that clients read and write as a whole. If two
@@ -67,7 +68,7 @@ func (c *Client) add(ctx context.Context, a gen.Action) error {
 	}
 	r := &c.env.Register
 	set := r.Read(h.Fence)
-	_ = pause(ctx, a.Hold)
+	_ = ctxtime.Sleep(ctx, a.Hold)
 	c.write(set, h.Fence)
 	c.release(h)
 	return nil
