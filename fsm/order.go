@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -293,7 +294,7 @@ func (c OrderOpen) validate() error {
 	if size > MaxOrderNames {
 		return fmt.Errorf("the names of the nodes have %d bytes together; at most %d are allowed", size, MaxOrderNames)
 	}
-	return firstError(checkText("user name", c.By, MaxOwner), checkText("action", c.Action, MaxOrderAction))
+	return cmp.Or(checkText("user name", c.By, MaxOwner), checkText("action", c.Action, MaxOrderAction))
 }
 
 func (c OrderReport) validate() error {

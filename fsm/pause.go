@@ -70,7 +70,7 @@ type Paused struct {
 }
 
 func (c Pause) validate() error {
-	return firstError(
+	return cmp.Or(
 		Unpause{c.Scope, c.Name}.validate(),
 		checkText("user name", c.By, MaxOwner), checkText("reason", c.Reason, MaxPauseReason),
 	)

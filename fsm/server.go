@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ func (c RemoveServer) validate() error {
 	if c.ID == "" {
 		return errNoServer
 	}
-	return firstError(
+	return cmp.Or(
 		checkText("server's id", c.ID, maxServerText),
 		checkText("server's name", c.Name, maxServerText),
 		checkText("server's address", c.Addr, maxServerText),

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -66,7 +67,7 @@ func (c Suspend) validate() error {
 	case c.By == "":
 		return errSuspendBy
 	}
-	return firstError(
+	return cmp.Or(
 		checkText("user name", c.By, MaxOwner), checkText("context", c.Context, MaxContext),
 		checkText("context id", c.ContextID, MaxContextID))
 }
@@ -75,7 +76,7 @@ func (c Resume) validate() error {
 	if c.Fence == 0 {
 		return errFence
 	}
-	return firstError(
+	return cmp.Or(
 		checkText("context id", c.ContextID, MaxContextID), checkText("user name", c.By, MaxOwner), checkText("owner", c.Owner, MaxOwner), checkProcess(c.Process))
 }
 

@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Bounds of what a command, an entry and a result may carry.
@@ -48,9 +50,9 @@ func Validate(c Command) error {
 		if c.Exit > maxExit {
 			return errors.New("the exit status is above 255")
 		}
-		return firstError(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
+		return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
 	case Break:
-		return firstError(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
+		return cmp.Or(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
 	case ProcessGone:
 		if len(c.Fences) > MaxNamed || len(c.Tickets) > MaxNamed {
 			return fmt.Errorf("more than %d holds or waits of one process", MaxNamed)
@@ -121,7 +123,7 @@ func (a Acquire) Validate() error {
 	case a.Mode != Slots && a.Slots != 0:
 		return errSlots
 	}
-	return firstError(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.validateExtras())
+	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.validateExtras())
 }
 
 func checkNames(names []string) error {
@@ -132,10 +134,8 @@ func checkNames(names []string) error {
 		if err := checkName(name); err != nil {
 			return err
 		}
-		for _, earlier := range names[:i] {
-			if earlier == name {
-				return fmt.Errorf("lock %s is named twice", brief(name))
-			}
+		if slices.Contains(names[:i], name) {
+			return fmt.Errorf("lock %s is named twice", brief(name))
 		}
 	}
 	return nil
@@ -174,14 +174,5 @@ func checkProcess(p Process) error {
 	if p.PID < 0 {
 		return errPID
 	}
-	return firstError(checkText("host name", p.Host, MaxHost), checkText("boot id", p.Boot, MaxHost))
-}
-
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return cmp.Or(checkText("host name", p.Host, MaxHost), checkText("boot id", p.Boot, MaxHost))
 }
