@@ -326,16 +326,8 @@ func appendAcquire(b []byte, a Acquire) []byte {
 	b = appendStrings(b, a.Locks)
 	b = append(b, byte(a.Choice), byte(a.Mode))
 	b = binary.AppendUvarint(b, uint64(a.Slots))
-	var flags byte
-	if a.Block {
-		flags |= flagBlock
-	}
-	if a.Autounlock {
-		flags |= flagAutounlock
-	}
-	b = append(b, flags)
-	b = binary.AppendUvarint(b, uint64(a.Limit))
-	b = binary.AppendUvarint(b, uint64(a.Lease))
+	b = append(b, flagIf(a.Block, flagBlock)|flagIf(a.Autounlock, flagAutounlock))
+	b = appendUvarints(b, a.Limit, a.Lease)
 	return appendProcess(b, a.Process)
 }
 
@@ -363,24 +355,4 @@ func (r *reader) mode() Mode {
 		r.fail("unknown mode %d", m)
 	}
 	return m
-}
-
-func appendNumbers[T Fence | Ticket | Incarnation](b []byte, list []T) []byte {
-	b = binary.AppendUvarint(b, uint64(len(list)))
-	for _, v := range list {
-		b = binary.AppendUvarint(b, uint64(v))
-	}
-	return b
-}
-
-func readNumbers[T Fence | Ticket | Incarnation](r *reader) []T {
-	n := r.count(MaxNamed, 1, "list")
-	if n == 0 {
-		return nil
-	}
-	list := make([]T, n)
-	for i := range list {
-		list[i] = T(r.uvarint())
-	}
-	return list
 }

@@ -101,16 +101,8 @@ const (
 )
 
 func appendExtras(b []byte, x Extras) []byte {
-	var flags byte
-	for i, set := range [...]bool{x.Record, x.Retry, x.NoDeadlock} {
-		if set {
-			flags |= flagRecord << i
-		}
-	}
-	b = append(b, flags)
-	for _, v := range [...]uint64{uint64(int64(x.Priority) + MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside))} {
-		b = binary.AppendUvarint(b, v)
-	}
+	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock))
+	b = appendUvarints(b, uint64(int64(x.Priority)+MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside)))
 	for _, o := range x.Inside {
 		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)
 	}

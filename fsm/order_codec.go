@@ -17,11 +17,6 @@ const (
 	orderWithin // the flags are followed by Within, the time limit for freezing
 )
 
-func appendBytes(b, v []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(v)))
-	return append(b, v...)
-}
-
 // blob reads a length and that many arbitrary bytes. It returns a copy, or nil for length 0.
 func (r *reader) blob(bound int, what string) []byte {
 	return append([]byte(nil), r.bytes(r.count(bound, 1, what))...)
@@ -39,20 +34,20 @@ func appendOrderOpen(b []byte, c OrderOpen) []byte {
 	b = append(b, c.Nonce[:]...)
 	b = appendString(b, c.By)
 	b = appendString(b, c.Action)
-	b = appendBytes(b, c.Spec)
+	b = appendString(b, c.Spec)
 	b = appendStrings(b, c.Nodes)
 	b = binary.AppendUvarint(b, uint64(c.Timeout))
 	b = binary.AppendUvarint(b, uint64(c.Fence))
-	b = append(b, orderFlags(c.ReleaseLock, c.Attached, c.AllNodes, c.Within))
-	return appendWithin(b, c.Within)
+	flags := flagIf(c.ReleaseLock, orderRelease) | flagIf(c.Attached, orderAttached) | flagIf(c.AllNodes, orderAll)
+	return appendOrderFlags(b, flags, c.Within)
 }
 
-// appendWithin writes Within unless it is 0. The flag orderWithin says whether it is present.
-func appendWithin(b []byte, within Millis) []byte {
+// appendOrderFlags writes the flags. Unless within is 0, it adds the flag orderWithin, and then writes within.
+func appendOrderFlags(b []byte, flags byte, within Millis) []byte {
 	if within == 0 {
-		return b
+		return append(b, flags)
 	}
-	return binary.AppendUvarint(b, uint64(within))
+	return appendUvarints(append(b, flags|orderWithin), within)
 }
 
 func (r *reader) within(flags byte) Millis {
@@ -64,22 +59,6 @@ func (r *reader) within(flags byte) Millis {
 		r.fail("an order whose time limit for freezing is 0")
 	}
 	return t
-}
-
-func orderFlags(release, attached, all bool, within Millis) (flags byte) {
-	if release {
-		flags |= orderRelease
-	}
-	if attached {
-		flags |= orderAttached
-	}
-	if all {
-		flags |= orderAll
-	}
-	if within != 0 {
-		flags |= orderWithin
-	}
-	return flags
 }
 
 func (r *reader) orderOpen() OrderOpen {
@@ -130,18 +109,13 @@ func appendOrder(b []byte, o *Order) []byte {
 	b = append(b, o.Nonce[:]...)
 	b = appendString(b, o.By)
 	b = appendString(b, o.Action)
-	b = appendBytes(b, o.Spec)
-	for _, v := range [...]uint64{uint64(o.Timeout), uint64(o.Requester), uint64(o.Fence)} {
-		b = binary.AppendUvarint(b, v)
-	}
-	b = append(b, orderFlags(o.ReleaseLock, false, false, o.Within))
-	b = appendWithin(b, o.Within)
+	b = appendString(b, o.Spec)
+	b = appendUvarints(b, uint64(o.Timeout), uint64(o.Requester), uint64(o.Fence))
+	b = appendOrderFlags(b, flagIf(o.ReleaseLock, orderRelease), o.Within)
 	b = append(b, byte(o.State), byte(o.Reason))
 	b = appendString(b, o.Who)
 	b = appendString(b, o.Text)
-	for _, v := range [...]Millis{o.Opened, o.Went, o.First, o.Frozen, o.Ended, o.Closed} {
-		b = binary.AppendUvarint(b, uint64(v))
-	}
+	b = appendUvarints(b, o.Opened, o.Went, o.First, o.Frozen, o.Ended, o.Closed)
 	b = binary.AppendUvarint(b, uint64(len(o.Parts)))
 	for _, p := range o.Parts {
 		b = binary.AppendUvarint(b, uint64(p.Node))
@@ -204,11 +178,7 @@ func appendEnded(b []byte, e OrdersEnded) []byte {
 	for n > 0 && e[n-1] == 0 {
 		n--
 	}
-	b = binary.AppendUvarint(b, uint64(n))
-	for _, v := range e[:n] {
-		b = binary.AppendUvarint(b, v)
-	}
-	return b
+	return appendNumbers(b, e[:n])
 }
 
 // orders reads the last section of a snapshot: the open and the closed orders. The section is

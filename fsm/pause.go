@@ -245,9 +245,7 @@ func (s *Snapshot) appendPauses(b []byte) []byte {
 	if s.format < FormatPauses {
 		return b
 	}
-	for _, v := range [...]uint64{s.floor, uint64(s.settled), uint64(len(s.pauses))} {
-		b = binary.AppendUvarint(b, v)
-	}
+	b = appendUvarints(b, s.floor, uint64(s.settled), uint64(len(s.pauses)))
 	for _, p := range s.pauses {
 		b = binary.AppendUvarint(appendPause(b, p.Pause), uint64(p.Since))
 	}

@@ -12,9 +12,7 @@ const (
 	leastHistory = 6
 )
 
-func appendMoment(b []byte, at Moment) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(at.Table)), uint64(at.Unix))
-}
+func appendMoment(b []byte, at Moment) []byte { return appendUvarints(b, at.Table, at.Unix) }
 
 func (r *reader) moment() Moment { return Moment{Table: r.millis(), Unix: r.millis()} }
 
@@ -26,10 +24,7 @@ func (r *reader) start() Start { return Start{At: r.moment(), Once: r.bool(), Su
 
 func appendRun(b []byte, run *Run) []byte {
 	b = appendString(appendID(appendString(appendStart(b, run.Start), run.Owner), run.ID), run.Host)
-	for _, v := range [...]uint64{uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit)} {
-		b = binary.AppendUvarint(b, v)
-	}
-	return b
+	return appendUvarints(b, uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit))
 }
 
 func (r *reader) run() *Run {

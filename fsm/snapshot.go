@@ -187,9 +187,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 			}
 		}
 	}
-	for _, v := range [...]uint64{uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation)} {
-		b = binary.AppendUvarint(b, v)
-	}
+	b = appendUvarints(b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))
 	b = binary.AppendUvarint(b, uint64(len(s.sessions)))
 	for _, o := range s.sessions {
 		b = binary.AppendUvarint(b, uint64(o.node.Incarnation))
@@ -273,28 +271,10 @@ func appendHold(b []byte, h *Hold) []byte {
 	b = appendStrings(b, h.Locks)
 	b = append(b, byte(h.Mode))
 	b = binary.AppendUvarint(b, uint64(h.Slots))
-	b = binary.AppendUvarint(b, uint64(h.Limit))
-	b = binary.AppendUvarint(b, uint64(h.Lease))
-	b = binary.AppendUvarint(b, uint64(h.Granted))
-	b = binary.AppendUvarint(b, uint64(h.Renewed))
+	b = appendUvarints(b, h.Limit, h.Lease, h.Granted, h.Renewed)
 	b = appendProcess(b, h.Process)
-	var flags byte
-	if h.Autounlock {
-		flags |= flagAutounlock
-	}
-	if h.Attached {
-		flags |= flagAttached
-	}
-	if h.Suspended != nil {
-		flags |= flagSuspended
-	}
-	if h.Resumed != nil {
-		flags |= flagResumed
-	}
-	if h.Run != nil {
-		flags |= flagRun
-	}
-	b = append(b, flags)
+	b = append(b, flagIf(h.Autounlock, flagAutounlock)|flagIf(h.Attached, flagAttached)|
+		flagIf(h.Suspended != nil, flagSuspended)|flagIf(h.Resumed != nil, flagResumed)|flagIf(h.Run != nil, flagRun))
 	for _, s := range [...]*Suspension{h.Suspended, h.Resumed} {
 		if s != nil {
 			b = appendSuspension(b, s)

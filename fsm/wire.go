@@ -19,7 +19,28 @@ var (
 // for a version that it does not know.
 const version = 1
 
-func appendString(b []byte, s string) []byte {
+// appendUvarints writes the numbers one after the other, without a count.
+func appendUvarints[T ~uint64](b []byte, numbers ...T) []byte {
+	for _, v := range numbers {
+		b = binary.AppendUvarint(b, uint64(v))
+	}
+	return b
+}
+
+// appendNumbers writes a count, and then the numbers.
+func appendNumbers[T ~uint64](b []byte, list []T) []byte {
+	return appendUvarints(binary.AppendUvarint(b, uint64(len(list))), list...)
+}
+
+// flagIf returns flag if set is true, or else 0.
+func flagIf(set bool, flag byte) byte {
+	if set {
+		return flag
+	}
+	return 0
+}
+
+func appendString[T string | []byte](b []byte, s T) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s)))
 	return append(b, s...)
 }
@@ -41,12 +62,7 @@ func appendID(b []byte, id [16]byte) []byte {
 	return append(b, id[:]...)
 }
 
-func appendBool(b []byte, v bool) []byte {
-	if v {
-		return append(b, 1)
-	}
-	return append(b, 0)
-}
+func appendBool(b []byte, v bool) []byte { return append(b, flagIf(v, 1)) }
 
 func appendAsk(b []byte, a Ask) []byte {
 	b = binary.AppendUvarint(b, uint64(a.Node))
@@ -150,6 +166,18 @@ func (r *reader) count(bound, size int, what string) int {
 		return 0
 	}
 	return n
+}
+
+func readNumbers[T Fence | Ticket | Incarnation](r *reader) []T {
+	n := r.count(MaxNamed, 1, "list")
+	if n == 0 {
+		return nil
+	}
+	list := make([]T, n)
+	for i := range list {
+		list[i] = T(r.uvarint())
+	}
+	return list
 }
 
 func (r *reader) bytes(n int) []byte {
