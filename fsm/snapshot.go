@@ -145,119 +145,110 @@ func (s *Snapshot) away() (away []Incarnation) {
 // Encode stops at the first error that the function write returns, and returns this error.
 // write must not keep the slice.
 func (s *Snapshot) Encode(write func([]byte) error) error {
-	sum, castagnoli := uint32(0), crc32.MakeTable(crc32.Castagnoli)
-	var b []byte
-	flush := func(least int) error {
-		if len(b) < least {
-			return nil
-		}
-		sum = crc32.Update(sum, castagnoli, b)
-		err := write(b)
-		b = b[:0]
-		return err
-	}
-
 	holds := s.holds.values()
 	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
-	b = append(b, magic...)
-	switch {
-	case s.format > 1:
-		b = binary.AppendUvarint(append(b, versionFormat), s.format)
-	case slices.ContainsFunc(holds, (*Hold).hasSuspension):
-		b = append(b, versionSuspended)
-	default:
-		b = append(b, version)
-	}
+
+	w := &chunkWriter{write: write}
+	w.b = s.appendVersion([]byte(magic), holds)
 	if s.format >= FormatTokens {
-		b = binary.AppendUvarint(b, uint64(len(s.revoked)))
-		for _, id := range s.revoked {
-			b = binary.AppendUvarint(b, id)
-			if err := flush(chunkSize); err != nil {
-				return err
-			}
-		}
+		writeList(w, s.revoked, binary.AppendUvarint)
 	}
-	b = s.appendPauses(b)
+	w.b = s.appendPauses(w.b)
 	if s.format >= FormatRuns {
-		b = binary.AppendUvarint(b, uint64(len(s.histories)))
-		for _, h := range s.sortedHistories() {
-			b = appendHistory(b, h)
-			if err := flush(chunkSize); err != nil {
-				return err
-			}
-		}
+		writeList(w, s.sortedHistories(), appendHistory)
 	}
-	b = appendUvarints(b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))
-	b = binary.AppendUvarint(b, uint64(len(s.sessions)))
-	for _, o := range s.sessions {
-		b = binary.AppendUvarint(b, uint64(o.node.Incarnation))
-		b = appendString(b, o.node.Name)
-		b = append(b, o.node.Nonce[:]...)
-		b = binary.AppendUvarint(b, o.floor)
-		b = binary.AppendUvarint(b, uint64(len(o.answers)))
-		for _, a := range o.answers {
-			b = binary.AppendUvarint(b, a.seq)
-			b = appendResult(b, *a.result)
-			if err := flush(chunkSize); err != nil {
-				return err
-			}
-		}
-		if err := flush(chunkSize); err != nil {
-			return err
-		}
-	}
-	b = binary.AppendUvarint(b, uint64(len(holds)))
-	for _, h := range holds {
-		b = appendHold(b, h)
-		if err := flush(chunkSize); err != nil {
-			return err
-		}
-	}
-	b = binary.AppendUvarint(b, uint64(s.waits.n))
-	for _, w := range s.Waits() {
-		b = binary.AppendUvarint(b, uint64(w.Ticket))
-		b = appendAsk(b, w.Ask)
-		b = binary.AppendUvarint(b, uint64(w.Since))
-		if b = appendAcquire(b, w.Request); s.format >= FormatRuns {
-			b = appendMoment(appendExtras(b, w.Request.Extras), w.Asked)
-		}
-		if err := flush(chunkSize); err != nil {
-			return err
-		}
-	}
-	b = binary.AppendUvarint(b, uint64(len(s.turns)))
-	for _, v := range s.turns {
-		b = appendString(b, v.who.owner)
-		b = appendID(b, v.who.id)
-		b = binary.AppendUvarint(b, v.last)
-		b = appendBool(b, v.released)
-		b = binary.AppendUvarint(b, uint64(v.at))
-		if err := flush(chunkSize); err != nil {
-			return err
-		}
-	}
+	w.b = appendUvarints(w.b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))
+	writeSessions(w, s.sessions)
+	writeList(w, holds, appendHold)
+	writeList(w, s.Waits(), s.appendWait)
+	writeList(w, s.turns, appendTurn)
+
 	// The remaining sections are optional. Snapshots of the first release have none of them.
 	if away := s.away(); len(away) > 0 {
-		b = appendNumbers(b, away)
+		w.b = appendNumbers(w.b, away)
 	}
-	b = appendRemoved(b, s.removed)
+	w.b = appendRemoved(w.b, s.removed)
 	if s.orders.last > 0 {
-		b = binary.AppendUvarint(append(b, 0, 0), uint64(s.orders.last))
-		b = appendEnded(b, s.orders.ended)
-		for _, list := range [...][]*Order{s.orders.open, s.orders.closed} {
-			b = binary.AppendUvarint(b, uint64(len(list)))
-			for _, o := range list {
-				b = appendOrder(b, o)
-				if err := flush(chunkSize); err != nil {
-					return err
-				}
-			}
-		}
+		w.b = appendUvarints(append(w.b, 0, 0), s.orders.last)
+		w.b = appendEnded(w.b, s.orders.ended)
+		writeList(w, s.orders.open, appendOrder)
+		writeList(w, s.orders.closed, appendOrder)
 	}
-	if err := flush(1); err != nil {
-		return err
+	if w.flush(1); w.err != nil {
+		return w.err
 	}
-	return write(binary.LittleEndian.AppendUint32(nil, sum))
+	return write(binary.LittleEndian.AppendUint32(nil, w.sum))
+}
+
+// chunkWriter passes an encoding to write in chunks. After the first error it writes nothing more.
+type chunkWriter struct {
+	write func([]byte) error
+	b     []byte // not written yet
+	sum   uint32 // CRC-32C of all chunks so far
+	err   error
+}
+
+// flush writes w.b as one chunk, if it has at least size bytes.
+func (w *chunkWriter) flush(size int) {
+	if w.err == nil && len(w.b) >= size {
+		w.sum = crc32.Update(w.sum, crc32.MakeTable(crc32.Castagnoli), w.b)
+		w.err = w.write(w.b)
+		w.b = w.b[:0]
+	}
+}
+
+// writeList writes a count, and then the items. A chunk may end after any item.
+func writeList[T any](w *chunkWriter, list []T, appendItem func([]byte, T) []byte) {
+	w.b = binary.AppendUvarint(w.b, uint64(len(list)))
+	for i := 0; i < len(list) && w.err == nil; i++ {
+		w.b = appendItem(w.b, list[i])
+		w.flush(chunkSize)
+	}
+}
+
+func (s *Snapshot) appendVersion(b []byte, holds []*Hold) []byte {
+	switch {
+	case s.format > 1:
+		return binary.AppendUvarint(append(b, versionFormat), s.format)
+	case slices.ContainsFunc(holds, (*Hold).hasSuspension):
+		return append(b, versionSuspended)
+	}
+	return append(b, version)
+}
+
+func writeSessions(w *chunkWriter, sessions []sessionCopy) {
+	w.b = binary.AppendUvarint(w.b, uint64(len(sessions)))
+	for _, s := range sessions {
+		w.b = appendUvarints(w.b, s.node.Incarnation)
+		w.b = appendString(w.b, s.node.Name)
+		w.b = append(w.b, s.node.Nonce[:]...)
+		w.b = binary.AppendUvarint(w.b, s.floor)
+		writeList(w, s.answers, appendAnswer)
+		w.flush(chunkSize)
+	}
+}
+
+func appendAnswer(b []byte, a answer) []byte {
+	return appendResult(binary.AppendUvarint(b, a.seq), *a.result)
+}
+
+func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
+	b = appendUvarints(b, w.Ticket)
+	b = appendAsk(b, w.Ask)
+	b = appendUvarints(b, w.Since)
+	b = appendAcquire(b, w.Request)
+	if s.format >= FormatRuns {
+		b = appendMoment(appendExtras(b, w.Request.Extras), w.Asked)
+	}
+	return b
+}
+
+func appendTurn(b []byte, v turn) []byte {
+	b = appendString(b, v.who.owner)
+	b = appendID(b, v.who.id)
+	b = binary.AppendUvarint(b, v.last)
+	b = appendBool(b, v.released)
+	return appendUvarints(b, v.at)
 }
 
 // hasSuspension reports whether the hold is suspended, or was resumed and not renewed since.
