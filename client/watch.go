@@ -1,0 +1,126 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// watchConn reads from the connection, and sends pings, or renewals if there is a lease. It
+// returns nil if ctx has ended, or if the monitor has to reconnect.
+func (h *hold) watchConn(ctx context.Context) *Loss {
+	p := h.startPinger()
+	defer p.timer.Stop()
+	for {
+		r, err := h.conn.next(ctx, p.timer.C)
+		if ctx.Err() != nil {
+			return nil
+		}
+		now := bootTime()
+		if loss, left := h.left(now); left <= 0 {
+			return &loss
+		}
+		switch fired := errors.Is(err, errSilent); {
+		case fired && p.pending: // the answer is overdue
+			h.l.servers.demote(h.conn.at)
+			return nil
+		case fired:
+			if p.ping(now) != nil {
+				return nil
+			}
+		case err != nil:
+			return nil
+		case r.Kind == transport.ReplyPong:
+			p.answered()
+		case r.Kind == transport.ReplyStatus && h.conn.unansweredRenewals > 0:
+			p.answered()
+			if loss := h.finishRenewal(r.Status, p.sent); loss != nil {
+				return loss
+			}
+		case r.Kind == transport.ReplyLost && r.Fence == h.Fence:
+			return &Loss{Cause: r.Cause, By: r.By}
+		case r.Kind == transport.ReplyMoved:
+			h.l.servers.moved(h.conn.at, r.Addrs)
+			return nil
+		}
+	}
+}
+
+// finishRenewal handles the answer to a pinger's RENEW. A new lease counts from the time sent.
+func (h *hold) finishRenewal(st transport.Status, sent time.Duration) *Loss {
+	h.conn.unansweredRenewals--
+	loss := h.lossFrom(st)
+	if loss == nil && st.Locked {
+		h.renewed = sent
+		h.reportRenewed()
+	}
+	return loss
+}
+
+// pinger sends the pings of a hold on one connection. Here a RENEW also counts as a ping. While a
+// ping is pending, the timer fires when the answer is overdue. Otherwise it fires when the next
+// ping is due.
+type pinger struct {
+	h        *hold
+	timer    *time.Timer
+	interval time.Duration // from an answer to the next ping
+	timeout  time.Duration // how long an answer may take
+
+	pending bool          // the last ping has not been answered yet
+	sent    time.Duration // when the last ping was sent, on CLOCK_BOOTTIME
+	confirm bool          // the next ping is a RENEW, even without a lease: see confirmTime
+}
+
+// startPinger returns a pinger whose timer is set for the first ping. The caller must stop the timer.
+func (h *hold) startPinger() pinger {
+	o := &h.l.opts
+	p := pinger{h: h, interval: pingInterval, timeout: pingAnswer, confirm: o.Once > 0}
+	first := p.interval
+	if o.Lease > 0 {
+		p.interval, p.timeout = min(p.interval, o.Lease/4), min(p.timeout, o.Lease/4)
+		// Count from the start of the current lease. Part of the lease may have passed while the last
+		// answer was delayed, for example by an election.
+		first = p.interval - (bootTime() - h.renewed)
+	}
+	if p.confirm {
+		first = min(first, confirmTime)
+	}
+	p.timer = time.NewTimer(p.interval)
+	// wakeIn costs a system call, so call it only if the timer may have to fire sooner. The hold
+	// limit can be near only if it is short, or if the hold has been renewed or reattached since
+	// the grant.
+	limitMayBeNear := o.HoldLimit > 0 && (o.HoldLimit < 2*p.interval || h.renewed != h.Since)
+	if first < p.interval || limitMayBeNear {
+		p.wakeIn(first)
+	}
+	return p
+}
+
+// wakeIn sets the timer to d, or to the end of the lease or the hold limit if that comes first. The
+// client must report such a loss by itself, because the servers may be unreachable.
+func (p *pinger) wakeIn(d time.Duration) {
+	if _, left := p.h.left(bootTime()); left < d {
+		d = left + time.Millisecond
+	}
+	p.timer.Reset(d)
+}
+
+// ping sends PING or RENEW. The server answers both.
+func (p *pinger) ping(now time.Duration) error {
+	h := p.h
+	renew := h.l.opts.Lease > 0 || p.confirm
+	p.sent, p.pending, p.confirm = now, true, false
+	p.wakeIn(p.timeout)
+	if !renew {
+		return h.conn.send([]byte("PING\n\n"))
+	}
+	h.conn.unansweredRenewals++
+	return h.conn.request(h.renewal())
+}
+
+func (p *pinger) answered() {
+	p.pending = false
+	p.wakeIn(p.interval)
+}
