@@ -214,6 +214,18 @@ func (c *conn) handshake(ctx context.Context) error {
 	return c.require(ctx)
 }
 
+// requireProto2 returns ErrUnsupported for a server of IPC::Locker. The error ends with lack, which
+// says what such a server cannot do.
+func (c *conn) requireProto2(ctx context.Context, lack string) error {
+	if err := c.handshake(ctx); err != nil {
+		return err
+	}
+	if c.proto != 2 {
+		return fmt.Errorf("%w: %v is a server of IPC::Locker, which %s", ErrUnsupported, c.at, lack)
+	}
+	return nil
+}
+
 // require returns ErrUnsupported unless the server has all the features. An older server does not
 // answer FEATURES, so require sends VERSION after it. Every server answers VERSION, and that answer
 // marks the end of the exchange.

@@ -133,18 +133,8 @@ func (a *attempt) closeSilent() {
 // ask asks one server and waits for its answer. After a grant, a.hold owns the connection.
 // Otherwise the caller owns it.
 func (a *attempt) ask(ctx context.Context, c *conn) error {
-	if features := a.opts.features(); features != nil {
-		if err := c.require(ctx, features...); err != nil {
-			return err
-		}
-	}
-	if a.opts.needProto2() {
-		if err := c.handshake(ctx); err != nil {
-			return err
-		}
-		if c.proto != 2 {
-			return fmt.Errorf("%w: %v is a server of IPC::Locker, which has no shared locks, slots, leases or fences, and cannot take several locks at once", ErrUnsupported, c.at)
-		}
+	if err := a.checkServer(ctx, c); err != nil {
+		return err
 	}
 	asked := bootTime()
 	if a.ownID {
@@ -182,24 +172,6 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		// check whether the server's host still answers the kernel's keepalive probes.
 		silence.Reset(transport.ServerSilence)
 		switch r.Kind {
-		case transport.ReplyWaiting:
-			a.queued = true
-			a.inQueue.Store(true)
-			a.closeSilent()
-			if !a.waited {
-				owner := r.Owner
-				a.waitedFor.Store(&owner)
-				a.opts.Hooks.Waiting(owner)
-			}
-			a.waited = true
-		case transport.ReplyPlace:
-			if a.opts.Hooks.Place != nil {
-				a.opts.Hooks.Place(r.Place)
-			}
-		case transport.ReplyDeadlock:
-			if a.opts.Hooks.Deadlock != nil {
-				a.opts.Hooks.Deadlock(transport.Printable(r.Text))
-			}
 		case transport.ReplyCheck:
 			a.reportIfDead(ctx, c, r)
 		case transport.ReplyMoved:
@@ -209,6 +181,45 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			return again("lock server %v is stopping", c.at)
 		case transport.ReplyStatus:
 			return a.finish(ctx, c, r.Status, asked)
+		default:
+			a.noteProgress(r)
+		}
+	}
+}
+
+// checkServer returns ErrUnsupported if the server lacks something that the options need.
+func (a *attempt) checkServer(ctx context.Context, c *conn) error {
+	if features := a.opts.features(); features != nil {
+		if err := c.require(ctx, features...); err != nil {
+			return err
+		}
+	}
+	if a.opts.needProto2() {
+		return c.requireProto2(ctx, "has no shared locks, slots, leases or fences, and cannot take several locks at once")
+	}
+	return nil
+}
+
+// noteProgress handles the replies that describe our wait in the queue, and calls their hooks.
+func (a *attempt) noteProgress(r transport.Reply) {
+	switch r.Kind {
+	case transport.ReplyWaiting:
+		a.queued = true
+		a.inQueue.Store(true)
+		a.closeSilent()
+		if !a.waited {
+			owner := r.Owner
+			a.waitedFor.Store(&owner)
+			a.opts.Hooks.Waiting(owner)
+		}
+		a.waited = true
+	case transport.ReplyPlace:
+		if a.opts.Hooks.Place != nil {
+			a.opts.Hooks.Place(r.Place)
+		}
+	case transport.ReplyDeadlock:
+		if a.opts.Hooks.Deadlock != nil {
+			a.opts.Hooks.Deadlock(transport.Printable(r.Text))
 		}
 	}
 }

@@ -224,12 +224,16 @@ func (l *Locker) askStatus(ctx context.Context, q transport.Request) (st transpo
 func (l *Locker) LockList(ctx context.Context) ([]Entry, error) {
 	var list []Entry
 	q := l.newRequest(transport.VerbList)
-	err := l.askLines(ctx, &q, 2, func(c *conn, r transport.Reply) error {
-		if r.Kind == transport.ReplyLock {
-			list = append(list, Entry{Lock: r.Lock, Owner: r.Owner})
-		}
-		return nil
-	}, func() { list = nil })
+	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
+		defer c.close()
+		list = nil
+		return c.askLines(ctx, &q, 2, func(r transport.Reply) error {
+			if r.Kind == transport.ReplyLock {
+				list = append(list, Entry{Lock: r.Lock, Owner: r.Owner})
+			}
+			return nil
+		})
+	})
 	return list, err
 }
 
@@ -237,66 +241,59 @@ func (l *Locker) LockList(ctx context.Context) ([]Entry, error) {
 func (l *Locker) Table(ctx context.Context) (Table, error) {
 	var t Table
 	q := l.newRequest(transport.VerbHolds)
-	err := l.askLines(ctx, &q, 1, func(c *conn, r transport.Reply) error {
-		var err error
-		switch r.Kind {
-		case transport.ReplyHold:
-			t.Holds = append(t.Holds, HoldInfo{})
-			err = json.Unmarshal([]byte(r.Text), &t.Holds[len(t.Holds)-1])
-		case transport.ReplyWaiter:
-			t.Waiters = append(t.Waiters, WaiterInfo{})
-			err = json.Unmarshal([]byte(r.Text), &t.Waiters[len(t.Waiters)-1])
+	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
+		defer c.close()
+		t = Table{Holds: []HoldInfo{}, Waiters: []WaiterInfo{}}
+		if err := c.requireProto2(ctx, "has no table of holds"); err != nil {
+			return err
 		}
-		if err != nil {
-			return fmt.Errorf("lock server %v: %w: %w", c.at, transport.ErrReply, err)
-		}
-		return nil
-	}, func() { t = Table{Holds: []HoldInfo{}, Waiters: []WaiterInfo{}} })
+		return c.askLines(ctx, &q, 1, t.add)
+	})
 	return t, err
 }
 
-// askLines makes a request whose answer is a list of lines, and calls the function line for
-// each of them. The answer ends after the given number of blank lines. askLines calls reset
-// before each try.
-func (l *Locker) askLines(ctx context.Context, q *transport.Request, blanks int, line func(*conn, transport.Reply) error, reset func()) error {
-	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
-		defer c.close()
-		reset()
-		if q.Verb == transport.VerbHolds {
-			if err := c.handshake(ctx); err != nil {
-				return err
-			}
-			if c.proto != 2 {
-				return fmt.Errorf("%w: %v is a server of IPC::Locker, which has no table of holds", ErrUnsupported, c.at)
-			}
-		}
-		if err := c.request(q); err != nil {
+// add decodes a line of the answer to HOLDS.
+func (t *Table) add(r transport.Reply) error {
+	switch r.Kind {
+	case transport.ReplyHold:
+		t.Holds = append(t.Holds, HoldInfo{})
+		return json.Unmarshal([]byte(r.Text), &t.Holds[len(t.Holds)-1])
+	case transport.ReplyWaiter:
+		t.Waiters = append(t.Waiters, WaiterInfo{})
+		return json.Unmarshal([]byte(r.Text), &t.Waiters[len(t.Waiters)-1])
+	}
+	return nil
+}
+
+// askLines makes a request whose answer is a list of lines, and calls decode for each of them. The
+// answer ends after the given number of blank lines.
+func (c *conn) askLines(ctx context.Context, q *transport.Request, blanks int, decode func(transport.Reply) error) error {
+	if err := c.request(q); err != nil {
+		return err
+	}
+	timeout := time.NewTimer(answerTime)
+	defer timeout.Stop()
+	for n, left := 0, blanks; left > 0; n++ {
+		r, err := c.next(ctx, timeout.C)
+		switch {
+		case err != nil:
 			return err
+		case n == maxEntries:
+			return fmt.Errorf("lock server %v: %w: more than %d lines", c.at, transport.ErrReply, maxEntries)
 		}
-		timeout := time.NewTimer(answerTime)
-		defer timeout.Stop()
-		for n, left := 0, blanks; left > 0; n++ {
-			r, err := c.next(ctx, timeout.C)
-			switch {
-			case err != nil:
-				return err
-			case n == maxEntries:
-				return fmt.Errorf("lock server %v: %w: more than %d lines", c.at, transport.ErrReply, maxEntries)
+		timeout.Reset(answerTime)
+		switch r.Kind {
+		case transport.ReplyBlank:
+			left--
+		case transport.ReplyStatus:
+			if r.Status.Fault != nil {
+				return fromFault(r.Status.Fault)
 			}
-			timeout.Reset(answerTime)
-			switch r.Kind {
-			case transport.ReplyBlank:
-				left--
-			case transport.ReplyStatus:
-				if r.Status.Fault != nil {
-					return fromFault(r.Status.Fault)
-				}
-			default:
-				if err := line(c, r); err != nil {
-					return err
-				}
+		default:
+			if err := decode(r); err != nil {
+				return fmt.Errorf("lock server %v: %w: %w", c.at, transport.ErrReply, err)
 			}
 		}
-		return nil
-	})
+	}
+	return nil
 }
