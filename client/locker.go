@@ -209,55 +209,7 @@ func isOver(err error) bool {
 
 // release sends UNLOCK for h, first on the hold's own connection, and then to any server.
 func (l *Locker) release(ctx context.Context, h *hold) error {
-	sendUnlock := func(c *conn) error {
-		answered := false
-		defer func() {
-			if answered && c.proto == 2 {
-				l.keepIdle(c)
-			} else {
-				c.close()
-			}
-		}()
-		q := l.newRequest(transport.VerbUnlock)
-		q.Locks, q.Fence, q.ID, q.Exit = h.Locks, h.Fence, h.ID, h.exit
-		if h.proto == 1 {
-			q.Proto = 1
-		}
-		if err := c.request(&q); err != nil {
-			return err
-		}
-		repeated := h.unlockSent
-		h.unlockSent = true
-		var loss Loss
-		st, err := c.status(ctx, func(r transport.Reply) {
-			if r.Kind == transport.ReplyLost && r.Fence == h.Fence {
-				loss = Loss{Cause: r.Cause, By: r.By}
-			}
-		})
-		if err != nil {
-			return err
-		}
-		answered = true
-		if st.Fault == nil {
-			return nil
-		}
-		err = fromFault(st.Fault)
-		switch {
-		case !errors.Is(err, ErrLost), errors.Is(err, ErrSuspended):
-			return err
-		case repeated && loss.Cause == CauseOwner:
-			return nil // our own earlier request has released the lock
-		case loss.Cause == CauseSuspended:
-			// Our hold was suspended, and the job has since been resumed under a new fence. So
-			// st.Fault says only that the hold is lost. The separate reply "lost" gives the cause.
-			return ErrSuspended
-		case loss.Cause != "":
-			return fmt.Errorf("%w: %v", ErrLost, loss)
-		case repeated:
-			return ErrUncertain
-		}
-		return err
-	}
+	sendUnlock := func(c *conn) error { return h.sendUnlock(ctx, c) }
 	if c := h.conn; c != nil {
 		h.conn = nil
 		if err := sendUnlock(c); !errors.Is(err, errAgain) {
@@ -267,6 +219,61 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 	r := l.retries()
 	r.retryFast()
 	return l.tryServers(ctx, r, connect, sendUnlock)
+}
+
+// sendUnlock sends one UNLOCK, and waits for the answer. It then closes c, or keeps c for the next Lock.
+func (h *hold) sendUnlock(ctx context.Context, c *conn) error {
+	q := h.l.newRequest(transport.VerbUnlock)
+	q.Locks, q.Fence, q.ID, q.Exit = h.Locks, h.Fence, h.ID, h.exit
+	if h.proto == 1 {
+		q.Proto = 1
+	}
+	if err := c.request(&q); err != nil {
+		c.close()
+		return err
+	}
+	repeated := h.unlockSent
+	h.unlockSent = true
+	var loss Loss
+	st, err := c.status(ctx, func(r transport.Reply) {
+		if r.Kind == transport.ReplyLost && r.Fence == h.Fence {
+			loss = Loss{Cause: r.Cause, By: r.By}
+		}
+	})
+	if err != nil {
+		c.close()
+		return err
+	}
+	if c.proto == 2 {
+		h.l.keepIdle(c)
+	} else {
+		c.close()
+	}
+	return unlockError(st, loss, repeated)
+}
+
+// unlockError returns the result of Unlock for the answer st. If the reply "lost" came before st,
+// loss has its cause. repeated says that an earlier UNLOCK may have reached a server.
+func unlockError(st transport.Status, loss Loss, repeated bool) error {
+	if st.Fault == nil {
+		return nil
+	}
+	err := fromFault(st.Fault)
+	switch {
+	case !errors.Is(err, ErrLost), errors.Is(err, ErrSuspended):
+		return err
+	case repeated && loss.Cause == CauseOwner:
+		return nil // our own earlier request has released the lock
+	case loss.Cause == CauseSuspended:
+		// Our hold was suspended, and the job has since been resumed under a new fence. So
+		// st.Fault says only that the hold is lost. The separate reply "lost" gives the cause.
+		return ErrSuspended
+	case loss.Cause != "":
+		return fmt.Errorf("%w: %v", ErrLost, loss)
+	case repeated:
+		return ErrUncertain
+	}
+	return err
 }
 
 // Close releases the lock, and ends the Locker's goroutine and connection. The lock stays held if
