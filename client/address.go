@@ -29,29 +29,13 @@ func (o *Options) endpoints() ([]endpoint, error) {
 	if o.Dial != nil {
 		return []endpoint{{addr: "the local socket"}}, nil
 	}
-	hosts := o.Hosts
-	if len(hosts) == 0 {
-		env := os.Getenv("IPCLOCKER_HOST")
-		if env == "" {
-			env = "localhost"
-		}
-		hosts = SplitHosts(env)
-	}
-	port := o.Port
-	if port == "" {
-		port = fromKubernetes(strings.TrimSpace(os.Getenv("IPCLOCKER_PORT")))
-		if len(o.Hosts) > 0 && o.Family != UNIX && strings.HasPrefix(port, "/") {
-			port = "" // the environment names a UNIX socket, but the caller wants other servers
-		}
-		if o.Family == UNIX && isPort(port) {
-			port = "" // the environment has a TCP port, but the caller wants a UNIX socket
-		}
-	}
-	if o.Family == UNIX && port == "" {
-		port = DefaultSocket
-	}
+	port := o.portOrSocket()
 	if o.Family != INET && (o.Family == UNIX || strings.HasPrefix(port, "/")) {
 		return []endpoint{{"unix", port}}, nil
+	}
+	hosts := o.Hosts
+	if len(hosts) == 0 {
+		hosts = SplitHosts(cmp.Or(os.Getenv("IPCLOCKER_HOST"), "localhost"))
 	}
 	var all []endpoint
 	for _, h := range hosts {
@@ -66,10 +50,7 @@ func (o *Options) endpoints() ([]endpoint, error) {
 		if err != nil {
 			return nil, fmt.Errorf("lock servers %q: %w", strings.Join(hosts, " "), err)
 		}
-		if p == "" {
-			p = port
-		}
-		if p, err = portNumber(p); err != nil {
+		if p, err = portNumber(cmp.Or(p, port)); err != nil {
 			return nil, err
 		}
 		all = append(all, endpoint{"tcp", net.JoinHostPort(host, p)})
@@ -78,6 +59,22 @@ func (o *Options) endpoints() ([]endpoint, error) {
 		return nil, errors.New("IPCLOCKER_HOST names no host")
 	}
 	return all, nil
+}
+
+// portOrSocket returns the port for the hosts that name none, or the path of a UNIX socket. It
+// returns "" for the default port.
+func (o *Options) portOrSocket() string {
+	if o.Port != "" {
+		return o.Port
+	}
+	env := fromKubernetes(strings.TrimSpace(os.Getenv("IPCLOCKER_PORT")))
+	switch {
+	case o.Family == UNIX && (env == "" || isPort(env)):
+		return DefaultSocket // the caller wants a UNIX socket, but the environment names none
+	case o.Family != UNIX && len(o.Hosts) > 0 && strings.HasPrefix(env, "/"):
+		return "" // the environment names a UNIX socket, but the caller wants other servers
+	}
+	return env
 }
 
 // fromKubernetes returns the port from a value of the form tcp://ADDRESS:PORT. If a service is
