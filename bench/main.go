@@ -168,31 +168,12 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 }
 
 // measure starts the peers, connects the clients of all systems, and lets the systems take turns.
-// Each round begins with a different system. clusters[0] must be the lockerd cluster without keys.
+// clusters[0] must be the lockerd cluster without keys.
 func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 	ctx := d.ctx
-	var systems []*system
-	for _, l := range clusters {
-		systems = append(systems, &system{name: l.name, ours: true, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
-	}
-	about := "lockerd"
-	for _, p := range peers {
-		if o.peers[p.name] == "" {
-			continue
-		}
-		addrs, err := farm.Loopback(o.servers)
-		if err != nil {
-			return nil, err
-		}
-		version, more, err := p.start(d, o.peers[p.name], addrs)
-		if err != nil {
-			return nil, fmt.Errorf("cannot start %s: %w", p.name, err)
-		}
-		systems = append(systems, more...)
-		about += ", " + version
-	}
-	if l := clusters[0]; o.line {
-		systems = append(systems, &system{name: "lockerd line", ours: true, connect: l.line, waiting: l.waiting})
+	systems, versions, err := o.startSystems(clusters, d)
+	if err != nil {
+		return nil, err
 	}
 	for _, s := range systems {
 		if err := s.connectAll(ctx, slices.Max(o.clients), o.waiters); err != nil {
@@ -202,32 +183,69 @@ func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 			return nil, fmt.Errorf("warm up %s: %w", s.name, err)
 		}
 	}
-	r := &results{systems: systems, about: fmt.Sprintf("%s; servers of each: %d; rounds: %d", about, o.servers, o.rounds)}
+	r := &results{systems: systems, about: fmt.Sprintf("%s; servers of each: %d; rounds: %d", versions, o.servers, o.rounds)}
 	for _, n := range o.clients {
 		r.add(fmt.Sprint("clients: ", n))
 	}
 	r.add(fmt.Sprint("handoff, waiters: ", o.waiters))
 	for round := range o.rounds {
 		fmt.Fprintf(os.Stderr, "round %d of %d\n", round+1, o.rounds)
-		for w, work := range r.work {
-			for i := range systems {
-				i = (i + round) % len(systems)
-				s := systems[i]
-				var t turn
-				var err error
-				if w < len(o.clients) {
-					t, err = s.pairs(ctx, o.clients[w], o.length)
-				} else if s.waiting != nil {
-					t, err = s.handoffs(ctx)
-				} else {
-					continue
-				}
-				if err != nil {
-					return nil, fmt.Errorf("measure %s with %s: %w", s.name, work, err)
-				}
-				r.turns[w][i] = append(r.turns[w][i], t)
-			}
+		if err := o.measureRound(ctx, r, round); err != nil {
+			return nil, err
 		}
 	}
 	return r, nil
+}
+
+// startSystems starts the peers. It returns all systems to measure, and a text that names the
+// products, with the versions of the peers.
+func (o *options) startSystems(clusters []*lockerd, d *daemons) (systems []*system, versions string, err error) {
+	for _, l := range clusters {
+		systems = append(systems, &system{name: l.name, ours: true, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
+	}
+	versions = "lockerd"
+	for _, p := range peers {
+		if o.peers[p.name] == "" {
+			continue
+		}
+		addrs, err := farm.Loopback(o.servers)
+		if err != nil {
+			return nil, "", err
+		}
+		version, more, err := p.start(d, o.peers[p.name], addrs)
+		if err != nil {
+			return nil, "", fmt.Errorf("cannot start %s: %w", p.name, err)
+		}
+		systems = append(systems, more...)
+		versions += ", " + version
+	}
+	if l := clusters[0]; o.line {
+		systems = append(systems, &system{name: "lockerd line", ours: true, connect: l.line, waiting: l.waiting})
+	}
+	return systems, versions, nil
+}
+
+// measureRound gives each system one turn at each kind of work, and adds the turns to r. Each round
+// begins with a different system.
+func (o *options) measureRound(ctx context.Context, r *results, round int) error {
+	for w, work := range r.work {
+		for i := range r.systems {
+			i = (i + round) % len(r.systems)
+			s := r.systems[i]
+			var t turn
+			var err error
+			if w < len(o.clients) {
+				t, err = s.pairs(ctx, o.clients[w], o.length)
+			} else if s.waiting != nil {
+				t, err = s.handoffs(ctx)
+			} else {
+				continue
+			}
+			if err != nil {
+				return fmt.Errorf("measure %s with %s: %w", s.name, work, err)
+			}
+			r.turns[w][i] = append(r.turns[w][i], t)
+		}
+	}
+	return nil
 }
