@@ -162,7 +162,7 @@ func (m *Machine) index(c *claim) {
 	if c.hold == nil {
 		m.addInner(c)
 	} else if at, ok := c.hold.Deadline(); ok {
-		m.deadlines.add(at, c)
+		m.deadlines.push(timer{at, c})
 	}
 }
 
@@ -182,6 +182,7 @@ func (m *Machine) unindex(c *claim) {
 		m.removeInner(c)
 	}
 	if c.timer != noTimer {
-		m.deadlines.remove(c)
+		m.deadlines.remove(c.timer)
+		c.timer = noTimer
 	}
 }

@@ -10,18 +10,18 @@ import (
 // sorted slices. The heaps are large enough to reach every branch of the code.
 func TestHeapsAreSorted(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
-	var d deadlines
+	var d heap[timer]
 	var all []*claim
 	at := map[*claim]Millis{}
 	for i := range 3000 {
 		if len(all) > 0 && r.Intn(3) == 0 {
 			j := r.Intn(len(all))
-			d.remove(all[j])
+			d.remove(all[j].timer)
 			all = slices.Delete(all, j, j+1)
 		} else {
 			c := &claim{hold: &Hold{Fence: Fence(i)}}
 			at[c] = Millis(r.Intn(500))
-			d.add(at[c], c)
+			d.push(timer{at[c], c})
 			all = append(all, c)
 		}
 		for j := range d {
@@ -37,17 +37,17 @@ func TestHeapsAreSorted(t *testing.T) {
 		return int(a.hold.Fence) - int(b.hold.Fence)
 	})
 	for _, want := range all {
-		when, c := d.first()
+		when, c := d[0].at, d[0].claim
 		if c != want || when != at[want] {
 			t.Fatalf("got fence %d at %d, want %d at %d", c.hold.Fence, when, want.hold.Fence, at[want])
 		}
-		d.remove(c)
+		d.remove(c.timer)
 	}
 	if len(d) != 0 {
 		t.Errorf("got %d deadlines at the end, want none", len(d))
 	}
 
-	var q candidates
+	var q heap[candidate]
 	var tickets, got []Ticket
 	for range 1000 {
 		n := Ticket(r.Intn(700))
@@ -55,7 +55,7 @@ func TestHeapsAreSorted(t *testing.T) {
 		q.push(candidate{rank: rank{ticket: n}})
 	}
 	for len(q) > 0 {
-		got = append(got, q.pop().rank.ticket)
+		got = append(got, q.remove(0).rank.ticket)
 	}
 	slices.Sort(tickets)
 	if !slices.Equal(got, tickets) {

@@ -8,43 +8,9 @@ type candidate struct {
 	lock *lock
 }
 
-// candidates is a binary heap by rank.
-type candidates []candidate
+func (c candidate) before(d candidate) bool { return c.rank.before(d.rank) }
 
-func (d *candidates) push(c candidate) {
-	h := append(*d, c)
-	i := len(h) - 1
-	for i > 0 && c.rank.before(h[(i-1)/2].rank) {
-		h[i] = h[(i-1)/2]
-		i = (i - 1) / 2
-	}
-	h[i] = c
-	*d = h
-}
-
-func (d *candidates) pop() candidate {
-	h := *d
-	top, last := h[0], h[len(h)-1]
-	h[len(h)-1] = candidate{}
-	h = h[:len(h)-1]
-	*d = h
-	if len(h) == 0 {
-		return top
-	}
-	i := 0
-	for child := 1; child < len(h); child = 2*i + 1 {
-		if child+1 < len(h) && h[child+1].rank.before(h[child].rank) {
-			child++
-		}
-		if !h[child].rank.before(last.rank) {
-			break
-		}
-		h[i] = h[child]
-		i = child
-	}
-	h[i] = last
-	return top
-}
+func (candidate) movedTo(int) {} // only the first candidate is ever removed
 
 // markDirty makes grantWaiters check l, because the head of its queue may be granted now.
 func (m *Machine) markDirty(l *lock) {
@@ -59,7 +25,7 @@ func (m *Machine) markDirty(l *lock) {
 // are checked again.
 func (m *Machine) grantWaiters() {
 	for len(m.dirty) > 0 {
-		next := m.dirty.pop()
+		next := m.dirty.remove(0)
 		l := next.lock
 		l.dirty = false
 		switch head := l.queue.head; {

@@ -57,7 +57,7 @@ type Machine struct {
 	asks      map[Ask]*claim   // the current hold or waiter of each request
 	hosts     map[string]*host // autounlock claims by host and pid
 	sessions  []*session       // open incarnations, sorted by number, lowest first
-	deadlines deadlines
+	deadlines heap[timer]      // by deadline, and then by fence
 	turns     turns
 	removed   []RemoveServer // servers that were removed from the cluster, or will be
 	revoked   []uint64       // ids of revoked tokens, sorted; snapshots share the list
@@ -72,7 +72,7 @@ type Machine struct {
 
 	// These fields belong to the entry that is being applied.
 	unix   Millis
-	dirty  candidates // locks whose first waiter may be granted now
+	dirty  heap[candidate] // locks whose first waiter may be granted now
 	events []Event
 }
 
@@ -197,7 +197,7 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 // all freed locks.
 func (m *Machine) expire() {
 	for {
-		at, c := m.deadlines.first()
+		at, c := m.firstDeadline()
 		if c == nil || at > m.now {
 			break
 		}

@@ -12,7 +12,7 @@ func (m *Machine) Now() Millis { return m.now }
 // the table begins to grant locks again after [Machine.Recover]. The second result is false if
 // there is no such time.
 func (m *Machine) NextDeadline() (Millis, bool) {
-	at, c := m.deadlines.first()
+	at, c := m.firstDeadline()
 	ok := c != nil
 	if m.settled != 0 && (!ok || m.settled < at) {
 		at, ok = m.settled, true

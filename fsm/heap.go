@@ -1,0 +1,64 @@
+package fsm
+
+// heap is a binary heap: neither element 2i+1 nor 2i+2 comes before element i. Unlike with
+// container/heap, a push or a removal does not allocate an interface value.
+type heap[T heapElement[T]] []T
+
+type heapElement[T any] interface {
+	before(T) bool
+	movedTo(i int) // tells the element its new index
+}
+
+func (h *heap[T]) push(v T) {
+	i := len(*h)
+	*h = append(*h, v)
+	v.movedTo(i)
+	h.up(i)
+}
+
+// remove takes element i out of the heap, and returns it.
+func (h *heap[T]) remove(i int) T {
+	v, last := (*h)[i], len(*h)-1
+	h.swap(i, last)
+	clear((*h)[last:])
+	*h = (*h)[:last]
+	if i != last {
+		h.down(i)
+		h.up(i)
+	}
+	return v
+}
+
+func (h heap[T]) up(i int) {
+	for i > 0 {
+		parent := (i - 1) / 2
+		if !h[i].before(h[parent]) {
+			return
+		}
+		h.swap(i, parent)
+		i = parent
+	}
+}
+
+func (h heap[T]) down(i int) {
+	for {
+		child := 2*i + 1
+		if child >= len(h) {
+			return
+		}
+		if child+1 < len(h) && h[child+1].before(h[child]) {
+			child++
+		}
+		if !h[child].before(h[i]) {
+			return
+		}
+		h.swap(i, child)
+		i = child
+	}
+}
+
+func (h heap[T]) swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].movedTo(i)
+	h[j].movedTo(j)
+}
