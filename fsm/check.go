@@ -26,29 +26,16 @@ func (m *Machine) check(indexes bool) error {
 	if err := checkPagedList(&m.waits, indexes, m.checkWait); err != nil {
 		return err
 	}
-	if err := m.checkLocks(); err != nil {
-		return err
+	for _, check := range [...]func() error{
+		m.checkLocks, m.checkDeadlines, m.checkTurns, m.checkRemoved,
+		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders,
+	} {
+		if err := check(); err != nil {
+			return err
+		}
 	}
-	if err := m.checkDeadlines(); err != nil {
-		return err
-	}
-	if err := m.checkTurns(); err != nil {
-		return err
-	}
-	if err := m.checkRemoved(); err != nil {
-		return err
-	}
-	if err := m.checkRevoked(); err != nil {
-		return err
-	}
-	if err := m.checkPauses(); err != nil {
-		return err
-	}
-	if err := m.checkRuns(); err != nil {
-		return err
-	}
-	if err := m.checkOrders(); err != nil || !indexes {
-		return err
+	if !indexes {
+		return nil
 	}
 	return m.checkIndexes()
 }
@@ -214,26 +201,11 @@ func (l *lock) check() error {
 		var prev *seat
 		for s := r.head; s != nil; prev, s = s, s.next {
 			n++
-			if s.prev != prev || s.lock != l || l.row(s.claim) != r {
-				return fmt.Errorf("I6: the seats of %s are inconsistent", brief(l.name))
+			if err := l.checkSeat(r, prev, s); err != nil {
+				return err
 			}
-			if l.find(s.claim.claimant()) != s {
-				return fmt.Errorf("I5: two claims of one claimant on %s", brief(l.name))
-			}
-			if prev != nil && (r == &l.holders && byAge(prev.claim, s.claim) >= 0 || r == &l.queue && byRank(prev.claim, s.claim) >= 0) {
-				return fmt.Errorf("I3: the seats of %s are out of order", brief(l.name))
-			}
-			mode, slots := s.claim.mode()
-			if mode == Slots {
+			if mode, _ := s.claim.mode(); mode == Slots {
 				slotSeats++
-				if slots != l.slots {
-					return fmt.Errorf("I1: %s has both %d and %d slots", brief(l.name), l.slots, slots)
-				}
-			}
-			if r == &l.holders && n > 1 {
-				if first, _ := r.head.claim.mode(); mode == Exclusive || mode != first {
-					return fmt.Errorf("I1: %s has holders that exclude each other", brief(l.name))
-				}
 			}
 		}
 		if n != r.n || r.tail != prev {
@@ -249,6 +221,26 @@ func (l *lock) check() error {
 		}
 	}
 	return l.checkIndex()
+}
+
+// checkSeat verifies the seat s, which follows prev in row r. For the head of the row, prev is nil.
+func (l *lock) checkSeat(r *row, prev, s *seat) error {
+	mode, slots := s.claim.mode()
+	firstMode, _ := r.head.claim.mode()
+	laterHolder, laterWaiter := prev != nil && r == &l.holders, prev != nil && r == &l.queue
+	switch {
+	case s.prev != prev || s.lock != l || l.row(s.claim) != r:
+		return fmt.Errorf("I6: the seats of %s are inconsistent", brief(l.name))
+	case l.find(s.claim.claimant()) != s:
+		return fmt.Errorf("I5: two claims of one claimant on %s", brief(l.name))
+	case laterHolder && byAge(prev.claim, s.claim) >= 0, laterWaiter && byRank(prev.claim, s.claim) >= 0:
+		return fmt.Errorf("I3: the seats of %s are out of order", brief(l.name))
+	case mode == Slots && slots != l.slots:
+		return fmt.Errorf("I1: %s has both %d and %d slots", brief(l.name), l.slots, slots)
+	case laterHolder && (mode == Exclusive || mode != firstMode):
+		return fmt.Errorf("I1: %s has holders that exclude each other", brief(l.name))
+	}
+	return nil
 }
 
 func (l *lock) checkIndex() error {
@@ -361,36 +353,16 @@ func (m *Machine) checkTurns() error {
 // checkIndexes verifies that the indexes have no extra entries. The earlier checks have
 // already found every claim in them.
 func (m *Machine) checkIndexes() error {
-	asks, processes, waits := 0, 0, 0
-	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {
-		for _, c := range claims {
-			if c.ask().Node != 0 {
-				asks++
-				if c.wait != nil {
-					waits++
-				}
-			}
-			if p, ok := c.process(); ok && m.hosts[p.Host].pids[p.PID] == c {
-				processes++ // one for each process: the head of its list
-			}
-		}
-	}
-	inherited := make(map[Outer]int)
-	for _, c := range m.waits.claims {
-		for i, o := range c.wait.Request.Inside {
-			if _, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {
-				return errors.New("I8: a waiter is not found by a hold that it has inherited")
-			}
-			if slices.Index(c.wait.Request.Inside, o) == i {
-				inherited[o]++
-			}
-		}
+	inherited, err := m.countInherited()
+	if err != nil {
+		return err
 	}
 	for o, list := range m.inner {
 		if len(list) == 0 || len(list) != inherited[o] {
 			return errors.New("I8: the index of inherited holds has entries without a waiter")
 		}
 	}
+	asks, processes, waits := m.countIndexed()
 	for _, s := range m.sessions {
 		waits -= len(s.waits)
 	}
@@ -410,4 +382,40 @@ func (m *Machine) checkIndexes() error {
 		return errors.New("I8: the index of processes has entries without a claim")
 	}
 	return nil
+}
+
+// countIndexed returns how many entries the claims need in Machine.asks, in all host.pids, and in
+// all session.waits.
+func (m *Machine) countIndexed() (asks, processes, waits int) {
+	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {
+		for _, c := range claims {
+			if c.ask().Node != 0 {
+				asks++
+				if c.wait != nil {
+					waits++
+				}
+			}
+			if p, ok := c.process(); ok && m.hosts[p.Host].pids[p.PID] == c {
+				processes++ // one for each process: the head of its list
+			}
+		}
+	}
+	return asks, processes, waits
+}
+
+// countInherited returns how many waiters have inherited each hold. It fails if one of these
+// waiters is missing from Machine.inner.
+func (m *Machine) countInherited() (map[Outer]int, error) {
+	inherited := make(map[Outer]int)
+	for _, c := range m.waits.claims {
+		for i, o := range c.wait.Request.Inside {
+			if _, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {
+				return nil, errors.New("I8: a waiter is not found by a hold that it has inherited")
+			}
+			if slices.Index(c.wait.Request.Inside, o) == i {
+				inherited[o]++
+			}
+		}
+	}
+	return inherited, nil
 }

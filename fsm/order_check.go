@@ -71,6 +71,10 @@ func (m *Machine) checkOrder(o *Order) error {
 			return fmt.Errorf("I16: the requester of order %d is disconnected or gone", o.ID)
 		}
 	}
+	return m.checkParts(o)
+}
+
+func (m *Machine) checkParts(o *Order) error {
 	nodes, names := make(map[Incarnation]bool), make(map[string]bool)
 	for _, p := range o.Parts {
 		if nodes[p.Node] || names[p.Name] || p.Name == "" {

@@ -269,7 +269,7 @@ func (m *Machine) noteRun(hist history, run *Run) {
 	}
 }
 
-func (m *Machine) checkRuns() error {
+func (m *Machine) checkHistories() error {
 	hs, schedules := &m.histories, 0
 	for _, h := range hs.unsorted() {
 		if h.window != 0 {
@@ -287,6 +287,12 @@ func (m *Machine) checkRuns() error {
 	if schedules != hs.schedules || schedules > maxSchedules || len(hs.byName)-schedules > maxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
+	return nil
+}
+
+// checkRuns verifies that the holds and the waiters agree with the histories.
+func (m *Machine) checkRuns() error {
+	hs := &m.histories
 	for _, c := range m.holds.claims {
 		if h := c.hold; h.Run != nil && (h.Run.At.Table > m.now || h.Run.Once && (len(h.Locks) > 1 || hs.get(h.Locks[0]).window == 0)) {
 			return fmt.Errorf("I21: the run of fence %d is in the future, or has no schedule", h.Fence)
