@@ -85,14 +85,14 @@ func (m *Machine) explore(c *claim) []*step {
 	known := map[stepKey]*step{steps[0].stepKey: steps[0]}
 	for i, left := 0, maxSearch; i < len(steps) && left > 0; i++ {
 		s := steps[i]
-		s.need = m.causes(s.stepKey, func(key stepKey) bool {
-			cause := known[key]
-			if cause == nil {
-				cause = &step{stepKey: key}
-				known[key] = cause
-				steps = append(steps, cause)
+		s.need = m.dependencies(s.stepKey, func(key stepKey) bool {
+			dep := known[key]
+			if dep == nil {
+				dep = &step{stepKey: key}
+				known[key] = dep
+				steps = append(steps, dep)
 			}
-			s.on, cause.users = append(s.on, cause), append(cause.users, s)
+			s.on, dep.users = append(s.on, dep), append(dep.users, s)
 			left--
 			return left > 0
 		})
@@ -101,10 +101,10 @@ func (m *Machine) explore(c *claim) []*step {
 	return steps
 }
 
-// causes calls add for each step that s depends on. It returns how many of them must be stuck for s
-// to be stuck. If add returns false, causes cuts short the two lists that can be long: the holders
+// dependencies calls add for each step that s depends on. It returns how many of them must be stuck
+// for s to be stuck. If add returns false, the two lists that can be long are cut short: the holders
 // of a lock, and the waiters that run inside a hold.
-func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
+func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
@@ -121,21 +121,8 @@ func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 			return len(s.claim.seats)
 		}
 	case s.kind == stepHolders:
-		l := s.lock
-		if l.holders.head == nil {
-			break
-		}
-		held, slots := l.holders.head.claim.mode()
-		if held == Shared && s.mode == Shared {
-			break
-		}
-		for holder := l.holders.head; holder != nil && add(stepKey{claim: holder.claim}); {
-			holder = holder.next
-		}
-		if held == Slots && s.mode == Slots {
-			return int(min(uint64(slots), maxSearch+1))
-		}
-	default:
+		return s.lock.blockingHolders(s.mode, add)
+	default: // stepSeat or stepQueue
 		c := s.seat.claim
 		if s.kind == stepSeat {
 			add(stepKey{kind: stepHolders, lock: s.seat.lock, mode: c.wait.Request.Mode})
@@ -145,6 +132,24 @@ func (m *Machine) causes(s stepKey, add func(stepKey) bool) (need int) {
 		if !c.aside && s.seat.prev != nil {
 			add(stepKey{kind: stepQueue, seat: s.seat.prev})
 		}
+	}
+	return 1
+}
+
+// blockingHolders does the work of dependencies for a stepHolders.
+func (l *lock) blockingHolders(mode Mode, add func(stepKey) bool) (need int) {
+	if l.holders.head == nil {
+		return 1
+	}
+	held, slots := l.holders.head.claim.mode()
+	if held == Shared && mode == Shared {
+		return 1
+	}
+	for holder := l.holders.head; holder != nil && add(stepKey{claim: holder.claim}); {
+		holder = holder.next
+	}
+	if held == Slots && mode == Slots {
+		return int(min(uint64(slots), maxSearch+1))
 	}
 	return 1
 }
