@@ -148,7 +148,7 @@ func TestLocksSurviveARestart(t *testing.T) {
 	}
 }
 
-func TestThreeNodesFoundOneCluster(t *testing.T) {
+func TestThreeNodesBootstrapOneCluster(t *testing.T) {
 	f := newFarm(t, 3)
 	leader := f.leader()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -59,7 +59,7 @@ type chaos struct {
 	alive    map[string]*simNode
 	requests []*simRequest
 	left     []leftover
-	joined   map[string]bool // servers that joined after the cluster was founded
+	joined   map[string]bool // servers that joined after the cluster was bootstrapped
 }
 
 // leftover is a release that a node has to do after its client has gone. If the node dies

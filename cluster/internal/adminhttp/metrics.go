@@ -80,8 +80,8 @@ func newNodeCollector(node Node) *nodeCollector {
 			series("waits", "Requests queued.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Waits) }),
 			series("table_nodes", "Nodes that are registered in the table.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Nodes) }),
 			series("orders", "Orders that are open.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Orders) }),
-			series("grants_total", "Holds granted since the cluster was founded, restored or recovered.", counter, func(s *api.Status) float64 { return float64(s.Counts.Fence - s.Counts.Floor) }),
-			series("queued_total", "Requests queued since the cluster was founded, restored or recovered.", counter, func(s *api.Status) float64 { return float64(s.Counts.Ticket - s.Counts.Floor) }),
+			series("grants_total", "Holds granted since the cluster was bootstrapped, restored or recovered.", counter, func(s *api.Status) float64 { return float64(s.Counts.Fence - s.Counts.Floor) }),
+			series("queued_total", "Requests queued since the cluster was bootstrapped, restored or recovered.", counter, func(s *api.Status) float64 { return float64(s.Counts.Ticket - s.Counts.Floor) }),
 		},
 	}
 }
