@@ -130,6 +130,10 @@ var layers = map[string]layer{
 		ours: []string{"cluster/internal/liveness", "fsm"},
 		why:  "it only says what nodes send to each other",
 	},
+	"cluster/internal/pending": {
+		ours: []string{"cluster/internal/datadir", "fsm"},
+		why:  "it only keeps track of commands and claims; the node carries them to the leader",
+	},
 	"cluster/internal/replica": {
 		ours:    []string{"cluster/internal/feed", "fsm"},
 		modules: []string{"github.com/hashicorp/raft"},

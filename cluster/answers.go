@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -69,7 +70,7 @@ func (n *Node) answerers() map[byte]answerer {
 			res, err := n.Status(ctx, transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
 			return fsm.AppendResult(nil, res), err
 		},
-		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []claimState) ([]claimState, error) {
+		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
 			err := n.readClaimStates(ctx, list)
 			return recoded(list, transport.ListToUTF8), err

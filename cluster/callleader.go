@@ -9,14 +9,15 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 )
 
 // callLeader runs the function call until it succeeds. If this node leads, call gets the node's present
 // term as own. Otherwise own is nil, and call gets the link to the leader as other.
 //
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
-// error, callLeader retries as soon as the route to the leader changes, or after resendPause. If there
-// has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
+// error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause.
+// If there has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
 func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
 		changed := n.leaderChanged()
@@ -60,10 +61,10 @@ func (n *Node) leaderChanged() <-chan struct{} {
 
 // awaitLeader waits until another try may succeed. err is the error of the last try.
 func (n *Node) awaitLeader(ctx context.Context, changed <-chan struct{}, err error) error {
-	if n.pending.leaderless() > n.cfg.NoLeaderGrace {
+	if n.pending.Leaderless() > n.cfg.NoLeaderGrace {
 		return n.noLeader()
 	}
-	t := time.NewTimer(resendPause)
+	t := time.NewTimer(pending.ResendPause)
 	defer t.Stop()
 	select {
 	case <-changed:

@@ -81,7 +81,7 @@ func (n *Node) tellGivenUp() {
 	n.peers.mu.Lock()
 	by := maps.Clone(n.peers.byIncarnation)
 	n.peers.mu.Unlock()
-	own := n.pending.incarnation()
+	own := n.pending.Incarnation()
 	known := make(map[fsm.Incarnation]bool)
 	n.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
@@ -89,7 +89,7 @@ func (n *Node) tellGivenUp() {
 		}
 	})
 	if !known[own] {
-		n.pending.givenUp(own)
+		n.pending.GivenUp(own)
 	}
 	for inc, p := range by {
 		if !known[inc] {
@@ -111,7 +111,7 @@ func (n *Node) tellGivenUp() {
 func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { nodes = m.Nodes() })
-	own := n.pending.incarnation()
+	own := n.pending.Incarnation()
 	var dead map[string]bool
 	if len(awaited) > 0 {
 		dead = n.deadServers()

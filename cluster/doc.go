@@ -10,10 +10,10 @@
 //     session.execute (verbs.go) passes it to session.lock (lock.go). session.requestLock calls the node
 //     through the interface clientport.Node, which nodeForSessions (session_node.go)
 //     implements.
-//  2. claim.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
+//  2. submit.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
 //     Node.submit hands the command to the pending requests.
-//  3. pending.go: pendingRequests.add numbers the command, and keeps it until it is answered. It sends
-//     the command over the present route to the leader (the interface route).
+//  3. internal/pending: Requests.Add numbers the command, and keeps it until it is answered. It sends
+//     the command over the present route to the leader (the interface Route).
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
 //     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
 //  5. leaderterm.go: leaderTerm.enqueueEncoded adds the command to the leader's queue.
@@ -23,25 +23,25 @@
 //     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
 //  7. leaderterm.go: inFlight.answer passes the result to the command's callback. If this node
 //     leads, that is the callback in ownTerm.send. Otherwise it is the callback in peer.submit,
-//     which sends the result back to link.handle. Both ways end in pendingRequests.answer, and
+//     which sends the result back to link.handle. Both ways end in pending.Requests.Answer, and
 //     Node.submit returns the result to session.lock.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
 // Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one
 // with a release. The replica's hook Applied calls Node.entryApplied (raftnode.go) with the event
 // of that grant. On the leader, peers.push sends the event to the client's node. There
-// pendingRequests.deliver (claim.go) finds the Claim, and calls session.notify (session.go). That
+// pending.Requests.Deliver finds the Claim, and calls session.notify (session.go). That
 // wakes session.await (lock.go), which writes the grant to the client. If the client's node is a
 // server, it also gets the same event from its own log. Only the copy that arrives first has an
 // effect.
 //
-// When the leader changes, pendingRequests.setRoute sends every unanswered command to the new one. The
+// When the leader changes, pending.Requests.SetRoute sends every unanswered command to the new one. The
 // table remembers the answer to each command, so a command takes effect once, however often it arrives.
 // The client notices only a delay.
 //
 // Each time a node joins, the table gives it a new number, its incarnation. If a node stays
 // disconnected for too long, the leader "gives it up": the incarnation ends, and its waiters are
-// withdrawn. Its holds stay. When the node returns, it joins again (pendingRequests.rejoin).
+// withdrawn. Its holds stay. When the node returns, it joins again (pending.Requests.rejoin).
 //
 // # Links and peers
 //
@@ -77,7 +77,8 @@
 // # Where things are
 //
 //	node.go, config.go                 a node's start and end
-//	claim.go, pending.go, route.go     requests of clients, on their way to the leader
+//	submit.go, route.go                requests of clients, on their way to the leader
+//	internal/pending                   unanswered commands, and the claims of clients
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	internal/peerwire                  their protocol
 //	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks

@@ -19,7 +19,7 @@ func (n *Node) newOrders() *orders.Duties {
 	return orders.New(orders.Config{
 		Name: n.cfg.Name, Log: n.log, Context: n.ctx, Run: n.run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
 		Locks:       func(by string) *TaskLocks { return &TaskLocks{Table: tableForTasks{n}, By: by} },
-		Incarnation: n.pending.incarnation, LeaderChanged: n.leaderChanged, Ask: n.askOrders, Submit: n.Submit,
+		Incarnation: n.pending.Incarnation, LeaderChanged: n.leaderChanged, Ask: n.askOrders, Submit: n.Submit,
 	})
 }
 

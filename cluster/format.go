@@ -99,7 +99,7 @@ func (ps *peers) closeOutdated(format uint64) {
 func (n *Node) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
-	present, servers, names, own := format, n.raftServers(), n.names(), n.pending.incarnation()
+	present, servers, names, own := format, n.raftServers(), n.names(), n.pending.Incarnation()
 	format = fsm.LatestFormat
 	n.peers.mu.Lock()
 	defer n.peers.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
@@ -137,7 +138,7 @@ func (n *Node) tick(ctx context.Context, lead *leaderTerm) {
 					if ctx.Err() == nil && !errors.Is(err, errNotLeading) && !refusesAll(err) {
 						n.log.Warn("cannot advance the replicated time: holds last longer than their limit until this succeeds", "error", err)
 					}
-					pause(ctx, resendPause) // during a transfer of the leadership, Raft refuses at once
+					pause(ctx, pending.ResendPause) // during a transfer of the leadership, Raft refuses at once
 				}
 			}
 		}
@@ -184,7 +185,7 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 				waits[node.Incarnation] = m.Waits(node.Incarnation)
 			}
 		})
-		own := n.pending.incarnation()
+		own := n.pending.Incarnation()
 		alive := make(map[fsm.Incarnation]bool, len(nodes))
 		for _, node := range nodes {
 			alive[node.Incarnation] = true

@@ -288,15 +288,15 @@ func (l *link) handle(kind byte, b []byte) error {
 		}
 		l.node.heardLeader(p)
 	case peerwire.FrameResults:
-		return peerwire.EachAnswer(b, l.node.pending.answer)
+		return peerwire.EachAnswer(b, l.node.pending.Answer)
 	case peerwire.FrameBounced:
-		l.node.pending.bounce(l)
+		l.node.pending.Bounce(l)
 	case peerwire.FrameEvents:
 		events, err := peerwire.DecodeEvents(b)
 		if err != nil {
 			return err
 		}
-		l.node.pending.deliver(events)
+		l.node.pending.Deliver(events)
 		defer l.node.endRest() // after liveness has noted the events
 		if l.node.replica == nil {
 			l.node.liveness.Note(events)
@@ -327,7 +327,7 @@ func (l *link) handle(kind byte, b []byte) error {
 		if err != nil {
 			return err
 		}
-		l.node.pending.givenUp(fsm.Incarnation(inc))
+		l.node.pending.GivenUp(fsm.Incarnation(inc))
 		l.node.endRest() // a ping must soon carry the new incarnation, or the leader ends that incarnation too
 	case peerwire.FrameRemoved:
 		l.node.toldRemoved(string(b))
@@ -355,8 +355,8 @@ func (l *link) reply(b []byte) error {
 	return nil
 }
 
-// send implements route.
-func (l *link) send(p fsm.Proposal) {
+// Send implements pending.Route.
+func (l *link) Send(p fsm.Proposal) {
 	l.mu.Lock()
 	out := l.out
 	l.mu.Unlock()

@@ -24,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
@@ -95,7 +96,7 @@ type Node struct {
 	retired       bool   // this server has learned that it was removed from the cluster
 	bootstrapWait string // why this server has no cluster yet
 	links         map[string]*linkRun
-	route         route
+	route         pending.Route
 	knownLeader   peerwire.Leader
 	routeChanged  chan struct{} // closed and replaced when route changes
 	endReload     func()        // cancels the work that the latest call of reload has started
@@ -107,7 +108,7 @@ type Node struct {
 	// timers are reused by submit. The pool is not global, because a timer made in a simulation
 	// uses the simulated clock, and does not work outside that simulation.
 	timers  sync.Pool
-	pending *pendingRequests
+	pending *pending.Requests
 	peers   *peers
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
 	orders  *orders.Duties
@@ -169,7 +170,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		done:         make(chan struct{}),
 		links:        make(map[string]*linkRun),
 		routeChanged: make(chan struct{}),
-		pending:      newPendingRequests(cfg.Name),
+		pending:      pending.New(cfg.Name),
 		peers:        newPeers(),
 		events:       feed.New(),
 		applied:      make(chan struct{}, 1),
@@ -463,12 +464,6 @@ func (n *Node) Version() string { return n.cfg.Version }
 
 // Started returns when the node started.
 func (n *Node) Started() time.Time { return n.started }
-
-// Submit sends a command to the leader, and returns its result when it is committed and
-// applied. After an error it is not known whether the command takes effect.
-func (n *Node) Submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
-	return n.submit(ctx, c, nil)
-}
 
 func (n *Node) clusterID() string {
 	if n.identity == nil {

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -117,7 +116,7 @@ func (f *farm) leaderOf(nodes []*Node) *Node {
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
 		leader := slices.IndexFunc(nodes, func(n *Node) bool { return n.leading.Load() != nil })
-		if leader >= 0 && !slices.ContainsFunc(nodes, func(n *Node) bool { return n.pending.leaderless() > 0 }) {
+		if leader >= 0 && !slices.ContainsFunc(nodes, func(n *Node) bool { return n.pending.Leaderless() > 0 }) {
 			return nodes[leader]
 		}
 		time.Sleep(5 * time.Millisecond)

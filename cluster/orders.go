@@ -66,7 +66,7 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 func (n *Node) resendOrders() {
 	var open []*fsm.Order
 	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
-	own := n.pending.incarnation()
+	own := n.pending.Incarnation()
 	for _, o := range open {
 		kind, waits := orders.Pending(o.State)
 		for _, p := range o.Parts {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -44,7 +45,7 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		n := &Node{
-			log: testLogger("fuzz"), pending: newPendingRequests("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
+			log: testLogger("fuzz"), pending: pending.New("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
 			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
 		}
 		n.ctx, n.cancel = context.WithCancelCause(context.Background())
@@ -92,9 +93,9 @@ func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
 
 // TestLargestRequestListFitsAFrame encodes a full list of the largest possible requests.
 func TestLargestRequestListFitsAFrame(t *testing.T) {
-	list := make([]claimState, claimBatch)
+	list := make([]pending.ClaimState, claimBatch)
 	for i := range list {
-		list[i] = claimState{Ask: fsm.Ask{Node: ^fsm.Incarnation(0), Seq: ^uint64(0)}, Owner: strings.Repeat("\x01", fsm.MaxOwner)}
+		list[i] = pending.ClaimState{Ask: fsm.Ask{Node: ^fsm.Incarnation(0), Seq: ^uint64(0)}, Owner: strings.Repeat("\x01", fsm.MaxOwner)}
 		for range fsm.MaxLocks {
 			list[i].Locks = append(list[i].Locks, strings.Repeat("<", fsm.MaxName)) // JSON needs six bytes for each <
 		}

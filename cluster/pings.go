@@ -85,7 +85,7 @@ func (n *Node) endRest() {
 // idle reports whether this is an agent with nothing to do: its clients and host have no holds
 // or waiters, it waits for no answer, and has no part in an order.
 func (n *Node) idle() bool {
-	return n.cfg.Agent && n.openQuestions.Load() == 0 && n.pending.idle() && n.liveness.Idle() && n.orders.None()
+	return n.cfg.Agent && n.openQuestions.Load() == 0 && n.pending.Idle() && n.liveness.Idle() && n.orders.None()
 }
 
 // extendDeadline sets the time at which the connection fails if no frame has come.
@@ -103,7 +103,7 @@ func (l *link) sendPing(out *outbox.Outbox) {
 	l.mu.Lock()
 	rests := l.rests
 	l.mu.Unlock()
-	b := binary.AppendUvarint(nil, uint64(l.node.pending.incarnation()))
+	b := binary.AppendUvarint(nil, uint64(l.node.pending.Incarnation()))
 	flags := byte(0)
 	if l.node.space.IsLow() {
 		flags |= pingLowDisk

@@ -182,7 +182,7 @@ func (n *Node) entryApplied(o fsm.Outcome) {
 			}
 			n.peers.push(o.Events)
 		}
-		n.pending.deliver(o.Events)
+		n.pending.Deliver(o.Events)
 		n.events.Publish(o.Events)
 		n.liveness.Note(o.Events)
 		n.orders.Note(o.Events)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -88,10 +89,10 @@ const claimBatch = 40
 
 // readClaimStates fills in what the table says about the requests in list. The requests may come
 // from any node.
-func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
+func (n *Node) readClaimStates(ctx context.Context, list []pending.ClaimState) error {
 	if n.replica == nil {
 		for part := range slices.Chunk(list, claimBatch) {
-			got, err := decoded[[]claimState](n.askServer(ctx, peerwire.AskClaimStates, mustJSON(recoded(part, transport.ListToUTF8))))
+			got, err := decoded[[]pending.ClaimState](n.askServer(ctx, peerwire.AskClaimStates, mustJSON(recoded(part, transport.ListToUTF8))))
 			if err != nil {
 				return err
 			}
@@ -104,14 +105,14 @@ func (n *Node) readClaimStates(ctx context.Context, list []claimState) error {
 	}
 	return n.view(ctx, func(m *fsm.Machine) {
 		for i := range list {
-			list[i].readFrom(m)
+			list[i].ReadFrom(m)
 		}
 	})
 }
 
 // recoded returns a copy of list with all owners and lock names converted by f. They may contain
 // any bytes, but JSON carries only UTF-8.
-func recoded(list []claimState, f func([]string) []string) []claimState {
+func recoded(list []pending.ClaimState, f func([]string) []string) []pending.ClaimState {
 	list = slices.Clone(list)
 	for i, s := range list {
 		list[i].Owner, list[i].Locks = f([]string{s.Owner})[0], f(s.Locks)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -77,7 +78,8 @@ func TestSimulatedAgentReadsClaimsWithNamesInAnyEncoding(t *testing.T) {
 			if err != nil || held.Code != fsm.Granted {
 				t.Fatalf("got %+v, %v; want granted", held, err)
 			}
-			list := []claimState{{Ask: claim.ask, Owner: name, Locks: request.Locks}}
+			state, _ := agent.pending.StateOf(claim)
+			list := []pending.ClaimState{{Ask: state.Ask, Owner: name, Locks: request.Locks}}
 			err = agent.readClaimStates(t.Context(), list)
 			if got := list[0]; err != nil || got.Fence != held.Fence || got.Owner != name || len(got.Locks) != 1 || got.Locks[0] != name {
 				t.Errorf("%q: got %#v, %v; want the same names, and fence %d", name, got, err, held.Fence)

@@ -10,23 +10,24 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
 // ownTerm is the route of a node that leads.
 type ownTerm struct {
-	pending *pendingRequests
+	pending *pending.Requests
 	term    *leaderTerm
 }
 
-// send implements route.
-func (r *ownTerm) send(p fsm.Proposal) {
+// Send implements pending.Route.
+func (r *ownTerm) Send(p fsm.Proposal) {
 	r.term.enqueue(p, func(res fsm.Result, err error) {
 		if err != nil {
-			r.pending.bounce(r)
+			r.pending.Bounce(r)
 			return
 		}
-		r.pending.answer(p.Ask, res)
+		r.pending.Answer(p.Ask, res)
 	})
 }
 
@@ -93,7 +94,7 @@ func (n *Node) heardLeader(p peerwire.Leader) {
 func (n *Node) reroute() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var r route
+	var r pending.Route
 	lead := n.leading.Load()
 	l := n.links[n.knownLeader.ID]
 	own, isOwn := n.route.(*ownTerm)
@@ -111,7 +112,7 @@ func (n *Node) reroute() {
 	n.route = r
 	close(n.routeChanged)
 	n.routeChanged = make(chan struct{})
-	n.pending.setRoute(r)
+	n.pending.SetRoute(r)
 }
 
 // leaderLink returns the link to the leader's node, or nil if this node leads or is not
@@ -158,7 +159,7 @@ func (n *Node) reachable() (up, all int) {
 
 // acceptsClients reports whether this node accepts new clients. It refuses them when it has had
 // no leader for refuseClientsAfter.
-func (n *Node) acceptsClients() bool { return n.pending.leaderless() < refuseClientsAfter }
+func (n *Node) acceptsClients() bool { return n.pending.Leaderless() < refuseClientsAfter }
 
 // recoverClaims calls resync whenever the cluster has ended this node's incarnation, because
 // the node was disconnected for too long.
@@ -167,7 +168,7 @@ func (n *Node) recoverClaims() {
 		select {
 		case <-n.ctx.Done():
 			return
-		case <-n.pending.reconcileDue:
+		case <-n.pending.ReconcileDue():
 			n.resync(n.ctx)
 		}
 	}
@@ -177,13 +178,13 @@ func (n *Node) recoverClaims() {
 // table. It is called when the node may have missed events.
 func (n *Node) resync(ctx context.Context) {
 	for ctx.Err() == nil {
-		list := n.pending.claimStates()
+		list := n.pending.ClaimStates()
 		if len(list) == 0 {
 			return
 		}
 		err := n.readClaimStates(ctx, list)
 		if err == nil {
-			n.pending.reconcile(list)
+			n.pending.Reconcile(list)
 			return
 		}
 		n.log.Debug("cannot compare the requests and holds of this node's clients with the table yet", "error", err)

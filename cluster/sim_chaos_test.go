@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport/pipenet"
@@ -207,17 +208,14 @@ func (c *chaos) abandoned(n *simNode, r fsm.Release) {
 
 // describe returns what the cluster knows about a request, for error messages.
 func (c *chaos) describe(r *simRequest) string {
-	pending := r.node.pending
-	pending.mu.Lock()
-	defer pending.mu.Unlock()
-	s := fmt.Sprintf("%v; claim %v fence %d ended %v; pending requests: incarnation %d, %d unanswered, %d not sent, %d claims, has a route: %v",
-		r.a.Locks, r.claim.ask, r.claim.fence, r.claim.ended, pending.node, len(pending.open), len(pending.unnumbered), len(pending.claims), pending.route != nil)
+	claim, ended := r.node.pending.StateOf(r.claim)
+	s := fmt.Sprintf("%v; claim %v fence %d ended %v; pending requests: %+v", r.a.Locks, claim.Ask, claim.Known, ended, r.node.pending.State())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, n := range c.alive {
 		if n.replica != nil {
 			n.replica.View(func(m *fsm.Machine) {
-				h, w := m.Claim(r.claim.ask)
+				h, w := m.Claim(claim.Ask)
 				s += fmt.Sprintf("; %s: holds %v, waits %v;", id, h != nil, w != nil)
 				for _, name := range r.a.Locks {
 					for _, h := range m.Holders(name) {
@@ -353,15 +351,12 @@ func (c *chaos) settle() {
 		}
 	}
 	for id, n := range c.alive {
-		pending := n.pending
-		pending.mu.Lock()
-		if len(pending.open)+len(pending.unnumbered) > 0 {
-			c.check.fail("%s: %d requests are unanswered and %d not sent, want none; has a route: %v; leader %+v", id, len(pending.open), len(pending.unnumbered), pending.route != nil, n.leader())
-			for _, o := range pending.open {
-				c.check.fail("%s: unanswered: %d %T %+v, sent %d times", id, o.seq, o.command, o.command, o.sent)
+		if p := n.pending.State(); len(p.Open)+p.Unnumbered > 0 {
+			c.check.fail("%s: %d requests are unanswered and %d not sent, want none; has a route: %v; leader %+v", id, len(p.Open), p.Unnumbered, p.HasRoute, n.leader())
+			for _, o := range p.Open {
+				c.check.fail("%s: unanswered: %T %+v", id, o.Command, o)
 			}
 		}
-		pending.mu.Unlock()
 		if n.replica == nil {
 			continue
 		}

@@ -338,7 +338,7 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 		leader := s.leader()
 		time.Sleep(5 * time.Second) // until all have joined
 		for _, n := range s.nodes {
-			old := n.pending.incarnation()
+			old := n.pending.Incarnation()
 			if _, err := leader.leading.Load().do(context.Background(), fsm.NodeGone{Node: old}); err != nil {
 				t.Fatal(err)
 			}
@@ -346,10 +346,10 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 			found := false
 			leader.replica.View(func(m *fsm.Machine) {
 				for _, node := range m.Nodes() {
-					found = found || node.Incarnation == n.pending.incarnation()
+					found = found || node.Incarnation == n.pending.Incarnation()
 				}
 			})
-			if !found || n.pending.incarnation() == old {
+			if !found || n.pending.Incarnation() == old {
 				t.Errorf("%s has not joined again after 5 s", n.Name())
 			}
 		}

@@ -32,7 +32,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			s.configure = simAgent
 			n := s.start("agent")
 			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
-			if _, err := s.leader().leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.incarnation()}); err != nil {
+			if _, err := s.leader().leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.Incarnation()}); err != nil {
 				s.t.Fatal(err)
 			}
 			return n
@@ -51,10 +51,10 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 					time.Sleep(20*time.Second + phase*time.Millisecond)
 					n := tt.come(s)
 					time.Sleep(5 * time.Second)
-					inc, index := n.pending.incarnation(), leader.replica.AppliedIndex()
+					inc, index := n.pending.Incarnation(), leader.replica.AppliedIndex()
 					for range 40 {
 						time.Sleep(500 * time.Millisecond)
-						if now := n.pending.incarnation(); now != inc || !leader.knows(inc) {
+						if now := n.pending.Incarnation(); now != inc || !leader.knows(inc) {
 							t.Fatalf("got incarnation %d, then %d, want no change; the table has the first: %v", inc, now, leader.knows(inc))
 						}
 					}
@@ -123,8 +123,8 @@ func TestDeadNodesAreKeptForTheirWaiters(t *testing.T) {
 			if len(dead) == 0 {
 				simAcquire(ctx, t, n, "waiter", fsm.Queued)
 			}
-			s.table(ctx, leader, func(fsm.Table) bool { return n.pending.incarnation() != 0 && leader.knows(n.pending.incarnation()) })
-			dead = append(dead, n.pending.incarnation())
+			s.table(ctx, leader, func(fsm.Table) bool { return n.pending.Incarnation() != 0 && leader.knows(n.pending.Incarnation()) })
+			dead = append(dead, n.pending.Incarnation())
 			s.net.Isolate(id + ":1")
 		}
 		for _, c := range []struct{ at, since time.Duration }{{8 * time.Second, 0}, {15 * time.Second, 8 * time.Second}, {35 * time.Second, 15 * time.Second}} {
@@ -152,14 +152,14 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 		rests := func() bool {
 			leader.peers.mu.Lock()
 			defer leader.peers.mu.Unlock()
-			p := leader.peers.byIncarnation[agent.pending.incarnation()]
+			p := leader.peers.byIncarnation[agent.pending.Incarnation()]
 			return p != nil && p.rests.Load()
 		}
 		time.Sleep(5 * time.Second)
-		inc := agent.pending.incarnation()
+		inc := agent.pending.Incarnation()
 		time.Sleep(2 * time.Minute)
-		if !rests() || agent.pending.incarnation() != inc || !leader.knows(inc) {
-			t.Fatalf("the agent rests: %v, want true; got incarnation %d, then %d", rests(), inc, agent.pending.incarnation())
+		if !rests() || agent.pending.Incarnation() != inc || !leader.knows(inc) {
+			t.Fatalf("the agent rests: %v, want true; got incarnation %d, then %d", rests(), inc, agent.pending.Incarnation())
 		}
 		began := time.Now()
 		simAcquire(ctx, t, agent, "ann", fsm.Granted)

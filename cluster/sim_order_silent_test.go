@@ -73,7 +73,7 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 		w.cut(s.addr(leader.Name()), s.addr(cut.Name()))
 		from := time.Now()
 		s.until("the node to thaw", func() bool { return !s.execs[cut.Name()].isFrozen() })
-		if !leader.peers.isConnected(cut.pending.incarnation()) {
+		if !leader.peers.isConnected(cut.pending.Incarnation()) {
 			t.Fatal("the node's own connection to the leader is lost, too, so this tests nothing")
 		}
 		s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
@@ -104,7 +104,7 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 				old, n, agent := s.leader(), s.follower(), s.nodes["agent1"]
 				id := s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{n.Name(), "agent1"}, TimeoutMS: -1})
 				s.reach(n, id, fsm.OrderFrozen)
-				inc := agent.pending.incarnation()
+				inc := agent.pending.Incarnation()
 				for _, f := range s.nodes {
 					if f != old && !f.cfg.Agent {
 						w.cut("agent1:1", s.addr(f.Name()))

@@ -66,7 +66,7 @@ func (s *orderSim) joined() {
 	s.until("all nodes to be connected", func() bool {
 		here := make(map[fsm.Incarnation]bool)
 		for _, n := range s.nodes {
-			here[n.pending.incarnation()] = true
+			here[n.pending.Incarnation()] = true
 		}
 		found := 0
 		s.leader().replica.View(func(m *fsm.Machine) {

@@ -215,7 +215,7 @@ func TestMissedOrderIsToldFirst(t *testing.T) {
 		for _, x := range s.execs {
 			x.oneAtATime = true
 		}
-		leader, inc := s.leader(), s.nodes["agent1"].pending.incarnation()
+		leader, inc := s.leader(), s.nodes["agent1"].pending.Incarnation()
 		connection := func() *peer {
 			leader.peers.mu.Lock()
 			defer leader.peers.mu.Unlock()

@@ -46,9 +46,8 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 					if tt.arrives {
 						// Enqueue the first request directly at the leader. Give it the
 						// sequence number that n.Submit will use below.
-						n.pending.mu.Lock()
-						p := fsm.Proposal{Ask: fsm.Ask{Node: n.pending.node, Seq: n.pending.next}, Floor: n.pending.floor, Command: release}
-						n.pending.mu.Unlock()
+						state := n.pending.State()
+						p := fsm.Proposal{Ask: state.Next, Floor: state.Floor, Command: release}
 						leader.leading.Load().enqueue(p, func(fsm.Result, error) {})
 					}
 					s.net.Isolate(n.Name() + ":1")
@@ -66,13 +65,13 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 							t.Fatalf("got %+v, %v; want done", res, err)
 						}
 					}
-					old := n.pending.incarnation()
+					old := n.pending.Incarnation()
 					for leader.knows(old) {
 						time.Sleep(100 * time.Millisecond)
 					}
 					s.net.Heal()
 					got := <-answered
-					if n.pending.incarnation() == old {
+					if n.pending.Incarnation() == old {
 						t.Error("the node has not joined again")
 					}
 					switch sure := !tt.arrives && !tt.broken; {

@@ -21,7 +21,7 @@ func (n *Node) yieldToSuccessor() {
 	for _, m := range n.gossip.Foreign() {
 		others = append(others, m.Cluster)
 	}
-	lost := n.pending.leaderless()
+	lost := n.pending.Leaderless()
 	if up, all := n.reachable(); !n.cfg.Agent && 2*up > all {
 		lost = 0 // this server reaches a majority of its cluster, so they can elect a leader
 	}

@@ -1,4 +1,4 @@
-package cluster
+package pending
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -13,11 +14,11 @@ import (
 
 // recordingRoute records the commands that are sent over it.
 type recordingRoute struct {
-	mu  sync.Mutex // needed because timers also call send
+	mu  sync.Mutex // needed because timers also call Send
 	got []fsm.Proposal
 }
 
-func (r *recordingRoute) send(p fsm.Proposal) {
+func (r *recordingRoute) Send(p fsm.Proposal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.got = append(r.got, p)
@@ -36,21 +37,21 @@ func (r *recordingRoute) take() []fsm.Proposal {
 // has joined as incarnation 7.
 type pendingTest struct {
 	t       *testing.T
-	pending *pendingRequests
+	pending *Requests
 	route   *recordingRoute
 	claim   *Claim
 	told    []string // the answers and events that the client got, in order
 }
 
 func newPendingTest(t *testing.T) *pendingTest {
-	pt := &pendingTest{t: t, pending: newPendingRequests("n"), route: &recordingRoute{}}
-	pt.pending.setRoute(pt.route)
+	pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
+	pt.pending.SetRoute(pt.route)
 	pt.wantSent("join", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 	pt.join(7)
 	return pt
 }
 
-func (pt *pendingTest) join(inc fsm.Incarnation) { pt.pending.answer(fsm.Ask{}, fsm.Result{Node: inc}) }
+func (pt *pendingTest) join(inc fsm.Incarnation) { pt.pending.Answer(fsm.Ask{}, fsm.Result{Node: inc}) }
 
 // notify records an event for the client.
 func (pt *pendingTest) notify(e fsm.Event) {
@@ -60,19 +61,19 @@ func (pt *pendingTest) notify(e fsm.Event) {
 var amy = fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
 
 func (pt *pendingTest) acquire() {
-	pt.claim = &Claim{pending: pt.pending, request: amy, notify: pt.notify}
-	pt.pending.add(&call{command: amy, claim: pt.claim, finish: func(_ fsm.Ask, res fsm.Result) {
+	pt.claim = pt.pending.NewClaim(pt.notify)
+	pt.pending.Add(&Call{Command: amy, Claim: pt.claim, Finish: func(_ fsm.Ask, res fsm.Result) {
 		pt.told = append(pt.told, fmt.Sprintf("answer %v %d", res.Code, res.Fence))
 	}})
 }
 
 func (pt *pendingTest) answer(inc fsm.Incarnation, seq uint64, res fsm.Result) {
-	pt.pending.answer(fsm.Ask{Node: inc, Seq: seq}, res)
+	pt.pending.Answer(fsm.Ask{Node: inc, Seq: seq}, res)
 }
 
 func (pt *pendingTest) event(e fsm.Event, inc fsm.Incarnation, seq uint64) {
 	e.Ask = fsm.Ask{Node: inc, Seq: seq}
-	pt.pending.deliver([]fsm.Event{e})
+	pt.pending.Deliver([]fsm.Event{e})
 }
 
 // wantSent checks which commands were sent since the last check.
@@ -172,29 +173,29 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 	tests := []struct {
 		name  string
 		do    func(pt *pendingTest) // happens before the node joins again
-		table claimState            // the state of the claim in the table when the node joins again
+		table ClaimState            // the state of the claim in the table when the node joins again
 		again []fsm.Command         // sent under the new incarnation
 		then  fsm.Result            // the answer to the first of them
 		told  []string
 		after []fsm.Command // sent after that answer
 	}{
-		{"a wait", waits, claimState{}, []fsm.Command{amy}, resGranted, []string{"answer queued 0", "granted 5"}, nil},
-		{"a wait that was granted meanwhile", waits, claimState{Fence: 5, Locks: []string{"a"}}, []fsm.Command{attach}, resDone, []string{"answer queued 0", "granted 5"}, nil},
-		{"a wait that has moved to another node", waits, claimState{Heir: true}, nil, resDone, []string{"answer queued 0", "superseded 0"}, nil},
+		{"a wait", waits, ClaimState{}, []fsm.Command{amy}, resGranted, []string{"answer queued 0", "granted 5"}, nil},
+		{"a wait that was granted meanwhile", waits, ClaimState{Fence: 5, Locks: []string{"a"}}, []fsm.Command{attach}, resDone, []string{"answer queued 0", "granted 5"}, nil},
+		{"a wait that has moved to another node", waits, ClaimState{Heir: true}, nil, resDone, []string{"answer queued 0", "superseded 0"}, nil},
 		{
 			"a wait that is refused when it is sent again", waits,
-			claimState{},
+			ClaimState{},
 			[]fsm.Command{amy},
 			fsm.Result{Code: fsm.Refused, Reason: "no"},
 			[]string{"answer queued 0", "withdrawn 0"},
 			nil,
 		},
-		{"a hold", holds, claimState{Fence: 5}, []fsm.Command{attach}, resDone, []string{"answer granted 5"}, nil},
-		{"a hold that has ended", holds, claimState{}, nil, resDone, []string{"answer granted 5", "released 5"}, nil},
-		{"a hold that has moved to another node", holds, claimState{Heir: true}, nil, resDone, []string{"answer granted 5", "superseded 5"}, nil},
+		{"a hold", holds, ClaimState{Fence: 5}, []fsm.Command{attach}, resDone, []string{"answer granted 5"}, nil},
+		{"a hold that has ended", holds, ClaimState{}, nil, resDone, []string{"answer granted 5", "released 5"}, nil},
+		{"a hold that has moved to another node", holds, ClaimState{Heir: true}, nil, resDone, []string{"answer granted 5", "superseded 5"}, nil},
 		{
 			"a hold that ends before the node attaches to it", holds,
-			claimState{Fence: 5},
+			ClaimState{Fence: 5},
 			[]fsm.Command{attach},
 			fsm.Result{Code: fsm.NotHeld},
 			[]string{"answer granted 5", "released 5"},
@@ -203,7 +204,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 		{
 			"an unanswered request",
 			func(pt *pendingTest) { pt.acquire(); pt.answer(7, 1, fsm.Result{Code: fsm.Stranger}) },
-			claimState{},
+			ClaimState{},
 			[]fsm.Command{amy},
 			resGranted,
 			[]string{"answer granted 5"},
@@ -218,7 +219,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			},
 			// The lock may have been granted without the node hearing of it. Only a request with
 			// the same owner and id can find that out.
-			claimState{},
+			ClaimState{},
 			[]fsm.Command{amy},
 			resGranted, nil,
 			[]fsm.Command{fsm.Withdraw{Ask: fsm.Ask{Node: 8, Seq: 1}}},
@@ -228,10 +229,10 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			func(pt *pendingTest) {
 				pt.acquire()
 				pt.answer(7, 1, resGranted)
-				pt.pending.add(&call{command: fsm.Tick{}})
+				pt.pending.Add(&Call{Command: fsm.Tick{}})
 				pt.answer(7, 2, fsm.Result{Code: fsm.Stranger})
 			},
-			claimState{Fence: 5},
+			ClaimState{Fence: 5},
 			[]fsm.Command{fsm.Tick{}, attach},
 			resDone,
 			[]string{"answer granted 5"},
@@ -240,7 +241,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 		{
 			"a wait whose client hangs up meanwhile",
 			func(pt *pendingTest) { waits(pt); pt.claim.Cancel() },
-			claimState{},
+			ClaimState{},
 			[]fsm.Command{undo},
 			resDone,
 			[]string{"answer queued 0"},
@@ -249,7 +250,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 		{
 			"a hold whose client hangs up meanwhile",
 			func(pt *pendingTest) { holds(pt); pt.claim.Cancel() },
-			claimState{Fence: 5},
+			ClaimState{Fence: 5},
 			[]fsm.Command{undo},
 			resDone,
 			[]string{"answer granted 5"},
@@ -258,7 +259,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 		{
 			"a hold whose client needs no more events",
 			func(pt *pendingTest) { holds(pt); pt.claim.Forget() },
-			claimState{Fence: 5},
+			ClaimState{Fence: 5},
 			nil, resDone,
 			[]string{"answer granted 5"},
 			nil,
@@ -270,11 +271,11 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			tt.do(pt)
 			pt.route.take()
 			pt.join(8)
-			list := pt.pending.claimStates()
+			list := pt.pending.ClaimStates()
 			for i := range list {
 				list[i].Fence, list[i].Heir = tt.table.Fence, tt.table.Heir
 			}
-			pt.pending.reconcile(append(list, list...))
+			pt.pending.Reconcile(append(list, list...))
 			pt.wantSent("in the new incarnation", tt.again...)
 			pt.answer(7, 1, resGranted) // a late answer, which is ignored
 			pt.answer(8, 1, tt.then)
@@ -295,15 +296,15 @@ func TestAReleaseAskedForAgain(t *testing.T) {
 	for _, command := range []fsm.Command{fsm.Release{Fence: 5}, fsm.Break{Locks: []string{"a"}, Fence: 5}} {
 		for _, lost := range []bool{false, true} {
 			pt := newPendingTest(t)
-			c := &call{command: command}
-			c.finish = func(_ fsm.Ask, res fsm.Result) {
-				pt.told = append(pt.told, fmt.Sprintf("answer %v, unsure: %v", res.Code, c.unsure(res)))
+			c := &Call{Command: command}
+			c.Finish = func(_ fsm.Ask, res fsm.Result) {
+				pt.told = append(pt.told, fmt.Sprintf("answer %v, unsure: %v", res.Code, c.Unsure(res)))
 			}
-			pt.pending.add(c)
+			pt.pending.Add(c)
 			pt.wantSent("release", command)
 			inc := fsm.Incarnation(7)
 			if lost {
-				pt.pending.setRoute(pt.route)
+				pt.pending.SetRoute(pt.route)
 				pt.wantSent("sent again", command)
 				pt.answer(7, 1, fsm.Result{Code: fsm.Stranger})
 				pt.wantSent("given up", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
@@ -323,12 +324,12 @@ func TestBreakOfUnknownEffectIsNotRepeated(t *testing.T) {
 	command := fsm.Break{Locks: []string{"a"}}
 	for _, lost := range []bool{false, true} {
 		pt := newPendingTest(t)
-		pt.pending.add(&call{command: command, finish: func(_ fsm.Ask, res fsm.Result) {
+		pt.pending.Add(&Call{Command: command, Finish: func(_ fsm.Ask, res fsm.Result) {
 			pt.told = append(pt.told, fmt.Sprint(res.Code, " ", res.Reason))
 		}})
 		pt.wantSent("break", command)
 		if lost {
-			pt.pending.givenUp(7)
+			pt.pending.GivenUp(7)
 		} else {
 			pt.answer(7, 1, fsm.Result{Code: fsm.Stranger}) // the table has refused the only copy
 		}
@@ -352,9 +353,9 @@ func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 		pt.answer(7, 1, resGranted)
 		pt.event(evNodeGone, 7, 99)
 		pt.join(8)
-		list := pt.pending.claimStates()
+		list := pt.pending.ClaimStates()
 		list[0].Fence = 5
-		pt.pending.reconcile(list)
+		pt.pending.Reconcile(list)
 		pt.route.take()
 		if answered {
 			pt.answer(8, 1, resDone)
@@ -373,10 +374,10 @@ func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 func TestCancelAtEveryStage(t *testing.T) {
 	undo := fsm.Withdraw{Ask: fsm.Ask{Node: 7, Seq: 1}}
 	t.Run("before it is sent", func(t *testing.T) {
-		pt := &pendingTest{t: t, pending: newPendingRequests("n"), route: &recordingRoute{}}
+		pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
 		pt.acquire()
 		pt.claim.Cancel()
-		pt.pending.setRoute(pt.route)
+		pt.pending.SetRoute(pt.route)
 		pt.route.take()
 		pt.join(7)
 		pt.wantSent("once joined")
@@ -387,7 +388,7 @@ func TestCancelAtEveryStage(t *testing.T) {
 		pt.wantSent("at first", amy)
 		pt.claim.Cancel()
 		pt.wantSent("when cancelled", undo)
-		pt.pending.setRoute(pt.route)
+		pt.pending.SetRoute(pt.route)
 		pt.wantSent("with a new leader", undo) // the request itself is not sent again
 		pt.answer(7, 1, resGranted)
 		pt.answer(7, 2, resDone)
@@ -432,7 +433,7 @@ func TestCancelAtEveryStage(t *testing.T) {
 	t.Run("when refused by a leader that did not see the first copy", func(t *testing.T) {
 		pt := newPendingTest(t)
 		pt.acquire()
-		pt.pending.setRoute(pt.route)
+		pt.pending.SetRoute(pt.route)
 		pt.wantSent("twice", amy, amy)
 		pt.answer(7, 1, fsm.Result{Code: fsm.Refused})
 		pt.wantSent("afterwards", undo)
@@ -445,18 +446,18 @@ func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 	tests := []struct {
 		name  string
 		state fsm.Result
-		table claimState
+		table ClaimState
 		told  []string
 		again bool
 	}{
-		{"granted meanwhile", resQueued, claimState{Fence: 5, Locks: []string{"a"}}, []string{"granted 5"}, false},
-		{"still waiting", resQueued, claimState{Waiting: true}, nil, false},
-		{"neither waiting nor held", resQueued, claimState{}, nil, true},
-		{"still held", resGranted, claimState{Known: 5, Fence: 5}, nil, false},
-		{"ended meanwhile", resGranted, claimState{Known: 5}, []string{"released 5"}, false},
-		{"taken over meanwhile", resGranted, claimState{Known: 5, Heir: true}, []string{"superseded 5"}, false},
-		{"its wait taken over meanwhile", resQueued, claimState{Heir: true}, []string{"superseded 0"}, false},
-		{"the table was read before the grant", resGranted, claimState{}, nil, false},
+		{"granted meanwhile", resQueued, ClaimState{Fence: 5, Locks: []string{"a"}}, []string{"granted 5"}, false},
+		{"still waiting", resQueued, ClaimState{Waiting: true}, nil, false},
+		{"neither waiting nor held", resQueued, ClaimState{}, nil, true},
+		{"still held", resGranted, ClaimState{Known: 5, Fence: 5}, nil, false},
+		{"ended meanwhile", resGranted, ClaimState{Known: 5}, []string{"released 5"}, false},
+		{"taken over meanwhile", resGranted, ClaimState{Known: 5, Heir: true}, []string{"superseded 5"}, false},
+		{"its wait taken over meanwhile", resQueued, ClaimState{Heir: true}, []string{"superseded 0"}, false},
+		{"the table was read before the grant", resGranted, ClaimState{}, nil, false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -466,7 +467,7 @@ func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 			pt.told = nil
 			pt.route.take()
 			tt.table.Ask = fsm.Ask{Node: 7, Seq: 1}
-			pt.pending.reconcile([]claimState{tt.table, tt.table})
+			pt.pending.Reconcile([]ClaimState{tt.table, tt.table})
 			pt.wantTold("after reconcile", tt.told...)
 			if tt.again {
 				pt.wantSent("after reconcile", amy)
@@ -479,12 +480,12 @@ func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 
 // TestRefusedJoinIsRetried refuses a request to join. The node sends it again after a pause.
 func TestRefusedJoinIsRetried(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		pt := &pendingTest{t: t, pending: newPendingRequests("n"), route: &recordingRoute{}}
-		pt.pending.setRoute(pt.route)
+	synctest.Test(t, func(t *testing.T) {
+		pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
+		pt.pending.SetRoute(pt.route)
 		pt.route.take()
-		pt.pending.answer(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: "too many nodes have joined"})
-		time.Sleep(2 * resendPause)
+		pt.pending.Answer(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: "too many nodes have joined"})
+		time.Sleep(2 * ResendPause)
 		pt.wantSent("after a pause", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 	})
 }
@@ -496,7 +497,7 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 	const all = maxOpen + 1000
 	answered := 0
 	for range all {
-		pt.pending.add(&call{command: fsm.Tick{}, finish: func(fsm.Ask, fsm.Result) { answered++ }})
+		pt.pending.Add(&Call{Command: fsm.Tick{}, Finish: func(fsm.Ask, fsm.Result) { answered++ }})
 	}
 	next := uint64(1)
 	for next <= all {
@@ -509,28 +510,10 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 				t.Fatalf("got command %+v with floor %d, want number %d", p.Ask, p.Floor, next)
 			}
 			next++
-			pt.pending.answer(p.Ask, resDone)
+			pt.pending.Answer(p.Ask, resDone)
 		}
 	}
 	if answered != all || pt.pending.floor != all+1 {
 		t.Errorf("%d of %d commands are answered, the floor is %d", answered, all, pt.pending.floor)
-	}
-}
-
-// TestFailedBreakIsNotSentLater abandons a Break that the leader does not answer. The next leader
-// must not get that Break, because the lock may have another holder by then.
-func TestFailedBreakIsNotSentLater(t *testing.T) {
-	pt := newPendingTest(t)
-	n := &Node{ctx: t.Context(), pending: pt.pending, cfg: Config{NoLeaderGrace: time.Minute}}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := n.Submit(ctx, fsm.Break{Locks: []string{"a"}, By: "amy"}); err == nil {
-		t.Fatal("no error, although nobody answered")
-	}
-	pt.wantSent("the break", fsm.Break{Locks: []string{"a"}, By: "amy"})
-	next := new(recordingRoute)
-	pt.pending.setRoute(next)
-	if got := next.take(); len(got) > 0 {
-		t.Errorf("the next leader got %+v", got)
 	}
 }

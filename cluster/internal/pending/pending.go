@@ -1,4 +1,17 @@
-package cluster
+// Package pending keeps a node's commands until the leader has answered them, and passes the lock
+// table's events to the clients that they concern. It does no I/O: commands leave by a [Route], and the
+// node passes in the answers and events.
+//
+//	pending.go     numbering and resending commands, and joining the cluster
+//	claim.go       a client's request and its hold: their events, and undoing them
+//	reconcile.go   comparing the claims with the table after events were missed
+//
+// # What must hold
+//
+//   - A command keeps its number when the leader changes, so the table can recognize a second copy.
+//   - A [Claim] is recorded before its request is sent, so a grant always finds its client.
+//   - The answer to a request is passed on before the request's events, even if they arrive first.
+package pending
 
 import (
 	"maps"
@@ -15,33 +28,34 @@ import (
 // commands, so maxOpen must stay below the table's limit (fsm's maxAnswers).
 const maxOpen = 32 << 10
 
-// resendPause is the pause before a bounced command is sent again. A node that does not lead bounces
+// ResendPause is the pause before a bounced command is sent again. A node that does not lead bounces
 // commands, that is, tells the sender to retry. A newly elected leader needs about this long before it
 // accepts commands.
-const resendPause = 20 * time.Millisecond
+const ResendPause = 20 * time.Millisecond
 
-// A route carries commands to the present leader: directly if this node leads, or else over the
-// link to the leader. send must not block, and must not call back into pendingRequests.
-type route interface {
-	send(p fsm.Proposal)
+// A Route carries commands to the present leader: directly if this node leads, or else over the
+// link to the leader. Send must not block, and must not call back into Requests.
+type Route interface {
+	Send(p fsm.Proposal)
 }
 
-// call is a command that has not been sent yet, or has not been answered yet.
-type call struct {
+// Call is a command that has not been sent yet, or has not been answered yet.
+type Call struct {
+	Command fsm.Command
+	Claim   *Claim                            // set for an Acquire, and for a Renew with Attach
+	Finish  func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
+
 	seq      uint64
-	command  fsm.Command
-	claim    *Claim                            // set for an Acquire, and for a Renew with Attach
-	finish   func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
-	repeated bool                              // a copy with an earlier number may have taken effect
-	sent     int                               // how often it was sent
+	repeated bool // a copy with an earlier number may have taken effect
+	sent     int  // how often it was sent
 }
 
-// pendingRequests keeps every command that this node has made until it is answered, and every claim
+// Requests keeps every command that this node has made until it is answered, and every claim
 // until its end. It sends the unanswered commands to each new leader, in order and with the same
 // numbers. It also delivers the table's events to the claims that they concern.
 //
 // Invariant: floor <= seq < next for every command in open, and no answered command is in open.
-type pendingRequests struct {
+type Requests struct {
 	name  string
 	nonce [16]byte // identifies this node's request to join
 
@@ -51,98 +65,102 @@ type pendingRequests struct {
 	notifyMu sync.Mutex
 
 	mu           sync.Mutex
-	route        route              // the route to the leader, or nil
+	route        Route              // the route to the leader, or nil
 	noRouteSince time.Time          // when route became nil; zero while there is a route
 	node         fsm.Incarnation    // this node's incarnation; 0 until the node has joined
 	past         fsm.Incarnation    // the last incarnation of this node that has ended
 	next         uint64             // the number of the next command
 	floor        uint64             // all commands with lower numbers are answered
-	open         map[uint64]*call   // the commands that have a number and no answer yet, by number
-	unnumbered   []*call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
+	open         map[uint64]*Call   // the commands that have a number and no answer yet, by number
+	unnumbered   []*Call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
 	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
 	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
 	reconcileDue chan struct{}      // signalled when pastClaims may have claims to compare
 	resendSet    bool               // a timer will send the open commands again, if the route is still resendRoute
-	resendRoute  route
+	resendRoute  Route
 }
 
-func newPendingRequests(name string) *pendingRequests {
-	pending := &pendingRequests{name: name, noRouteSince: time.Now(), pastClaims: make(map[fsm.Ask]*Claim), reconcileDue: make(chan struct{}, 1)}
-	pending.reset()
-	return pending
+// New returns the requests of the node with this name. The node joins when it gets its first route.
+func New(name string) *Requests {
+	p := &Requests{name: name, noRouteSince: time.Now(), pastClaims: make(map[fsm.Ask]*Claim), reconcileDue: make(chan struct{}, 1)}
+	p.reset()
+	return p
 }
 
 // reset prepares to join anew: the node then has no incarnation, no numbered commands and no claims.
-func (p *pendingRequests) reset() {
+func (p *Requests) reset() {
 	copy(p.nonce[:], datadir.NewID())
 	p.node, p.next, p.floor = 0, 1, 1
-	p.open = make(map[uint64]*call)
+	p.open = make(map[uint64]*Call)
 	p.claims = make(map[uint64]*Claim)
 }
 
-// add sends a command to the leader, and to each later leader until it is answered.
-func (p *pendingRequests) add(c *call) {
+// Add sends a command to the leader, and to each later leader until it is answered.
+func (p *Requests) Add(c *Call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if a, ok := c.Command.(fsm.Acquire); ok && c.Claim != nil {
+		c.Claim.request = a
+	}
 	p.unnumbered = append(p.unnumbered, c)
 	p.number()
 }
 
 // number moves commands from unnumbered to open, gives each a number and sends it, until the send
 // window is full. It does nothing while the node has no incarnation.
-func (p *pendingRequests) number() {
+func (p *Requests) number() {
 	for len(p.unnumbered) > 0 && p.node != 0 && p.next-p.floor < maxOpen {
 		c := p.unnumbered[0]
 		p.unnumbered[0] = nil
 		p.unnumbered = p.unnumbered[1:]
-		if c.claim != nil && c.claim.ended && !c.repeated {
+		if c.Claim != nil && c.Claim.ended && !c.repeated {
 			continue // the client has gone before the request was sent
 		}
 		c.seq = p.next
 		p.next++
 		p.open[c.seq] = c
-		if c.claim != nil {
-			c.claim.ask = fsm.Ask{Node: p.node, Seq: c.seq}
-			if !c.claim.ended {
-				p.claims[c.seq] = c.claim
+		if c.Claim != nil {
+			c.Claim.ask = fsm.Ask{Node: p.node, Seq: c.seq}
+			if !c.Claim.ended {
+				p.claims[c.seq] = c.Claim
 			}
 		}
 		p.send(c)
 	}
 }
 
-// abandon drops a command, so that no later leader gets it.
-func (p *pendingRequests) abandon(c *call) {
+// Abandon drops a command, so that no later leader gets it.
+func (p *Requests) Abandon(c *Call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.unnumbered = slices.DeleteFunc(p.unnumbered, func(o *call) bool { return o == c })
+	p.unnumbered = slices.DeleteFunc(p.unnumbered, func(o *Call) bool { return o == c })
 	if p.open[c.seq] == c {
 		p.close(c)
 		p.number()
 	}
 }
 
-func (p *pendingRequests) send(c *call) {
+func (p *Requests) send(c *Call) {
 	if p.route == nil {
 		return
 	}
-	command := c.command
-	if c.claim != nil && c.claim.request.Once != 0 {
-		command = fsm.Aged(command, fsm.Millis(time.Since(c.claim.made).Milliseconds()))
+	command := c.Command
+	if c.Claim != nil && c.Claim.request.Once != 0 {
+		command = fsm.Aged(command, fsm.Millis(time.Since(c.Claim.made).Milliseconds()))
 	}
 	c.sent++
-	p.route.send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})
+	p.route.Send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})
 }
 
-func (p *pendingRequests) sendJoin() {
+func (p *Requests) sendJoin() {
 	if p.route != nil {
-		p.route.send(fsm.Proposal{Command: fsm.NodeJoin{Name: p.name, Nonce: p.nonce}})
+		p.route.Send(fsm.Proposal{Command: fsm.NodeJoin{Name: p.name, Nonce: p.nonce}})
 	}
 }
 
-// setRoute directs commands to a new leader; nil means that no leader is known. The new leader
+// SetRoute directs commands to a new leader; nil means that no leader is known. The new leader
 // gets all requests that the last one has not answered.
-func (p *pendingRequests) setRoute(r route) {
+func (p *Requests) SetRoute(r Route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r == nil && p.route != nil {
@@ -155,7 +173,7 @@ func (p *pendingRequests) setRoute(r route) {
 	p.resend()
 }
 
-func (p *pendingRequests) resend() {
+func (p *Requests) resend() {
 	if p.route == nil {
 		return
 	}
@@ -168,12 +186,12 @@ func (p *pendingRequests) resend() {
 	}
 }
 
-func (p *pendingRequests) openSeqs() []uint64 { return slices.Sorted(maps.Keys(p.open)) }
+func (p *Requests) openSeqs() []uint64 { return slices.Sorted(maps.Keys(p.open)) }
 
-// bounce notes that a route could not get a command committed, usually because its node does not
-// lead. All open commands are sent again after a pause. If the route changes before that, setRoute
+// Bounce notes that a route could not get a command committed, usually because its node does not
+// lead. All open commands are sent again after a pause. If the route changes before that, SetRoute
 // sends them instead.
-func (p *pendingRequests) bounce(from route) {
+func (p *Requests) Bounce(from Route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.route == from {
@@ -181,14 +199,14 @@ func (p *pendingRequests) bounce(from route) {
 	}
 }
 
-// resendLater sends all open commands again after resendPause, unless the route changes before.
-func (p *pendingRequests) resendLater() {
+// resendLater sends all open commands again after ResendPause, unless the route changes before.
+func (p *Requests) resendLater() {
 	from := p.route
 	if p.resendSet && p.resendRoute == from {
 		return
 	}
 	p.resendSet, p.resendRoute = true, from
-	time.AfterFunc(resendPause, func() {
+	time.AfterFunc(ResendPause, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.resendRoute == from {
@@ -200,8 +218,8 @@ func (p *pendingRequests) resendLater() {
 	})
 }
 
-// answer passes the result of a command to the function that waits for it.
-func (p *pendingRequests) answer(ask fsm.Ask, res fsm.Result) {
+// Answer passes the result of a command to the function that waits for it.
+func (p *Requests) Answer(ask fsm.Ask, res fsm.Result) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	p.mu.Lock()
@@ -216,7 +234,7 @@ func (p *pendingRequests) answer(ask fsm.Ask, res fsm.Result) {
 // must call. They give the client the result, and any events that arrived before the result. It returns
 // none if the command has to be sent again, if the command was already answered, or if the answer is
 // for an earlier incarnation.
-func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func()) {
+func (p *Requests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func()) {
 	if ask == (fsm.Ask{}) {
 		p.joined(res)
 		return nil
@@ -239,36 +257,36 @@ func (p *pendingRequests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func
 		// The request was sent twice. The first copy was granted or queued, but its hold or
 		// waiter has ended since then. The client has not been told any of this.
 		var again bool
-		if res, again = c.claim.answerFromEvents(); again {
+		if res, again = c.Claim.answerFromEvents(); again {
 			p.renumber(c)
 			return nil
 		}
 	}
 	p.close(c)
 	defer p.number()
-	if c.finish != nil && (c.claim == nil || !c.claim.ended) { // otherwise nothing waits for the result
-		tell = append(tell, func() { c.finish(ask, res) })
+	if c.Finish != nil && (c.Claim == nil || !c.Claim.ended) { // otherwise nothing waits for the result
+		tell = append(tell, func() { c.Finish(ask, res) })
 	}
-	if c.claim != nil {
+	if c.Claim != nil {
 		p.updateClaim(c, res)
-		for _, e := range p.applyEarlyEvents(c.claim) {
-			tell = append(tell, func() { c.claim.notify(e) })
+		for _, e := range p.applyEarlyEvents(c.Claim) {
+			tell = append(tell, func() { c.Claim.notify(e) })
 		}
 	}
 	return tell
 }
 
 // acquires reports whether the command is a request for locks whose client still waits.
-func (c *call) acquires() bool {
-	_, ok := c.command.(fsm.Acquire)
-	return ok && c.claim != nil && !c.claim.ended
+func (c *Call) acquires() bool {
+	_, ok := c.Command.(fsm.Acquire)
+	return ok && c.Claim != nil && !c.Claim.ended
 }
 
-// unsure reports whether the outcome of a Release or Break is unknown. Suppose that the answer to the
+// Unsure reports whether the outcome of a Release or Break is unknown. Suppose that the answer to the
 // first copy was lost, and rejoin has sent a second copy under a new number. If that copy gets NotHeld,
 // the hold has ended, but the node cannot tell whether the first copy ended it.
-func (c *call) unsure(res fsm.Result) bool {
-	switch c.command.(type) {
+func (c *Call) Unsure(res fsm.Result) bool {
+	switch c.Command.(type) {
 	case fsm.Release, fsm.Break:
 		return res.Code == fsm.NotHeld && c.repeated
 	}
@@ -276,7 +294,7 @@ func (c *call) unsure(res fsm.Result) bool {
 }
 
 // close removes c from the open commands, and advances floor.
-func (p *pendingRequests) close(c *call) {
+func (p *Requests) close(c *Call) {
 	delete(p.open, c.seq)
 	for p.floor < p.next && p.open[p.floor] == nil {
 		p.floor++
@@ -284,17 +302,17 @@ func (p *pendingRequests) close(c *call) {
 }
 
 // renumber sends an open command again, under a new number.
-func (p *pendingRequests) renumber(c *call) {
+func (p *Requests) renumber(c *Call) {
 	p.close(c)
 	delete(p.claims, c.seq)
-	c.claim.dropEarlyEvents()
+	c.Claim.dropEarlyEvents()
 	p.unnumbered = append(p.unnumbered, c)
 	p.number()
 }
 
 // joined handles the answer to a request to join. The answer has this node's new incarnation. A
 // late answer to an earlier request is ignored: the incarnation in it has already ended.
-func (p *pendingRequests) joined(res fsm.Result) {
+func (p *Requests) joined(res fsm.Result) {
 	if p.node != 0 || res.Node != 0 && res.Node <= p.past {
 		return
 	}
@@ -306,9 +324,9 @@ func (p *pendingRequests) joined(res fsm.Result) {
 	p.number()
 }
 
-// givenUp handles the leader's notice that the incarnation inc has ended (see rejoin). Without the
+// GivenUp handles the leader's notice that the incarnation inc has ended (see rejoin). Without the
 // notice, an idle node would join again only at its next request, and so delay that request.
-func (p *pendingRequests) givenUp(inc fsm.Incarnation) {
+func (p *Requests) GivenUp(inc fsm.Incarnation) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	var tell []func()
@@ -330,26 +348,26 @@ const perhapsBroken = "this node was disconnected before it had the answer, so t
 //
 // Unanswered commands are sent again, unless no client needs the answer any more. Claims that already
 // have their answer move to pastClaims, and nothing is sent for them yet. Their clients may have moved
-// to another node, so reconcile must first compare them with the table.
+// to another node, so Reconcile must first compare them with the table.
 //
 // A Break without a fence is not sent a second time. The first copy may have taken effect, and a second
 // could end the hold of a new holder. For each such Break, rejoin returns a function that answers it
 // with perhapsBroken. The caller must call them all.
-func (p *pendingRequests) rejoin() (tell []func()) {
-	again := make([]*call, 0, len(p.open)+len(p.unnumbered))
+func (p *Requests) rejoin() (tell []func()) {
+	again := make([]*Call, 0, len(p.open)+len(p.unnumbered))
 	for _, seq := range p.openSeqs() {
 		c := p.open[seq]
-		if c.claim != nil {
+		if c.Claim != nil {
 			delete(p.claims, seq)
-			if c.claim.ended && !c.claim.cancelled {
+			if c.Claim.ended && !c.Claim.cancelled {
 				continue // nothing waits for its answer
 			}
 			c.repeated = true
-			c.claim.dropEarlyEvents()
+			c.Claim.dropEarlyEvents()
 		} else if c.sent > 0 {
 			c.repeated = true
-			if b, ok := c.command.(fsm.Break); ok && b.Fence == 0 {
-				tell = append(tell, func() { c.finish(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: perhapsBroken}) })
+			if b, ok := c.Command.(fsm.Break); ok && b.Fence == 0 {
+				tell = append(tell, func() { c.Finish(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: perhapsBroken}) })
 				continue
 			}
 		}
@@ -362,12 +380,15 @@ func (p *pendingRequests) rejoin() (tell []func()) {
 	p.past = p.node
 	p.reset()
 	p.sendJoin()
-	signal(p.reconcileDue)
+	select {
+	case p.reconcileDue <- struct{}{}:
+	default: // a signal is already waiting
+	}
 	return tell
 }
 
-// leaderless returns how long this node has had no route to a leader.
-func (p *pendingRequests) leaderless() time.Duration {
+// Leaderless returns how long this node has had no route to a leader.
+func (p *Requests) Leaderless() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.noRouteSince.IsZero() {
@@ -376,16 +397,48 @@ func (p *pendingRequests) leaderless() time.Duration {
 	return time.Since(p.noRouteSince)
 }
 
-// idle reports whether this node has joined, knows a leader, and has no requests, holds or
+// Idle reports whether this node has joined, knows a leader, and has no requests, holds or
 // waiters.
-func (p *pendingRequests) idle() bool {
+func (p *Requests) Idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.node != 0 && p.route != nil && len(p.open)+len(p.unnumbered)+len(p.claims)+len(p.pastClaims) == 0
 }
 
-func (p *pendingRequests) incarnation() fsm.Incarnation {
+// Incarnation returns this node's incarnation, or 0 while the node has not joined.
+func (p *Requests) Incarnation() fsm.Incarnation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.node
+}
+
+// State is a copy of the state of Requests, for tests of a whole node.
+type State struct {
+	Next       fsm.Ask // identifies the next command
+	Floor      uint64  // all commands with lower numbers are answered
+	Open       []Call  // the commands that have a number and no answer yet
+	Unnumbered int     // how many commands cannot be sent yet
+	Claims     int     // how many claims this incarnation has
+	HasRoute   bool
+}
+
+// State returns the present state.
+func (p *Requests) State() State {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := State{
+		Next: fsm.Ask{Node: p.node, Seq: p.next}, Floor: p.floor,
+		Unnumbered: len(p.unnumbered), Claims: len(p.claims), HasRoute: p.route != nil,
+	}
+	for _, seq := range p.openSeqs() {
+		s.Open = append(s.Open, *p.open[seq])
+	}
+	return s
+}
+
+// StateOf returns this node's view of one claim, for tests of a whole node.
+func (p *Requests) StateOf(c *Claim) (s ClaimState, ended bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return c.state(), c.ended
 }

@@ -1,4 +1,4 @@
-package cluster
+package pending
 
 import (
 	"sync"
@@ -10,14 +10,14 @@ import (
 
 // refusingRoute leads to a node that refuses all commands until begin is called.
 type refusingRoute struct {
-	pending  *pendingRequests
+	pending  *Requests
 	mu       sync.Mutex
 	accepts  bool
 	accepted int
 	refused  int
 }
 
-func (r *refusingRoute) send(fsm.Proposal) {
+func (r *refusingRoute) Send(fsm.Proposal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.accepts {
@@ -25,7 +25,7 @@ func (r *refusingRoute) send(fsm.Proposal) {
 		return
 	}
 	go func() {
-		r.pending.bounce(r)
+		r.pending.Bounce(r)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.refused++
@@ -58,15 +58,15 @@ func (r *refusingRoute) await(t *testing.T, what string, count *int) {
 // old leader refuses the command, and the new leader refuses it until its term begins. Then
 // the command must reach the new leader.
 func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
-	pending := newPendingRequests("n")
-	pending.answer(fsm.Ask{}, fsm.Result{Node: 1})
+	pending := New("n")
+	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
 	before, next := &refusingRoute{pending: pending}, &refusingRoute{pending: pending}
-	pending.setRoute(before)
-	pending.add(&call{command: fsm.Tick{}})
+	pending.SetRoute(before)
+	pending.Add(&Call{Command: fsm.Tick{}})
 	before.await(t, "refused", &before.refused)
 	// After a refusal, pending pauses before it retries. During that pause the route changes, and
 	// the new route refuses the command too.
-	pending.setRoute(next)
+	pending.SetRoute(next)
 	next.await(t, "refused", &next.refused)
 	next.begin()
 	next.await(t, "accepted", &next.accepted)
@@ -77,15 +77,15 @@ func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 // The node must not use the incarnation again. Otherwise it would reuse the numbers of old
 // requests, and mistake their answers for answers to new requests.
 func TestALateAnswerToAJoin(t *testing.T) {
-	pending := newPendingRequests("n")
-	pending.answer(fsm.Ask{}, fsm.Result{Node: 1})
-	pending.givenUp(1)
-	pending.answer(fsm.Ask{}, fsm.Result{Node: 1})
-	if inc := pending.incarnation(); inc != 0 {
+	pending := New("n")
+	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	pending.GivenUp(1)
+	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	if inc := pending.Incarnation(); inc != 0 {
 		t.Errorf("got incarnation %d, want 0: it is over", inc)
 	}
-	pending.answer(fsm.Ask{}, fsm.Result{Node: 2})
-	if inc := pending.incarnation(); inc != 2 {
+	pending.Answer(fsm.Ask{}, fsm.Result{Node: 2})
+	if inc := pending.Incarnation(); inc != 2 {
 		t.Errorf("got incarnation %d, want 2", inc)
 	}
 }

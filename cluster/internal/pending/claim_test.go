@@ -1,4 +1,4 @@
-package cluster
+package pending
 
 import (
 	"testing"
@@ -16,11 +16,11 @@ func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 			apply := func(p fsm.Proposal) fsm.Result {
 				return m.Apply(fsm.Entry{Proposals: []fsm.Proposal{p}}).Results[0]
 			}
-			pt := &pendingTest{t: t, pending: newPendingRequests("n"), route: &recordingRoute{}}
+			pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
 			serve := func() {
 				for sent := pt.route.take(); len(sent) > 0; sent = pt.route.take() {
 					for _, p := range sent {
-						pt.pending.answer(p.Ask, apply(p))
+						pt.pending.Answer(p.Ask, apply(p))
 					}
 				}
 			}
@@ -36,15 +36,15 @@ func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 					}
 				}
 			}
-			pt.pending.setRoute(pt.route)
-			c := &Claim{pending: pt.pending, request: request, notify: pt.notify}
-			pt.pending.add(&call{command: request, claim: c})
+			pt.pending.SetRoute(pt.route)
+			c := pt.pending.NewClaim(pt.notify)
+			pt.pending.Add(&Call{Command: request, Claim: c})
 			serve()
 			pt.event(evNodeGone, pt.pending.node, 99)
 			serve()
-			table := pt.pending.claimStates()
-			table[0].readFrom(m)
-			pt.pending.reconcile(table)
+			table := pt.pending.ClaimStates()
+			table[0].ReadFrom(m)
+			pt.pending.Reconcile(table)
 			if !c.renewed {
 				t.Fatal("the node does not renew the hold")
 			}

@@ -1,0 +1,250 @@
+package pending
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Claim is a client's request for locks and the hold that may follow. It exists from the
+// request until the client has been told that the request or the hold has ended.
+// Requests.mu guards its fields.
+type Claim struct {
+	pending     *Requests
+	request     fsm.Acquire // if attach is true, only Owner is set
+	made        time.Time   // when the request arrived
+	attach      bool        // AttachedClaim made this claim; the existing hold must stay even if its Renew is refused
+	ask         fsm.Ask     // identifies the latest request; changes when the request gets a new number
+	notify      func(fsm.Event)
+	earlyEvents []fsm.Event   // events that came before the answer to the request
+	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
+	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
+	ended       bool          // the client gets no more events
+	cancelled   bool          // the client has gone or given up, so the request is undone
+	undone      chan struct{} // made when undo queues a Withdraw, and closed when that is answered
+}
+
+// NewClaim returns the claim for a Call with an Acquire. notify gets the claim's events, and must not
+// block.
+func (p *Requests) NewClaim(notify func(fsm.Event)) *Claim {
+	return &Claim{pending: p, made: time.Now(), notify: notify}
+}
+
+// AttachedClaim is NewClaim for a Renew that attaches to an existing hold.
+func (p *Requests) AttachedClaim(owner string, fence fsm.Fence, notify func(fsm.Event)) *Claim {
+	return &Claim{pending: p, request: fsm.Acquire{Owner: owner}, attach: true, fence: fence, notify: notify}
+}
+
+// Cancel undoes the request, because its client has gone or given up. A waiter is withdrawn. If the
+// request was granted meanwhile, the hold is released. Cancel returns at once. The node retries
+// until the cluster has answered.
+func (c *Claim) Cancel() {
+	pending := c.pending
+	pending.mu.Lock()
+	defer pending.mu.Unlock()
+	if c.ended {
+		return
+	}
+	pending.endClaim(c)
+	c.cancelled = true
+	open := pending.open[c.ask.Seq]
+	switch sent := open != nil && open.Claim == c; {
+	case c.ask == (fsm.Ask{}):
+		return // the request has no number yet, and is never sent
+	case sent && open.repeated:
+		return // an earlier copy may have taken effect; after the answer, updateClaim undoes both copies
+	case sent:
+		// Stop resending the request. If the client has meanwhile got the lock through another node, a
+		// late copy of this request would take the lock away from it.
+		pending.close(open)
+	case c.awaitsNumber():
+		// The claim's next request still waits in pending.unnumbered. Either it is dropped unsent, or
+		// updateClaim undoes it after the answer.
+		return
+	}
+	pending.undo(c)
+	pending.number()
+}
+
+// Withdraw cancels the request. It waits until the cluster has undone the request, or ctx ends. The
+// exception is a repeated request (Call.repeated) that has no answer yet. It can be undone only after
+// its answer, and Withdraw does not wait for that.
+func (c *Claim) Withdraw(ctx context.Context) {
+	c.Cancel()
+	c.pending.mu.Lock()
+	undone := c.undone
+	c.pending.mu.Unlock()
+	if undone == nil {
+		return
+	}
+	select {
+	case <-undone:
+	case <-ctx.Done():
+	}
+}
+
+func (c *Claim) awaitsNumber() bool {
+	return slices.ContainsFunc(c.pending.unnumbered, func(next *Call) bool { return next.Claim == c })
+}
+
+// undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the number
+// of the claim's request. A Release by fence would be unsafe: the client may have repeated its request
+// at another node, got the same hold, and still be using it.
+//
+// If the latest request is a Renew from resumeCall, withdrawing it would not end the hold. In that case
+// undo first repeats the original Acquire, which takes the hold over. When the answer comes,
+// updateClaim withdraws that Acquire. If the client has meanwhile retried at another node, the table
+// ignores the Acquire because of its older Turn, and the hold stays.
+func (p *Requests) undo(c *Claim) {
+	if c.renewed && !c.attach {
+		c.renewed = false
+		p.unnumbered = append(p.unnumbered, &Call{Command: c.request, Claim: c, repeated: true})
+		return
+	}
+	undone := make(chan struct{})
+	c.undone = undone
+	p.unnumbered = append(p.unnumbered, &Call{Command: fsm.Withdraw{Ask: c.ask}, Finish: func(fsm.Ask, fsm.Result) { close(undone) }})
+}
+
+// Forget stops the calls of notify for this claim. Unlike Cancel, it releases nothing.
+func (c *Claim) Forget() {
+	pending := c.pending
+	pending.mu.Lock()
+	defer pending.mu.Unlock()
+	if !c.ended {
+		pending.endClaim(c)
+	}
+}
+
+// endClaim forgets a claim. Its client gets no more events.
+func (p *Requests) endClaim(c *Claim) {
+	c.ended = true
+	if p.claims[c.ask.Seq] == c {
+		delete(p.claims, c.ask.Seq)
+	}
+	delete(p.pastClaims, c.ask)
+}
+
+// updateClaim updates a claim from the answer to its request.
+func (p *Requests) updateClaim(open *Call, res fsm.Result) {
+	c := open.Claim
+	switch {
+	case c.ended:
+		if c.cancelled && res.Code != fsm.Busy && res.Code != fsm.NotHeld {
+			p.undo(c)
+		}
+		return
+	case res.Code == fsm.Refused && open.sent > 1 && !c.renewed && !c.attach:
+		// The request was sent more than once. A leader can refuse one copy without writing to the log.
+		// A copy that went to an earlier leader may be granted all the same, so withdraw the request.
+		p.undo(c)
+	}
+	switch res.Code {
+	case fsm.Granted:
+		c.fence = res.Fence
+	case fsm.Queued, fsm.Done:
+	default:
+		p.endClaim(c)
+	}
+}
+
+// answerFromEvents reconstructs a lost answer from the request's events. It is called if the request
+// was granted or queued, but the hold or waiter ended before this node got the answer.
+//
+// If the owner released the hold, the answer is Granted. If the waiter was withdrawn, or the request
+// was superseded, the answer is Queued, and the stored event follows it. In all other cases the client
+// is still waiting, and the request must be resent. The second result is then true.
+func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
+	if len(c.earlyEvents) == 0 {
+		return res, true
+	}
+	switch e := c.earlyEvents[len(c.earlyEvents)-1]; {
+	case e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner:
+		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks}, false
+	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted:
+		return res, true
+	default:
+		return fsm.Result{Code: fsm.Queued, Ticket: e.Ticket}, false
+	}
+}
+
+// keepEvent stores an event that came before the answer.
+func (c *Claim) keepEvent(e fsm.Event) {
+	switch e.Kind {
+	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded:
+		c.earlyEvents = append(c.earlyEvents, e)
+	}
+}
+
+// applyEarlyEvents applies the events that came before the answer. It returns the events that
+// the client must get.
+func (p *Requests) applyEarlyEvents(c *Claim) []fsm.Event {
+	var tell []fsm.Event
+	for _, e := range c.earlyEvents {
+		if !c.ended && p.applyEvent(c, e) {
+			tell = append(tell, e)
+		}
+	}
+	c.earlyEvents = nil
+	return tell
+}
+
+// dropEarlyEvents drops the stored events, because the request is sent again. c may be nil.
+func (c *Claim) dropEarlyEvents() {
+	if c != nil {
+		c.earlyEvents = nil
+	}
+}
+
+// Deliver passes events to the claims of this node. The same event may come twice, in a
+// message of the leader and from the node's own log. Only the first one has an effect.
+func (p *Requests) Deliver(events []fsm.Event) {
+	p.notifyMu.Lock()
+	defer p.notifyMu.Unlock()
+	var calls []func()
+	p.mu.Lock()
+	for _, e := range events {
+		if e.Ask.Node != p.node || p.node == 0 {
+			continue
+		}
+		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
+			// The leader has ended this node's incarnation. If no command awaits an answer, this event
+			// may be the node's first notice of that.
+			calls = append(calls, p.rejoin()...)
+			continue
+		}
+		c := p.claims[e.Ask.Seq]
+		switch {
+		case c == nil:
+		case p.open[e.Ask.Seq] != nil:
+			c.keepEvent(e) // the client must get the answer first
+		case p.applyEvent(c, e):
+			calls = append(calls, func() { c.notify(e) })
+		}
+	}
+	p.mu.Unlock()
+	for _, f := range calls {
+		f()
+	}
+}
+
+// applyEvent updates a claim from an event, and reports whether the client must be told.
+func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
+	switch e.Kind {
+	case fsm.EventGranted:
+		if !e.Waited || c.fence != 0 {
+			return false
+		}
+		c.fence = e.Fence
+		return true
+	case fsm.EventReleased:
+		p.endClaim(c)
+		return e.Cause != fsm.CauseOwner
+	case fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
+		p.endClaim(c)
+		return true
+	}
+	return false
+}

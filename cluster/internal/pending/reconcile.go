@@ -1,0 +1,170 @@
+package pending
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// ReconcileDue returns a channel that is signalled when this node's incarnation has ended. The claims
+// of that incarnation then wait for Reconcile.
+func (p *Requests) ReconcileDue() <-chan struct{} { return p.reconcileDue }
+
+// ClaimStates returns this node's view of each claim whose request has been answered. The caller
+// completes the list from the table (ClaimState.ReadFrom), and passes it to Reconcile.
+func (p *Requests) ClaimStates() []ClaimState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	list := make([]ClaimState, 0, len(p.claims)+len(p.pastClaims))
+	for seq, c := range p.claims {
+		if p.open[seq] == nil {
+			list = append(list, c.state())
+		}
+	}
+	for _, c := range p.pastClaims {
+		list = append(list, c.state())
+	}
+	// The claims are sorted, so that waiters that have to queue again keep their order.
+	slices.SortFunc(list, func(a, b ClaimState) int {
+		return cmp.Or(cmp.Compare(a.Ask.Node, b.Ask.Node), cmp.Compare(a.Ask.Seq, b.Ask.Seq))
+	})
+	return list
+}
+
+// ClaimState is the state of one request. The node fills in the first group of fields from its
+// Claim, and ReadFrom fills in the second group from the table. In the table, the request is held
+// (Fence is not zero), waiting, or neither. Nodes send ClaimStates to each other as JSON, so the
+// names of the fields must stay.
+type ClaimState struct {
+	Ask   fsm.Ask
+	Known fsm.Fence // Claim.fence when the list was made
+	Owner string
+	ID    fsm.RequestID
+	Locks []string // the locks that are held if Fence is set, or else those that were asked for
+
+	Waiting bool
+	Fence   fsm.Fence
+	Heir    bool // a later request with the same Owner and ID has taken over the hold or the place in the queue
+	OnDisk  bool // the hold is suspended: the lock is kept for a job that is on disk
+}
+
+func (c *Claim) state() ClaimState {
+	return ClaimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
+}
+
+// ReadFrom sets Waiting, Heir and OnDisk from the table, and for a hold also Fence and Locks.
+func (s *ClaimState) ReadFrom(m *fsm.Machine) {
+	hold, wait := m.Claim(s.Ask)
+	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
+	s.Heir = ok && heir != s.Ask
+	h := m.Hold(s.Known)
+	s.OnDisk = h != nil && h.Suspended != nil
+	if hold != nil {
+		s.Fence, s.Locks = hold.Fence, hold.Locks
+	}
+	s.Waiting = wait != nil
+}
+
+// end returns the event that ended a request which is no longer in the table. The second result is
+// false if the node never saw a grant and the request was neither superseded nor suspended. The client is
+// then still waiting, so the node must send the request again.
+func (s *ClaimState) end() (kind fsm.EventKind, known bool) {
+	switch {
+	case s.Heir:
+		return fsm.EventSuperseded, true
+	case s.OnDisk:
+		return fsm.EventSuspended, true
+	}
+	return fsm.EventReleased, s.Known != 0
+}
+
+// Reconcile updates the claims from the table after this node has missed events. That happens
+// when a snapshot replaces the log, when the link to the leader was down, and when the
+// incarnation has ended.
+func (p *Requests) Reconcile(table []ClaimState) {
+	p.notifyMu.Lock()
+	defer p.notifyMu.Unlock()
+	var calls []func()
+	tell := func(c *Claim, kind fsm.EventKind, s ClaimState) {
+		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence}
+		calls = append(calls, func() { c.notify(e) })
+	}
+	p.mu.Lock()
+	for _, s := range table {
+		c, past := p.pastClaims[s.Ask], true
+		if c == nil && s.Ask.Node == p.node && p.open[s.Ask.Seq] == nil {
+			c, past = p.claims[s.Ask.Seq], false
+		}
+		if c == nil || c.fence != s.Known {
+			continue // the claim has ended, or has changed since the table was read
+		}
+		if s.Fence != 0 && c.fence == 0 {
+			c.fence = s.Fence
+			tell(c, fsm.EventGranted, s)
+		}
+		kind, known := s.end()
+		switch {
+		case s.Fence != 0, s.Waiting:
+			if past {
+				p.askAgain(c) // under the new incarnation
+			}
+		case known:
+			p.endClaim(c)
+			tell(c, kind, s)
+		default:
+			p.askAgain(c)
+		}
+	}
+	p.number()
+	p.mu.Unlock()
+	for _, f := range calls {
+		f()
+	}
+}
+
+// askAgain sends the request of a claim again, or renews its hold.
+func (p *Requests) askAgain(c *Claim) {
+	if p.claims[c.ask.Seq] == c {
+		delete(p.claims, c.ask.Seq)
+	}
+	delete(p.pastClaims, c.ask)
+	p.unnumbered = append(p.unnumbered, c.resumeCall())
+}
+
+// resumeCall returns the command that continues a claim under a new request number, usually in a new
+// incarnation. That is a Renew if the claim has a hold, and otherwise the original Acquire.
+func (c *Claim) resumeCall() *Call {
+	if c.fence != 0 {
+		c.renewed = true
+		return &Call{
+			Command:  fsm.Renew{Owner: c.request.Owner, Fence: c.fence, Attach: true},
+			Claim:    c,
+			repeated: true,
+			Finish: func(_ fsm.Ask, res fsm.Result) {
+				if res.Code != fsm.Done {
+					kind := fsm.EventReleased
+					if res.Code == fsm.NotHeld && res.Reason != "" {
+						kind = fsm.EventSuspended
+					}
+					c.notify(fsm.Event{Kind: kind, Owner: c.request.Owner, Fence: c.fence})
+				}
+			},
+		}
+	}
+	// Do not fail on a deadlock now. This request was queued before, so a later request caused any deadlock.
+	c.request.NoDeadlock = false
+	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
+		switch res.Code {
+		case fsm.Granted:
+			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence})
+		case fsm.Queued:
+		case fsm.Skipped:
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
+		case fsm.Superseded:
+			c.notify(fsm.Event{Kind: fsm.EventSuperseded, Ask: ask, Owner: c.request.Owner})
+		default:
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, By: res.Reason})
+		}
+	}}
+}

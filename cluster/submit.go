@@ -1,0 +1,104 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Claim is a client's request for locks and the hold that may follow. Its method Cancel undoes the
+// request, and Withdraw also waits for that. Forget stops the claim's events, and releases nothing.
+type Claim = pending.Claim
+
+// Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
+// Refused. After Queued, notify is called once, with EventGranted, EventWithdrawn or
+// EventSuperseded. After a grant, it is called at most once, with EventReleased, EventSuspended or
+// EventSuperseded. It is not called when the owner itself releases the lock. notify must not
+// block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
+func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
+	c := n.pending.NewClaim(notify)
+	res, err := n.submit(ctx, a, c)
+	if err != nil {
+		c.Cancel()
+	}
+	return c, res, err
+}
+
+// Attach renews an existing hold, and redirects the hold's events to notify. The result is Done or
+// NotHeld.
+func (n *Node) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
+	c := n.pending.AttachedClaim(owner, fence, notify)
+	res, err := n.submit(ctx, fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c)
+	if err != nil {
+		c.Forget()
+		return nil, res, err
+	}
+	return c, res, nil
+}
+
+// Submit sends a command to the leader, and returns its result when it is committed and
+// applied. After an error it is not known whether the command takes effect.
+func (n *Node) Submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+	return n.submit(ctx, c, nil)
+}
+
+// submit sends a command to the leader and waits for the answer. It returns an error if ctx
+// ends first, or if there is no leader for longer than Config.NoLeaderGrace. The command may
+// still take effect after an error, and the node keeps sending it. The exception is a Break: after
+// an error it is not sent again, because the lock may have a new holder.
+func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm.Result, err error) {
+	// Validate before sending. The leader closes the link if it cannot decode a command, and this node
+	// would then reconnect and resend the command for ever.
+	if err := fsm.Validate(cmd); err != nil {
+		return fsm.Result{Code: fsm.Refused, Reason: err.Error()}, nil
+	}
+	if fsm.NeedsRuns(cmd) {
+		var refusal error
+		if cmd, refusal, err = n.fitFormat(ctx, cmd); refusal != nil {
+			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error()}, err
+		}
+	}
+	if d := n.pending.Leaderless(); d > n.cfg.NoLeaderGrace {
+		return fsm.Result{}, n.noLeader()
+	}
+	answered := make(chan fsm.Result, 1)
+	c := &pending.Call{Command: cmd, Claim: claim, Finish: func(_ fsm.Ask, res fsm.Result) { answered <- res }}
+	n.pending.Add(c)
+	n.endRest()
+	graceTimer, ok := n.timers.Get().(*time.Timer)
+	if ok {
+		graceTimer.Reset(n.cfg.NoLeaderGrace) // since Go 1.23, no old value is left in the channel
+	} else {
+		graceTimer = time.NewTimer(n.cfg.NoLeaderGrace)
+	}
+	defer func() {
+		graceTimer.Stop()
+		n.timers.Put(graceTimer)
+		if _, breaks := cmd.(fsm.Break); breaks && err != nil {
+			n.pending.Abandon(c)
+		}
+	}()
+	for {
+		select {
+		case res := <-answered:
+			if c.Unsure(res) {
+				return fsm.Result{}, clientport.ErrUnsure
+			}
+			return res, nil
+		case <-ctx.Done():
+			return fsm.Result{}, fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
+		case <-n.ctx.Done():
+			return fsm.Result{}, clientport.ErrClosed
+		case <-graceTimer.C:
+			d := n.pending.Leaderless()
+			if d >= n.cfg.NoLeaderGrace {
+				return fsm.Result{}, n.noLeader()
+			}
+			graceTimer.Reset(n.cfg.NoLeaderGrace - d)
+		}
+	}
+}
