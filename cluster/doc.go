@@ -76,9 +76,10 @@
 //
 // # Where things are
 //
-//	node.go, config.go                 a node's start and end
+//	node.go, config.go, close.go       a node's start and end
 //	submit.go, route.go                requests of clients, on their way to the leader
 //	internal/pending                   unanswered commands, and the claims of clients
+//	resync.go                          catching up with the table after missed events
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	internal/peerwire                  their protocol
 //	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks

@@ -1,0 +1,142 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+)
+
+const (
+	// closeTimeout bounds an orderly stop.
+	closeTimeout = 5 * time.Second
+
+	// failedTimeout bounds the stop of a node that has failed already.
+	failedTimeout = time.Second
+
+	// closeStepTimeout bounds each of two steps of Close: thawing this host, and handing over
+	// leadership. Both steps count towards closeTimeout.
+	closeStepTimeout = 2 * time.Second
+)
+
+// Close stops the node. It thaws this host, sends waiting clients to other nodes, hands over
+// leadership, and closes the files on disk. If ctx ends or closeTimeout passes first, Close stops
+// waiting, and may leave the files and the Executor open.
+func (n *Node) Close(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	defer cancel()
+	n.mu.Lock()
+	if closed := n.closed; closed != nil {
+		n.mu.Unlock()
+		select { // another call of Close is already running
+		case <-closed:
+		case <-ctx.Done():
+		}
+		return nil
+	}
+	n.closed = make(chan struct{})
+	n.mu.Unlock()
+	defer close(n.closed)
+
+	n.thawAll(ctx)
+	if n.clients != nil {
+		n.clients.Move(ctx, n.otherNodes())
+	}
+	n.handOver(ctx)
+	if n.clients != nil {
+		n.clients.Close()
+	}
+	if n.gossip != nil {
+		n.gossip.Close()
+	}
+
+	n.mu.Lock()
+	n.stopped = true
+	failed, retired := n.err != nil, errors.Is(n.err, ErrRemoved)
+	n.mu.Unlock()
+	n.cancel(clientport.ErrClosed)
+
+	if failed && !retired {
+		// A failed disk may block Raft for ever, and with it everything that waits for Raft.
+		var short context.CancelFunc
+		ctx, short = context.WithTimeout(ctx, failedTimeout)
+		defer short()
+	}
+	var errs []error
+	n.peers.close()
+	if n.raft != nil {
+		errs = append(errs, waitFor(ctx, func() error { <-n.termsOver; return nil }))
+		errs = append(errs, waitFor(ctx, func() error { n.verifying.Wait(); return nil }))
+		errs = append(errs, waitFor(ctx, n.raft.Shutdown().Error), n.trans.Close())
+	}
+	switch {
+	case n.mux != nil:
+		errs = append(errs, ignoreClosed(n.mux.Close()))
+	case n.cfg.PeerListener != nil:
+		errs = append(errs, ignoreClosed(n.cfg.PeerListener.Close()))
+	}
+	if err := waitFor(ctx, func() error { n.wg.Wait(); return nil }); err != nil {
+		errs = append(errs, err)
+	} else {
+		for _, c := range n.closers {
+			errs = append(errs, c())
+		}
+		if n.cfg.Executor != nil {
+			errs = append(errs, n.cfg.Executor.Close())
+		}
+	}
+	n.events.Close()
+	errs = append(errs, n.liveness.Close())
+	if failed {
+		return nil // Err has the cause; the errors collected here only follow from it
+	}
+	close(n.done)
+	return errors.Join(errs...)
+}
+
+// thawAll thaws everything that is frozen on this host, and reports that to the lock table.
+func (n *Node) thawAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, closeStepTimeout)
+	defer cancel()
+	n.orders.Stop(ctx)
+}
+
+// handOver gives leadership to another server. That server starts an election at once, which is faster
+// than waiting for the heartbeat timeout.
+func (n *Node) handOver(ctx context.Context) {
+	if n.raft == nil || n.leading.Load() == nil || len(n.raftServers()) < 2 {
+		return
+	}
+	if errors.Is(n.Err(), raftstore.ErrDisk) {
+		return // Raft is blocked on the failed disk, and would never answer
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeStepTimeout)
+	defer cancel()
+	if _, err := n.Transfer(ctx, ""); err != nil {
+		n.log.Warn("cannot hand leadership over; the other servers will elect a leader", "error", err)
+	}
+}
+
+// ignoreClosed drops the error of closing something that is already closed.
+func ignoreClosed(err error) error {
+	if errors.Is(err, net.ErrClosed) {
+		return nil
+	}
+	return err
+}
+
+// waitFor calls f and returns its error. If ctx ends first, waitFor leaves f running.
+func waitFor(ctx context.Context, f func() error) error {
+	ch := make(chan error, 1)
+	go func() { ch <- f() }()
+	select {
+	case err := <-ch:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("not finished in time: %w", context.Cause(ctx))
+	}
+}
