@@ -132,19 +132,6 @@ func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.
 	return list
 }
 
-// agents returns the connected agents that watch the processes with the given key; see
-// liveness.KeyOf.
-func (ps *peers) agents(key string) (list []*peer) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for _, p := range ps.byPlace[key] {
-		if p.hello.Agent {
-			list = append(list, p)
-		}
-	}
-	return list
-}
-
 // askAnchored asks an agent which of the fences have an anchor there. It works like
 // link.askAnchored, but uses the connection that the agent has opened to this server.
 func (p *peer) askAnchored(ctx context.Context, fences []fsm.Fence) []fsm.Fence {

@@ -1,11 +1,16 @@
 package cluster
 
 import (
+	"context"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/pidprobe"
 )
 
 func (n *Node) openClients() {
@@ -38,3 +43,51 @@ func (n *Node) otherNodes() []string {
 	}
 	return gossip.ClientAddrs(slices.DeleteFunc(n.gossip.All(), func(m gossip.Member) bool { return m.ID == n.id }))
 }
+
+// nodeForSessions makes Node implement clientport.Node. The wrapper is needed because that
+// interface returns clientport.Claim where Node returns *Claim.
+type nodeForSessions struct{ *Node }
+
+func (n nodeForSessions) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {
+	return n.Node.Acquire(ctx, a, notify)
+}
+
+func (n nodeForSessions) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {
+	c, res, err := n.Node.Attach(ctx, owner, fence, notify)
+	if err != nil {
+		return nil, res, err
+	}
+	return c, res, nil
+}
+
+// Stopped reports whether a process of this host has been stopped by a signal. It returns
+// false if this node cannot tell.
+func (n nodeForSessions) Stopped(p fsm.Process) bool {
+	return n.liveness.Watching() && n.liveness.Place().Counts(p) && pidprobe.Stopped(liveness.Probed(p))
+}
+
+// HostAt returns the name of the host at ip, or this host's name if ip is nil. For other hosts, it uses
+// the name that a node there has announced in gossip. Without such a node, it returns ip as text.
+func (n nodeForSessions) HostAt(ip net.IP) string {
+	if ip == nil {
+		return n.host
+	}
+	if n.gossip != nil {
+		for _, m := range n.gossip.All() {
+			if m.Host != "" && m.IP.Equal(ip) {
+				return m.Host
+			}
+		}
+	}
+	return ip.String()
+}
+
+var _ clientport.Node = nodeForSessions{}
+
+// refuseClientsAfter is how long this node can be without a leader before it refuses new
+// clients. IPC::Locker clients try the next host only when a connection is refused.
+const refuseClientsAfter = 3 * time.Second
+
+// acceptsClients reports whether this node accepts new clients. It refuses them when it has had
+// no leader for refuseClientsAfter.
+func (n *Node) acceptsClients() bool { return n.pending.Leaderless() < refuseClientsAfter }

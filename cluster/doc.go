@@ -8,8 +8,7 @@
 //
 //  1. internal/clientport: session.serve (session.go) reads the request with a transport.Reader.
 //     session.execute (verbs.go) passes it to session.lock (lock.go). session.requestLock calls the node
-//     through the interface clientport.Node, which nodeForSessions (session_node.go)
-//     implements.
+//     through the interface clientport.Node, which nodeForSessions (clients.go) implements.
 //  2. submit.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
 //     Node.submit hands the command to the pending requests.
 //  3. internal/pending: Requests.Add numbers the command, and keeps it until it is answered. It sends
@@ -82,6 +81,7 @@
 //	resync.go                          catching up with the table after missed events
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	internal/peerwire                  their protocol
+//	peers.go                           the nodes that are connected to this server, and their events
 //	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks
 //	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
 //	failover.go                        starting an election as soon as the leader's process has ended
@@ -100,8 +100,9 @@
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
 //	query.go, commands.go              a server's questions about the hosts of other nodes
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
-//	order*.go                          orders to executors: freeze, checkpoint, restart
+//	order*.go, executor.go             orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
+//	clients.go, ports.go               the node's side of the client port and the HTTP port
 //	internal/{clientport,adminhttp}    the client port and the HTTP port; internal/console has the web pages
 //	internal/{liveness,polls}          which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order

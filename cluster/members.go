@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 const (
@@ -166,22 +165,6 @@ func (n *Node) liveServers() []gossip.Member {
 		return n.cfg.liveServers()
 	case n.gossip != nil:
 		return n.gossip.Servers()
-	}
-	return nil
-}
-
-// byID returns the connection that a node has to this server, or nil.
-func (ps *peers) byID(id string) *peer {
-	return ps.find(func(h *peerwire.Hello) bool { return h.ID == id })
-}
-
-func (ps *peers) find(is func(*peerwire.Hello) bool) *peer {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for p := range ps.all {
-		if is(&p.hello) {
-			return p
-		}
 	}
 	return nil
 }

@@ -133,14 +133,6 @@ func (n *Node) reachable() (up, all int) {
 	return up, all
 }
 
-// refuseClientsAfter is how long this node can be without a leader before it refuses new
-// clients. IPC::Locker clients try the next host only when a connection is refused.
-const refuseClientsAfter = 3 * time.Second
-
-// acceptsClients reports whether this node accepts new clients. It refuses them when it has had
-// no leader for refuseClientsAfter.
-func (n *Node) acceptsClients() bool { return n.pending.Leaderless() < refuseClientsAfter }
-
 // keepLinks keeps a link to every other server of the cluster.
 func (n *Node) keepLinks() {
 	t := time.NewTicker(pingInterval)

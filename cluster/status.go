@@ -125,17 +125,6 @@ func (n *Node) gossipMembers(voters map[string]bool) []api.Member {
 	return list
 }
 
-// ids returns the ids of the nodes that are connected to this server.
-func (ps *peers) ids() map[string]bool {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ids := make(map[string]bool, len(ps.all))
-	for p := range ps.all {
-		ids[p.hello.ID] = true
-	}
-	return ids
-}
-
 // notes maps the ids of servers to remarks for Members. A server has a remark if it has lost its
 // data, is being removed, or was removed.
 func (n *Node) notes() map[string]string {

@@ -1,0 +1,260 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// peers is the set of connections that other nodes have opened to this server. It tracks which
+// incarnations are connected, and sends each event of the table to the nodes that need it.
+type peers struct {
+	mu            sync.Mutex
+	all           map[*peer]struct{}
+	byIncarnation map[fsm.Incarnation]*peer
+	byPlace       map[string][]*peer            // the peers that may watch a process, by its liveness.KeyOf
+	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
+	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
+	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
+	losses        int                           // how many connections have ended
+	closed        bool
+}
+
+func newPeers() *peers {
+	return &peers{
+		all:           make(map[*peer]struct{}),
+		byIncarnation: make(map[fsm.Incarnation]*peer),
+		byPlace:       make(map[string][]*peer),
+		lastContact:   make(map[fsm.Incarnation]time.Time),
+		latest:        make(map[string]fsm.Incarnation),
+		changed:       make(chan struct{}, 1),
+	}
+}
+
+func (ps *peers) add(p *peer) error {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.closed {
+		return clientport.ErrClosed
+	}
+	if len(ps.all) >= maxPeers {
+		return fmt.Errorf("%d nodes are connected, which is the maximum", maxPeers)
+	}
+	ps.all[p] = struct{}{}
+	for _, key := range p.hello.Place.Keys() {
+		ps.byPlace[key] = append(ps.byPlace[key], p)
+	}
+	return nil
+}
+
+func (ps *peers) remove(p *peer) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	delete(ps.all, p)
+	ps.losses++
+	for _, key := range p.hello.Place.Keys() {
+		ps.byPlace[key] = slices.DeleteFunc(ps.byPlace[key], func(q *peer) bool { return q == p })
+		if len(ps.byPlace[key]) == 0 {
+			delete(ps.byPlace, key)
+		}
+	}
+	if ps.byIncarnation[p.inc] == p && ps.latest[p.hello.ID] == p.inc {
+		delete(ps.latest, p.hello.ID)
+	}
+	ps.noteDisconnected(p, p.inc)
+}
+
+// noteDisconnected records that inc is no longer connected through p. The caller holds ps.mu.
+func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
+	if p != nil && ps.byIncarnation[inc] == p {
+		delete(ps.byIncarnation, inc)
+		if p.rests.Load() {
+			ps.lastContact[inc] = time.Now() // not the time of its last ping, which may be restInterval ago
+		}
+		ps.signalChange()
+	}
+}
+
+func (ps *peers) signalChange() { signal(ps.changed) }
+
+// noteConnected records that inc is connected through p.
+func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
+	if inc == 0 {
+		return
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p.inc != inc {
+		ps.noteDisconnected(p, p.inc)
+		p.inc = inc
+		// The node has a new incarnation, so mark the old one as disconnected now. It could take
+		// much longer for this server to notice that the old connection has ended.
+		if old := ps.latest[p.hello.ID]; old < inc {
+			ps.latest[p.hello.ID] = inc
+			ps.noteDisconnected(ps.byIncarnation[old], old)
+		}
+	}
+	if ps.byIncarnation[inc] == nil {
+		ps.signalChange()
+	}
+	ps.byIncarnation[inc] = p
+	ps.lastContact[inc] = time.Now()
+}
+
+// lastHeard returns when this server last heard from an incarnation, or zero. A connected node that
+// rests sends few pings, so for such a node lastHeard returns the present time.
+func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p := ps.byIncarnation[inc]; p != nil && p.rests.Load() {
+		return time.Now()
+	}
+	return ps.lastContact[inc]
+}
+
+// forget deletes the contact times of the incarnations that are not in alive.
+func (ps *peers) forget(alive map[fsm.Incarnation]bool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	maps.DeleteFunc(ps.lastContact, func(inc fsm.Incarnation, _ time.Time) bool { return !alive[inc] })
+}
+
+// push sends each event to the nodes that need it. An event about a request goes to the node of
+// the client. If the request has Autounlock, the event also goes to the agents that watch the
+// request's process. A server that watches the process gets the event from its own log.
+func (ps *peers) push(events []fsm.Event) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if len(ps.byIncarnation)+len(ps.byPlace) == 0 {
+		return
+	}
+	frames := make(map[*peer][]byte)
+	for _, e := range events {
+		if e.OfOrder() {
+			if _, waits := orders.Pending(e.Order.State); e.Kind != fsm.EventOrderClosed {
+				for _, part := range e.Order.Parts {
+					if waits(part.State) {
+						ps.sendOrder(e.Kind, e.Order, part)
+					}
+				}
+			}
+			continue
+		}
+		asked := ps.byIncarnation[e.Ask.Node]
+		if asked != nil && concernsClients(e.Kind) {
+			frames[asked] = fsm.AppendEvent(frames[asked], e)
+		} else {
+			asked = nil
+		}
+		if e.Autounlock && len(ps.byPlace) > 0 && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack {
+			for _, p := range ps.byPlace[liveness.KeyOf(e.Process)] {
+				if p != asked && p.hello.Agent && p.hello.Place.Has(e.Process) {
+					frames[p] = fsm.AppendEvent(frames[p], e)
+				}
+			}
+		}
+	}
+	for p, b := range frames {
+		p.out.Send(peerwire.FrameEvents, b)
+	}
+}
+
+// concernsClients reports whether the node of a client needs events of this kind.
+func concernsClients(k fsm.EventKind) bool {
+	switch k {
+	case fsm.EventQueued, fsm.EventRenewed, fsm.EventAway, fsm.EventBack:
+		return false
+	}
+	return true
+}
+
+// isWatched reports whether a connected node watches a process.
+func (ps *peers) isWatched(q fsm.Process) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return slices.ContainsFunc(ps.byPlace[liveness.KeyOf(q)], func(p *peer) bool { return p.hello.Place.Has(q) })
+}
+
+// lost returns how many connections of other nodes have ended so far.
+func (ps *peers) lost() int {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.losses
+}
+
+// places returns each connected node's liveness.Place, which says what processes it watches.
+func (ps *peers) places() []liveness.Place {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	list := make([]liveness.Place, 0, len(ps.all))
+	for p := range ps.all {
+		list = append(list, p.hello.Place)
+	}
+	return list
+}
+
+func (ps *peers) broadcast(kind byte, payload []byte) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for p := range ps.all {
+		p.out.Send(kind, payload)
+	}
+}
+
+// close closes every connection. Then their goroutines end, too.
+func (ps *peers) close() {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.closed = true
+	for p := range ps.all {
+		_ = p.conn.Close()
+	}
+}
+
+// byID returns the connection that a node has to this server, or nil.
+func (ps *peers) byID(id string) *peer {
+	return ps.find(func(h *peerwire.Hello) bool { return h.ID == id })
+}
+
+func (ps *peers) find(is func(*peerwire.Hello) bool) *peer {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for p := range ps.all {
+		if is(&p.hello) {
+			return p
+		}
+	}
+	return nil
+}
+
+// ids returns the ids of the nodes that are connected to this server.
+func (ps *peers) ids() map[string]bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ids := make(map[string]bool, len(ps.all))
+	for p := range ps.all {
+		ids[p.hello.ID] = true
+	}
+	return ids
+}
+
+// agents returns the connected agents that watch the processes with the given key; see
+// liveness.KeyOf.
+func (ps *peers) agents(key string) (list []*peer) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.byPlace[key] {
+		if p.hello.Agent {
+			list = append(list, p)
+		}
+	}
+	return list
+}
