@@ -63,7 +63,7 @@
 // command and its descendants inherit. The hold lasts until the last of them has closed the anchor or
 // ended.
 //
-//  1. internal/liveness/liveness.go: when a process has ended, Watch.died and Watch.report make
+//  1. internal/liveness: when a process has ended, Watch.died and Watch.report make
 //     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes.
 //  2. processes.go: the callback Report in Node.openLiveness submits the report like a client's

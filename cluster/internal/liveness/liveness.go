@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -27,20 +26,6 @@ type Processes interface {
 	Unwatch(p pidprobe.Process)
 	Close() error
 }
-
-const (
-	// reportPause is the pause before a failed report is sent again. Usually it has failed
-	// because there was no leader.
-	reportPause = 100 * time.Millisecond
-
-	// anchoredPause is the pause before the next report if all holds of the process have
-	// anchors at other nodes.
-	anchoredPause = time.Second
-
-	// MaxReport is the largest number of fences in one report, and also the largest number of
-	// tickets.
-	MaxReport = 1024
-)
 
 // watchedProcess is a process whose holds and waiters end with it.
 type watchedProcess struct {
@@ -411,120 +396,6 @@ func (l *Watch) end(w *watchedProcess) {
 	delete(l.watched, w.key)
 	l.markDead(w)
 	l.report(w)
-}
-
-// report tells the cluster that a process has ended, and retries until the cluster has
-// answered. Each process has at most one report under way. Holds and waiters that are added
-// meanwhile go into the next report.
-func (l *Watch) report(w *watchedProcess) {
-	if !w.dead || w.reporting {
-		return
-	}
-	w.reporting = true
-	l.Run(func() {
-		for told := false; l.Context.Err() == nil; {
-			gone, more := l.nextReport(w)
-			if !more {
-				return
-			}
-			var err error
-			gone.Fences, err = l.Unanchored(l.Context, gone.Fences)
-			if err == nil && len(gone.Fences)+len(gone.Tickets) == 0 {
-				// The anchors of all remaining holds are at another node of this host. That node
-				// reports the death when they close. Keep checking anyway: if that node dies,
-				// this node has to make the report.
-				l.pause(anchoredPause)
-				continue
-			}
-			if err == nil {
-				l.noteReported(w, gone.Fences)
-				err = l.Report(l.Context, gone)
-			}
-			if err != nil {
-				if !told {
-					l.Log.Warn("cannot report the end of a process yet; will retry", "process", w.key, "error", err)
-				}
-				told = true
-				l.pause(reportPause)
-				continue
-			}
-			l.dropReported(gone)
-		}
-	})
-}
-
-// nextReport returns the next report about a dead process; false means that there is nothing
-// left to report.
-func (l *Watch) nextReport(w *watchedProcess) (fsm.ProcessGone, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	gone := fsm.ProcessGone{Process: w.process}
-	for f := range w.fences {
-		if len(gone.Fences) < MaxReport && l.anchors[f] == nil {
-			gone.Fences = append(gone.Fences, f)
-		}
-	}
-	for t := range w.tickets {
-		if len(gone.Tickets) < MaxReport {
-			gone.Tickets = append(gone.Tickets, t)
-		}
-	}
-	slices.Sort(gone.Fences)
-	slices.Sort(gone.Tickets)
-	if len(gone.Fences)+len(gone.Tickets) == 0 {
-		w.reporting = false
-		return gone, false
-	}
-	return gone, true
-}
-
-// noteReported notes that a report with these fences is under way.
-func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, f := range fences {
-		if _, ok := w.fences[f]; !ok {
-			continue // the hold has ended meanwhile
-		}
-		if w.reported == nil {
-			w.reported = make(map[fsm.Fence]struct{})
-		}
-		w.reported[f] = struct{}{}
-	}
-}
-
-// dropReported drops the holds and waiters of a report that the cluster has answered. Waiting for
-// their events would not work: a hold or waiter that had ended before the report gets no further
-// event.
-func (l *Watch) dropReported(gone fsm.ProcessGone) {
-	l.mu.Lock()
-	defer l.unlock()
-	for _, f := range gone.Fences {
-		l.endFence(f)
-	}
-	for _, t := range gone.Tickets {
-		l.dropTicket(t)
-	}
-}
-
-// Pending lists the deaths whose reports the cluster has not answered yet.
-func (l *Watch) Pending() []fsm.ProcessGone {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var list []fsm.ProcessGone
-	for w := range l.dead {
-		gone := fsm.ProcessGone{Process: w.process}
-		for f := range w.reported {
-			gone.Fences = append(gone.Fences, f)
-		}
-		for t := range w.tickets {
-			gone.Tickets = append(gone.Tickets, t)
-		}
-		if len(gone.Fences)+len(gone.Tickets) > 0 {
-			list = append(list, gone)
-		}
-	}
-	return list
 }
 
 // Close ends the watch.
