@@ -177,34 +177,21 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 	t := time.NewTicker(nodeCheckEvery)
 	defer t.Stop()
 	for {
-		var nodes []fsm.Node
-		waits := make(map[fsm.Incarnation]bool)
-		n.replica.View(func(m *fsm.Machine) {
-			nodes = m.Nodes()
-			for _, node := range nodes {
-				waits[node.Incarnation] = m.Waits(node.Incarnation)
-			}
-		})
+		nodes, grace := n.nodeGraces()
 		own := n.pending.Incarnation()
 		alive := make(map[fsm.Incarnation]bool, len(nodes))
 		for _, node := range nodes {
-			alive[node.Incarnation] = true
-			if since[node.Incarnation].IsZero() {
-				since[node.Incarnation] = time.Now()
+			inc := node.Incarnation
+			alive[inc] = true
+			if since[inc].IsZero() {
+				since[inc] = time.Now()
 			}
-			last := n.peers.lastHeard(node.Incarnation)
-			if last.Before(since[node.Incarnation]) {
-				last = since[node.Incarnation]
-			}
-			grace := n.cfg.NodeGrace
-			if !waits[node.Incarnation] {
-				grace = min(grace, emptyGrace)
-			}
-			if node.Incarnation == own || time.Since(last) < grace {
+			silence := min(time.Since(n.peers.lastHeard(inc)), time.Since(since[inc]))
+			if inc == own || silence < grace[inc] {
 				continue
 			}
-			n.log.Info("node disconnected for too long: withdrawing its waiters", "node", node.Name, "incarnation", node.Incarnation)
-			if _, err := lead.do(ctx, fsm.NodeGone{Node: node.Incarnation}); err != nil && ctx.Err() != nil {
+			n.log.Info("node disconnected for too long: withdrawing its waiters", "node", node.Name, "incarnation", inc)
+			if _, err := lead.do(ctx, fsm.NodeGone{Node: inc}); err != nil && ctx.Err() != nil {
 				return // after any other error, the next round tries again
 			}
 		}
@@ -216,6 +203,22 @@ func (n *Node) giveUpNodes(ctx context.Context, lead *leaderTerm) {
 		case <-t.C:
 		}
 	}
+}
+
+// nodeGraces returns the nodes in the table, and how long each may stay disconnected.
+func (n *Node) nodeGraces() (nodes []fsm.Node, grace map[fsm.Incarnation]time.Duration) {
+	grace = make(map[fsm.Incarnation]time.Duration)
+	n.replica.View(func(m *fsm.Machine) {
+		nodes = m.Nodes()
+		for _, node := range nodes {
+			d := n.cfg.NodeGrace
+			if !m.Waits(node.Incarnation) {
+				d = min(d, emptyGrace)
+			}
+			grace[node.Incarnation] = d
+		}
+	})
+	return nodes, grace
 }
 
 // refuse is the function for leaderTerm.refuse. While the disk is nearly full, it refuses requests for

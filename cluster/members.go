@@ -92,24 +92,11 @@ func (m *membership) addServers(ctx context.Context) {
 		case i < 0 && (g.Cluster == "" || g.Cluster == own):
 			n.log.Info("adding a server", "name", g.Name, "id", id, "addr", addr)
 			err = n.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()
-		case i < 0:
+		case i < 0: // it belongs to another cluster
 		case servers[i].Address != addr:
-			n.log.Info("a server has moved", "name", g.Name, "from", servers[i].Address, "to", addr)
-			if servers[i].Suffrage == raft.Voter {
-				err = n.raft.AddVoter(id, addr, 0, memberChangeTimeout).Error()
-			} else {
-				err = n.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()
-			}
+			err = m.changeAddress(servers[i], g)
 		case servers[i].Suffrage != raft.Voter:
-			h, answered := states[id]
-			if !answered || m.since[id].IsZero() {
-				m.since[id] = time.Now()
-				break
-			}
-			if time.Since(m.since[id]) >= promoteAfter && caughtUp > 0 && h.Applied >= caughtUp {
-				n.log.Info("giving a server its vote", "name", g.Name)
-				err = n.raft.AddVoter(id, addr, 0, memberChangeTimeout).Error()
-			}
+			err = m.promoteIfReady(g, states, caughtUp)
 		}
 		if err != nil {
 			m.warnOnce(g.ID, "cannot change the configuration of the cluster for a server", "name", g.Name, "addr", addr, "error", err)
@@ -120,6 +107,32 @@ func (m *membership) addServers(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// changeAddress gives the server s the address of g. The server stays a voter or a learner.
+func (m *membership) changeAddress(s raft.Server, g gossip.Member) error {
+	n, addr := m.node, raft.ServerAddress(g.Addr)
+	n.log.Info("a server has moved", "name", g.Name, "from", s.Address, "to", addr)
+	if s.Suffrage == raft.Voter {
+		return n.raft.AddVoter(s.ID, addr, 0, memberChangeTimeout).Error()
+	}
+	return n.raft.AddNonvoter(s.ID, addr, 0, memberChangeTimeout).Error()
+}
+
+// promoteIfReady gives the learner g a vote if it has answered every survey for promoteAfter, and has
+// applied the log up to the index caughtUp.
+func (m *membership) promoteIfReady(g gossip.Member, states map[raft.ServerID]logState, caughtUp uint64) error {
+	id := raft.ServerID(g.ID)
+	state, answered := states[id]
+	if !answered || m.since[id].IsZero() {
+		m.since[id] = time.Now()
+		return nil
+	}
+	if time.Since(m.since[id]) < promoteAfter || caughtUp == 0 || state.Applied < caughtUp {
+		return nil
+	}
+	m.node.log.Info("giving a server its vote", "name", g.Name)
+	return m.node.raft.AddVoter(id, raft.ServerAddress(g.Addr), 0, memberChangeTimeout).Error()
 }
 
 // refusesAll reports whether Raft has refused a command for a reason that currently applies to

@@ -81,6 +81,19 @@ func (n *Node) resendOrders() {
 	}
 }
 
+// pushOrder sends an order's event to each node that now has to act. The caller holds ps.mu.
+func (ps *peers) pushOrder(e fsm.Event) {
+	if e.Kind == fsm.EventOrderClosed {
+		return
+	}
+	_, waits := orders.Pending(e.Order.State)
+	for _, part := range e.Order.Parts {
+		if waits(part.State) {
+			ps.sendOrder(e.Kind, e.Order, part)
+		}
+	}
+}
+
 // order sends one part of o to the node that must carry it out, if that node is connected.
 func (ps *peers) order(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart) {
 	ps.mu.Lock()

@@ -9,7 +9,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -139,32 +138,33 @@ func (ps *peers) push(events []fsm.Event) {
 	frames := make(map[*peer][]byte)
 	for _, e := range events {
 		if e.OfOrder() {
-			if _, waits := orders.Pending(e.Order.State); e.Kind != fsm.EventOrderClosed {
-				for _, part := range e.Order.Parts {
-					if waits(part.State) {
-						ps.sendOrder(e.Kind, e.Order, part)
-					}
-				}
-			}
+			ps.pushOrder(e)
 			continue
 		}
-		asked := ps.byIncarnation[e.Ask.Node]
-		if asked != nil && concernsClients(e.Kind) {
-			frames[asked] = fsm.AppendEvent(frames[asked], e)
-		} else {
-			asked = nil
+		var requester *peer
+		if concernsClients(e.Kind) {
+			requester = ps.byIncarnation[e.Ask.Node]
 		}
-		if e.Autounlock && len(ps.byPlace) > 0 && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack {
-			for _, p := range ps.byPlace[liveness.KeyOf(e.Process)] {
-				if p != asked && p.hello.Agent && p.hello.Place.Has(e.Process) {
-					frames[p] = fsm.AppendEvent(frames[p], e)
-				}
+		if requester != nil {
+			frames[requester] = fsm.AppendEvent(frames[requester], e)
+		}
+		if len(ps.byPlace) == 0 || !concernsWatchers(e) {
+			continue
+		}
+		for _, p := range ps.byPlace[liveness.KeyOf(e.Process)] {
+			if p != requester && p.hello.Agent && p.hello.Place.Has(e.Process) {
+				frames[p] = fsm.AppendEvent(frames[p], e)
 			}
 		}
 	}
 	for p, b := range frames {
 		p.out.Send(peerwire.FrameEvents, b)
 	}
+}
+
+// concernsWatchers reports whether the nodes that watch the event's process need the event.
+func concernsWatchers(e fsm.Event) bool {
+	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack
 }
 
 // concernsClients reports whether the node of a client needs events of this kind.
