@@ -40,64 +40,64 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 			return 0, adminhttp.Refusal("these nodes are disconnected: " + strings.Join(absent, ", "))
 		}
 	}
+	switch res, err := n.submitOrder(ctx, c); {
+	case err != nil:
+		return 0, err
+	case res.Code == fsm.Refused:
+		return 0, adminhttp.Refusal(res.Reason)
+	case res.Order == 0:
+		return 0, fmt.Errorf("internal error: the lock table answered %v, and no order id", res.Code)
+	default:
+		return uint64(res.Order), nil
+	}
+}
+
+// submitOrder submits c, which opens an order. If submitOrder returns an error and the order opens all
+// the same, a goroutine ends the order.
+func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	type outcome struct {
 		res fsm.Result
 		err error
 	}
-	answered := make(chan outcome)
+	answered := make(chan outcome) // unbuffered, so that the sender knows whether the caller got the outcome
 	left := make(chan struct{})
 	defer close(left)
 	n.run(func() {
-		for n.ctx.Err() == nil {
-			res, err := n.Submit(n.ctx, c)
-			select {
-			case answered <- outcome{res, err}:
-				if err == nil {
-					return
-				}
-				// The order may still open. Once OpenOrder has returned the error, submit c again to
-				// learn the order's id, and then end the order. c has a nonce, so it opens only one order.
-				<-left
-			case <-left:
-				if err == nil && res.Order != 0 {
-					n.AbandonOrder(uint64(res.Order))
-				}
-				if err == nil {
-					return
-				}
+		if n.ctx.Err() != nil {
+			return
+		}
+		res, err := n.Submit(n.ctx, c)
+		select {
+		case answered <- outcome{res, err}:
+			if err == nil {
+				return
 			}
+		case <-left:
+		}
+		if err != nil {
+			// The order may still open. Submit c again to learn the order's id. c has a nonce, so it
+			// opens only one order.
 			pause(n.ctx, submitAgain)
+			res = n.submitUntilAnswered(c)
+		}
+		if res.Order != 0 {
+			n.AbandonOrder(uint64(res.Order))
 		}
 	})
 	select {
 	case o := <-answered:
-		switch {
-		case o.err != nil:
-			return 0, o.err
-		case o.res.Code == fsm.Refused:
-			return 0, adminhttp.Refusal(o.res.Reason)
-		case o.res.Order == 0:
-			return 0, fmt.Errorf("internal error: the lock table answered %v, and no order id", o.res.Code)
-		}
-		return uint64(o.res.Order), nil
+		return o.res, o.err
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return fsm.Result{}, context.Cause(ctx)
 	case <-n.ctx.Done():
-		return 0, clientport.ErrClosed
+		return fsm.Result{}, clientport.ErrClosed
 	}
 }
 
 // AbandonOrder ends an order because its requester has gone. It returns at once. The node
 // retries until the cluster has answered, or until the node stops.
 func (n *Node) AbandonOrder(id uint64) {
-	n.run(func() {
-		for n.ctx.Err() == nil {
-			if _, err := n.Submit(n.ctx, fsm.OrderEnd{Order: fsm.OrderID(id), Reason: fsm.OrderRequester}); err == nil {
-				return
-			}
-			pause(n.ctx, submitAgain)
-		}
-	})
+	n.run(func() { n.submitUntilAnswered(fsm.OrderEnd{Order: fsm.OrderID(id), Reason: fsm.OrderRequester}) })
 }
 
 // FollowOrder waits until an order is in a later state than the given one, and returns the

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -11,10 +10,6 @@ import (
 
 // Processes waits for processes of this host to end. pidprobe.Watcher implements it.
 type Processes = liveness.Processes
-
-// submitAgain is the pause before a command is submitted again. Usually it has failed because
-// there was no leader.
-const submitAgain = 100 * time.Millisecond
 
 // openLiveness begins to watch the processes of this host. When a process has ended, package
 // liveness calls the function Report below.

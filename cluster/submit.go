@@ -102,3 +102,19 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 		}
 	}
 }
+
+// submitAgain is the pause before a command is submitted again. Usually it has failed because
+// there was no leader.
+const submitAgain = 100 * time.Millisecond
+
+// submitUntilAnswered submits c again after each error, so c must be safe to repeat. If the node stops
+// first, the result is zero.
+func (n *Node) submitUntilAnswered(c fsm.Command) fsm.Result {
+	for n.ctx.Err() == nil {
+		if res, err := n.Submit(n.ctx, c); err == nil {
+			return res
+		}
+		pause(n.ctx, submitAgain)
+	}
+	return fsm.Result{}
+}
