@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
 )
 
 const (
@@ -32,7 +35,6 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	lock := r.URL.Query().Get("lock")
 	if err := p.hasEvents(r.Context()); err != nil {
 		fail(w, http.StatusNotImplemented, err)
 		return
@@ -52,56 +54,95 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	out := http.NewResponseController(w)
-	enc := json.NewEncoder(w)
+	s := eventStream{
+		port: p, request: r, who: who, lock: r.URL.Query().Get("lock"), events: ch,
+		w: w, out: http.NewResponseController(w), enc: json.NewEncoder(w),
+	}
+	s.run()
+}
+
+// eventStream is the body of one answer to GET /v1/events.
+type eventStream struct {
+	port    *webPort
+	request *http.Request
+	who     access.Caller
+	lock    string // the only lock that the client wants, or "" for all
+	events  <-chan fsm.Event
+
+	w   io.Writer
+	out *http.ResponseController
+	enc *json.Encoder
+}
+
+// run writes the stream until the client leaves, or until the first error.
+func (s *eventStream) run() {
 	// Send the headers at once: they tell the client that it gets every event from here on.
-	if extendDeadline(out) != nil || out.Flush() != nil {
+	if extendDeadline(s.out) != nil || s.out.Flush() != nil {
 		return
 	}
 	pulse := time.NewTicker(watchPulse)
 	defer pulse.Stop()
-	for {
+	var err error
+	for err == nil {
 		select {
-		case <-r.Context().Done():
+		case <-s.request.Context().Done():
 			return
 		case <-pulse.C:
-			var err error
-			if p.access.HidesLocks() { // the token may have expired, or may be revoked now
-				who, err = p.identify(r)
-			}
-			if extendDeadline(out) != nil {
-				return
-			}
-			if err != nil {
-				_ = enc.Encode(api.Failure{Error: err.Error()})
-				return
-			}
-			if _, err := w.Write([]byte("\n")); err != nil {
-				return
-			}
-		case e, ok := <-ch:
-			if extendDeadline(out) != nil {
-				return
-			}
+			err = s.writePulse()
+		case e, ok := <-s.events:
 			if !ok {
-				_ = enc.Encode(api.Failure{Error: "events were lost: this client read too slowly, or the server got a snapshot, or it is stopping; connect again"})
+				s.writeFailure("events were lost: this client read too slowly, or the server got a snapshot, or it is stopping; connect again")
 				return
 			}
-			wanted := (lock == "" || view.HasLock(e.Locks, lock)) && p.access.Sees(who, e.Locks)
-			if wanted && enc.Encode(view.Event(e)) != nil {
-				return
-			}
-			// While more events are queued, skip the flush, so that one flush covers them all. But
-			// ?lock or the lock rules may filter this stream. On a busy cluster, the unwanted events
-			// could then keep the queue from ever becoming empty. So a filtered stream is flushed
-			// after each event that is written to it.
-			if len(ch) > 0 && (!wanted || lock == "" && !p.access.HidesLocks()) {
-				continue
-			}
+			err = s.writeEvent(e)
 		}
-		if out.Flush() != nil {
-			return
+	}
+}
+
+// writePulse writes an empty line. If the rules hide locks, it first identifies the caller again,
+// because the token may have expired or been revoked.
+func (s *eventStream) writePulse() (err error) {
+	if s.port.access.HidesLocks() {
+		if s.who, err = s.port.identify(s.request); err != nil {
+			s.writeFailure(err.Error())
+			return err
 		}
+	}
+	if err := extendDeadline(s.out); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(s.w, "\n"); err != nil {
+		return err
+	}
+	return s.out.Flush()
+}
+
+// writeEvent writes e if the client wants it and may see it.
+func (s *eventStream) writeEvent(e fsm.Event) error {
+	if err := extendDeadline(s.out); err != nil {
+		return err
+	}
+	wanted := (s.lock == "" || view.HasLock(e.Locks, s.lock)) && s.port.access.Sees(s.who, e.Locks)
+	if wanted {
+		if err := s.enc.Encode(view.Event(e)); err != nil {
+			return err
+		}
+	}
+	// While more events are queued, skip the flush, so that one flush covers them all. But
+	// ?lock or the lock rules may filter this stream. On a busy cluster, the unwanted events
+	// could then keep the queue from ever becoming empty. So a filtered stream is flushed
+	// after each event that is written to it.
+	filtered := s.lock != "" || s.port.access.HidesLocks()
+	if len(s.events) == 0 || wanted && filtered {
+		return s.out.Flush()
+	}
+	return nil
+}
+
+// writeFailure writes the last line, which says why the server ends the stream.
+func (s *eventStream) writeFailure(why string) {
+	if extendDeadline(s.out) == nil {
+		_ = s.enc.Encode(api.Failure{Error: why})
 	}
 }
 
