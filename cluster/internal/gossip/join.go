@@ -45,24 +45,12 @@ func (g *Gossip) checkJoin() error {
 func (g *Gossip) keepJoined() {
 	wait, began, warned := joinEvery, time.Now(), false
 	for {
-		to, all := g.toJoin()
+		to, _ := g.toJoin()
 		if len(to) == 0 {
 			wait, began = joinEvery, time.Now()
 		}
-		var err error
-		for _, i := range rand.Perm(len(to)) {
-			_, failed := g.list.Load().Join(to[i : i+1])
-			if failed != nil {
-				err = failed
-			}
-			var left []string
-			left, all = g.toJoin()
-			// One answer is usually enough, because that node knows the rest of its cluster.
-			if failed == nil && !all || len(left) == 0 || g.Context.Err() != nil {
-				break
-			}
-		}
-		alone := len(to) > 0 && all && g.alone()
+		all, err := g.joinRound(to)
+		alone := all && g.alone()
 		if alone {
 			signal(g.joinFailed)
 		}
@@ -83,19 +71,34 @@ func (g *Gossip) keepJoined() {
 			}
 			wait = min(2*wait, longest)
 		}
-		t := time.NewTimer(next)
 		select {
 		case <-g.Context.Done():
-			t.Stop()
 			return
 		case <-g.joinNow:
-			t.Stop()
 			for _, addr := range g.Join {
 				_, _ = g.list.Load().Join([]string{addr}) // the next round reports if none answers
 			}
-		case <-t.C:
+		case <-time.After(next):
 		}
 	}
+}
+
+// joinRound joins the addresses in random order, until no more are needed. It returns toJoin's second
+// result after the last attempt, or false without addresses. The error is that of the last failed attempt.
+func (g *Gossip) joinRound(addrs []string) (all bool, lastErr error) {
+	for _, i := range rand.Perm(len(addrs)) {
+		_, err := g.list.Load().Join(addrs[i : i+1])
+		if err != nil {
+			lastErr = err
+		}
+		var left []string
+		left, all = g.toJoin()
+		// One answer is usually enough, because that node knows the rest of its cluster.
+		if err == nil && !all || len(left) == 0 || g.Context.Err() != nil {
+			break
+		}
+	}
+	return all, lastErr
 }
 
 // JoinNow makes the node exchange its list of members with all addresses of --join.
