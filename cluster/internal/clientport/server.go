@@ -274,29 +274,39 @@ func (s *Server) openPorts(open bool) {
 	for _, p := range s.ports {
 		switch {
 		case !open && p.ln != nil && canReopen(p.ln):
-			if info, err := os.Stat(p.addr.String()); err == nil && p.addr.Network() == "unix" {
-				p.mode = info.Mode().Perm()
-			}
-			p.ln.Close()
-			p.ln = nil
+			p.close()
 		case open && p.ln == nil:
-			ln, err := Listen(s.ctx, p.addr.Network(), p.addr.String())
-			if err == nil && p.mode != 0 {
-				if err = os.Chmod(p.addr.String(), p.mode); err != nil {
-					ln.Close()
-				}
-			}
-			if err != nil {
-				if !p.failed {
-					s.cfg.Logger.Error("cannot reopen a client port yet; will retry", "address", p.addr, "error", err)
-				}
-				p.failed = true
-				continue
-			}
-			p.ln, p.failed = ln, false
-			s.wg.Go(func() { s.accept(ln) })
+			s.reopen(p)
 		}
 	}
+}
+
+// close closes the listener, and notes the permissions of a UNIX socket.
+func (p *clientPort) close() {
+	if info, err := os.Stat(p.addr.String()); err == nil && p.addr.Network() == "unix" {
+		p.mode = info.Mode().Perm()
+	}
+	p.ln.Close()
+	p.ln = nil
+}
+
+// reopen tries once to listen on a closed port again. The caller holds s.mu.
+func (s *Server) reopen(p *clientPort) {
+	ln, err := Listen(s.ctx, p.addr.Network(), p.addr.String())
+	if err == nil && p.mode != 0 {
+		if err = os.Chmod(p.addr.String(), p.mode); err != nil {
+			ln.Close()
+		}
+	}
+	if err != nil {
+		if !p.failed {
+			s.cfg.Logger.Error("cannot reopen a client port yet; will retry", "address", p.addr, "error", err)
+		}
+		p.failed = true
+		return
+	}
+	p.ln, p.failed = ln, false
+	s.wg.Go(func() { s.accept(ln) })
 }
 
 // ClosedPort returns the address of a port that followLeader has closed and not reopened yet, or nil.
