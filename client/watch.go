@@ -36,6 +36,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 			p.answered()
 		case r.Kind == transport.ReplyStatus && h.conn.unansweredRenewals > 0:
 			p.answered()
+			p.confirm = p.confirm && !r.Status.Locked
 			if loss := h.finishRenewal(r.Status, p.sent); loss != nil {
 				return loss
 			}
@@ -70,7 +71,7 @@ type pinger struct {
 
 	pending bool          // the last ping has not been answered yet
 	sent    time.Duration // when the last ping was sent, on CLOCK_BOOTTIME
-	confirm bool          // the next ping is a RENEW, even without a lease: see confirmTime
+	confirm bool          // send RENEW until one succeeds, even without a lease: see confirmTime
 }
 
 // startPinger returns a pinger whose timer is set for the first ping. The caller must stop the timer.
@@ -111,7 +112,7 @@ func (p *pinger) wakeIn(d time.Duration) {
 func (p *pinger) ping(now time.Duration) error {
 	h := p.h
 	renew := h.l.opts.Lease > 0 || p.confirm
-	p.sent, p.pending, p.confirm = now, true, false
+	p.sent, p.pending = now, true
 	p.wakeIn(p.timeout)
 	if !renew {
 		return h.conn.send([]byte("PING\n\n"))
