@@ -136,7 +136,7 @@ func TestFilesAndPackagesAreNotTooLong(t *testing.T) {
 			}
 			n, limit := bytes.Count(b, []byte("\n")), 1000
 			if !strings.HasSuffix(name, "_test.go") {
-				limit = 600
+				limit = 500
 				total += n
 			}
 			if n > limit {
