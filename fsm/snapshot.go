@@ -116,8 +116,10 @@ func (s *Snapshot) away() (away []Incarnation) {
 	return away
 }
 
-// Encode writes the snapshot in chunks of about 64 KiB, for [Restore]. Equal
-// tables give equal bytes. In this layout, "by" means "sorted by", and "zero" is a
+// Encode writes the snapshot in chunks of about 64 KiB, for [Restore]. A chunk is larger if it has
+// very many pauses or removed servers, because these lists are not split.
+//
+// Equal tables give equal bytes. In this layout, "by" means "sorted by", and "zero" is a
 // zero byte that tells the optional sections apart:
 //
 //	magic
