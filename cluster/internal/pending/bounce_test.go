@@ -72,11 +72,11 @@ func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 	next.await(t, "accepted", &next.accepted)
 }
 
-// TestALateAnswerToAJoin gives a node two answers to its first request to join, both with the
+// TestLateAnswerToJoinIsIgnored gives a node two answers to its first request to join, both with the
 // same incarnation. The second answer comes after the cluster has given up that incarnation.
 // The node must not use the incarnation again. Otherwise it would reuse the numbers of old
 // requests, and mistake their answers for answers to new requests.
-func TestALateAnswerToAJoin(t *testing.T) {
+func TestLateAnswerToJoinIsIgnored(t *testing.T) {
 	pending := New("n")
 	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
 	pending.GivenUp(1)

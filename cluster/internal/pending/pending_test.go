@@ -288,11 +288,11 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 	}
 }
 
-// TestAReleaseAskedForAgain loses the answer to a release, and the cluster gives up the
+// TestResentReleaseIsUnsure loses the answer to a release, and the cluster gives up the
 // incarnation that sent it. The node sends the release again, and the answer is that there is
 // no hold. The first release may or may not have ended the hold, so the result counts as unsure.
 // If no answer was lost, the same result counts as sure.
-func TestAReleaseAskedForAgain(t *testing.T) {
+func TestResentReleaseIsUnsure(t *testing.T) {
 	for _, command := range []fsm.Command{fsm.Release{Fence: 5}, fsm.Break{Locks: []string{"a"}, Fence: 5}} {
 		for _, lost := range []bool{false, true} {
 			pt := newPendingTest(t)
