@@ -1,6 +1,7 @@
 package freezer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,7 +23,7 @@ func (w *processHolding) pass() (fresh []*member, complete bool, err error) {
 		pids = slices.DeleteFunc(pids, func(pid int32) bool { return w.alive[pid] != nil })
 		part := make([]tableEntry, len(pids))
 		skip := make([]bool, len(pids))
-		failed = errors.Join(failed, tryInParallel(len(pids), func(i int) (err error) {
+		failed = cmp.Or(failed, tryInParallel(len(pids), func(i int) (err error) {
 			part[i], skip[i], err = w.readProcess(pids[i])
 			return err
 		}))

@@ -1,6 +1,7 @@
 package freezer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -405,7 +406,7 @@ func (w *processHolding) thaw() error {
 	}
 	var failed error
 	for _, level := range slices.Backward(generations(slices.Concat(w.batches...))) {
-		failed = errors.Join(failed, tryInParallel(len(level), func(i int) error {
+		failed = cmp.Or(failed, tryInParallel(len(level), func(i int) error {
 			m := level[i]
 			if err := unix.PidfdSendSignal(m.fds.pidfd, unix.SIGCONT, nil, 0); err != nil && err != unix.ESRCH {
 				return fmt.Errorf("continue process %d: %w", m.pid, err)

@@ -52,7 +52,7 @@ func TestMachine(t *testing.T) {
 		t.Errorf("processes %v run during the freeze", left)
 	}
 	if r.Processes < processCount()+5*11+4 || r.Processes != countStopped(t) {
-		t.Errorf("%d processes are reported frozen, and %d are; want at least %d", r.Processes, countStopped(t), processCount()+5*11+4)
+		t.Errorf("%d processes are reported frozen, and %d are stopped; want at least %d", r.Processes, countStopped(t), processCount()+5*11+4)
 	}
 	mustThaw(t, g)
 	if n := countStopped(t); n > 0 {
@@ -217,7 +217,7 @@ func TestEachTargetKindFindsItsProcesses(t *testing.T) {
 	} {
 		g, r := mustFreeze(t, Order{Targets: []Target{c.target}})
 		if r.Processes != c.want || countStopped(t) != c.want {
-			t.Errorf("%v: %d processes are reported frozen, and %d are; want %d", c.target, r.Processes, countStopped(t), c.want)
+			t.Errorf("%v: %d processes are reported frozen, and %d are stopped; want %d", c.target, r.Processes, countStopped(t), c.want)
 		}
 		mustThaw(t, g)
 	}
@@ -233,7 +233,7 @@ func TestProcessNamedTwiceIsFrozenOnce(t *testing.T) {
 	pid := startTreeOfFour(t).pid()
 	g, r := mustFreeze(t, Order{Targets: []Target{Processes(pid, pid), Processes(pid)}, Timeout: time.Minute})
 	if r.Processes != 1 || countStopped(t) != 1 {
-		t.Errorf("%d processes are reported frozen, and %d are; want 1", r.Processes, countStopped(t))
+		t.Errorf("%d processes are reported frozen, and %d are stopped; want 1", r.Processes, countStopped(t))
 	}
 	mustThaw(t, g)
 }
@@ -363,7 +363,7 @@ func TestProcessThatEndedIsNotFrozen(t *testing.T) {
 }
 
 // Another program has stopped the process, but one of its threads cannot stop. The guard can
-// only wait. Since it has priority over all other processes, it must sleep between its passes
+// only wait. Since it has priority over normal processes, it must sleep between its passes
 // over the process table.
 func TestThreadThatCannotStopIsReported(t *testing.T) {
 	needIsolation(t)
@@ -428,7 +428,7 @@ func TestProcessContinuedByOthersIsReported(t *testing.T) {
 
 // Another program continues a parent and its child after they have stopped. The freeze is cancelled
 // while it waits for the parent to stop again. The thaw still reaches the child.
-func TestCancelledSecondStopIsThawed(t *testing.T) {
+func TestThawReachesChildAfterCancelledFreeze(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 1")
 	child := awaitChild(t, a.pid())
@@ -454,9 +454,16 @@ func TestCancelledSecondStopIsThawed(t *testing.T) {
 	if err := w.stop(ctx, again); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
+	childIsStopped := func() bool {
+		s, err := procfs.Read(child)
+		return err == nil && s.State == 'T'
+	}
+	_ = syscall.Kill(child, syscall.SIGSTOP) // so that the thaw has a visible effect
+	await(t, "the child to stop", childIsStopped)
 	if err := w.thaw(); err != nil {
 		t.Error(err)
 	}
+	await(t, "the child to continue", func() bool { return !childIsStopped() })
 }
 
 // The freeze gives up if a new process starts each time a batch is about to be stopped.
