@@ -7,8 +7,9 @@
 // the grant comes back. File names are relative to this folder. The lock table is in ../fsm.
 //
 //  1. internal/clientport: session.serve (session.go) reads the request with a transport.Reader.
-//     session.execute (verbs.go) passes it to session.lock (lock.go). session.requestLock calls the node
-//     through the interface clientport.Node, which nodeForSessions (clients.go) implements.
+//     session.execute (verbs.go) passes it to session.lock (lock.go), which calls session.lockUntil.
+//     There, session.requestLock calls the node through the interface clientport.Node.
+//     nodeForSessions (clients.go) implements that interface.
 //  2. submit.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
 //     Node.submit hands the command to the pending requests.
 //  3. internal/pending: Requests.Add numbers the command, and keeps it until it is answered. It sends
@@ -21,9 +22,9 @@
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
 //     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
 //  7. leaderterm.go: inFlight.answer passes the result to the command's callback. If this node
-//     leads, that is the callback in ownTerm.send. Otherwise it is the callback in peer.submit,
+//     leads, that is the callback in ownTerm.Send. Otherwise it is the callback in peer.submit,
 //     which sends the result back to link.handle. Both ways end in pending.Requests.Answer, and
-//     Node.submit returns the result to session.lock.
+//     Node.submit returns the result to session.lockUntil.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
 // Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one

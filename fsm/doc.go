@@ -28,9 +28,10 @@
 //     also refused if it names a lock that the hold does not have.
 //  2. Other claimants use one of the locks with another number of slots: the request is
 //     refused. A refusal changes nothing.
-//  3. The claimant already waits with the same request (locks in the same order, choice, mode,
-//     slots, priority, once, retry), and Block is set. The waiter keeps its place, and gets
-//     the new request's terms, as in rule 1.
+//  3. Block is set, and the claimant already waits with the same request. The waiter keeps its
+//     place, and gets the new request's terms, as in rule 1. Two requests are the same if they list
+//     the same Locks in the same order, and agree in Choice, Mode, Slots, Priority, Once and Retry.
+//     With Once, the new Turn must also be at least the waiter's Turn.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
 //     their queues, and lose their places. Then the request is skipped (see Runs), granted if
 //     possible, queued if Block is set, or answered Busy. So after a Busy answer, the claimant
@@ -135,8 +136,8 @@
 // program with an older file is refused.
 //
 // After a Resume, the first [Renew] reports that the restarted job is allowed to run. If the job's
-// process ends before that Renew, it has done no work. The hold is then suspended again, under its
-// new fence.
+// process ends before that Renew, it has done no work. If the Resume had Autounlock, the hold is
+// then suspended again, under its new fence.
 //
 // # Time
 //
@@ -155,11 +156,14 @@
 // no event.
 //
 // When a claim changes, the table updates the remembered answer. The answer to an Acquire changes
-// from Queued to Granted, and then to Done when the claim ends or a newer request gets it. So a
-// repeated request never gets Granted for a hold that has ended. In the same way, the answer to a Renew
-// with Attach (it moves a hold to the owner's current connection) changes to NotHeld. If a [Withdraw]
-// comes before the Acquire that it names, the table remembers Done as the answer to that Acquire. So
-// the Acquire has no effect when it arrives.
+// from Queued to Granted. It changes to Done when the claim ends, or when a newer request takes over
+// the claim. So a repeated request never gets Granted for a hold that has ended.
+//
+// A Renew with Attach moves a hold to the owner's current connection. Its answer changes to NotHeld
+// when the hold ends, or when a newer request takes over the hold.
+//
+// If a [Withdraw] comes before the Acquire that it names, the table remembers Done as the answer to
+// that Acquire. So the Acquire has no effect when it arrives.
 //
 // # Orders
 //
@@ -225,7 +229,7 @@
 //	I3   Holders are sorted by fence, and queues by arrival and priority.
 //	     (Waiters that are set aside are in no queue.)
 //	I4   No waiter that can be granted is left waiting.
-//	I5   A claimant has at most one claim, hold or wait, on any one lock.
+//	I5   A claimant has at most one claim (a hold or a waiter) on each lock.
 //	I6   A claim has one seat (a place among the holders or waiters) in each of its
 //	     locks. Every seat belongs to a claim that is in the table. Claims satisfy the
 //	     rules for requests.
@@ -256,9 +260,9 @@
 //	I19  The ids of revoked tokens are sorted and unique, and there are at most 65,536.
 //	     A table with a format below 3 has none.
 //	I20  Pauses are sorted and unique, and there are not too many. If the table is still
-//	     settling after a Recover, the settling ends after Now. Recover raises the
-//	     counters of fences, tickets and incarnations, and they never fall below that
-//	     value. A table with a format below 4 has no pauses and no effects of a Recover.
+//	     settling after a Recover, the settling ends after Now. The counters of fences,
+//	     tickets and incarnations never fall below the value that Recover gave them.
+//	     A table with a format below 4 has no pauses and no effects of a Recover.
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
 //	     uses Once, the table remembers a window for its lock. No waiter that should be
 //	     skipped is left waiting.
@@ -279,4 +283,8 @@
 // with a priority walks past the waiters that it overtakes. A run with Once scans its lock's queue
 // when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
 // takes at most 8,192 steps.
+//
+// The table remembers the runs of 2,048 ordinary locks. When a run exceeds that limit, the table sorts
+// these locks and forgets a quarter of them. It also remembers 16,384 locks that were requested with
+// Once. At that limit, a request with Once for a new lock scans all remembered locks.
 package fsm

@@ -8,7 +8,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// The time of a pair includes its failed attempts, even if the pair never succeeds.
+// A pair is a LOCK and its UNLOCK. The time of a pair includes its failed attempts, even if the
+// pair never succeeds.
 func TestWorstPairIncludesFailedAttempts(t *testing.T) {
 	const attempts, stall = 2, 50 * time.Millisecond
 	for name, c := range map[string]struct {
@@ -28,7 +29,8 @@ func TestWorstPairIncludesFailedAttempts(t *testing.T) {
 			b := newBusy("b", []port{{addr: ln.Addr().String()}})
 			l := startLoad(t.Context(), []*busy{b})
 			defer l.stop()
-			// serve answers the requests of the next connection until it reads one that last accepts.
+			// serve accepts a connection, and answers its requests until last(verb) is true.
+			// It leaves that request unanswered, and returns the connection.
 			serve := func(last func(transport.Verb) bool) net.Conn {
 				conn, err := ln.Accept()
 				if err != nil {

@@ -10,7 +10,8 @@ import (
 const reservedFiles = 200
 
 // allowFiles raises the limit on open files so that n clients can connect. It fails if this
-// process may not raise the limit. The servers that we start inherit the limit.
+// process may not raise the limit. The servers that we start inherit the hard limit, and Go raises
+// their soft limit when they start.
 func allowFiles(n int) error {
 	want := uint64(n + reservedFiles)
 	var r unix.Rlimit

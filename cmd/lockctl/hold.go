@@ -18,7 +18,7 @@ import (
 const releaseTime = 10 * time.Second
 
 // heldLock is the lock of --lock, which stays held while a freeze lasts. Without --lock, the
-// *heldLock is nil, and fence, handOver and release do nothing.
+// *heldLock is nil. Its method fence then returns 0, and handOver and release do nothing.
 type heldLock struct {
 	locker  *client.Locker
 	options client.Options

@@ -102,7 +102,7 @@ func verdictOf(t *testing.T, s *script, check string) Verdict {
 	return ""
 }
 
-// If all streams have a gap, a lease may have ended in the gap, so the next grant is legal. The
+// If every node's event stream has a gap, a lease may have ended in the gap, so the next grant is legal. The
 // next grant is a violation if some stream has no gap, because that stream would show the end of
 // the hold. It is also a violation if holds can end only by a release.
 func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
@@ -183,8 +183,9 @@ func TestEmptyHistoryDoesNotPass(t *testing.T) {
 	}
 }
 
-// A hold excludes others only until a limit, a break or a death may have ended it.
-func TestHoldIsCertainUntilItMayEnd(t *testing.T) {
+// A second grant is a violation, unless a time limit, a break or the holder's death may have
+// ended the first hold.
+func TestSecondGrantFailsUnlessFirstHoldMayHaveEnded(t *testing.T) {
 	for name, c := range map[string]struct {
 		ends func(s *script)
 		want Verdict

@@ -28,7 +28,7 @@ type waiter struct {
 
 // waiters lists the blocking requests for one lock or for any of several. Requests for all of
 // several locks are left out: while one of these locks is held, later requests are allowed to get
-// the others first.
+// the others first. Requests that certainly failed are left out too.
 func waiters(ops []history.Op, pairs []history.Pair) (all []waiter) {
 	queued := map[int][]time.Duration{} // by process
 	end := time.Duration(0)

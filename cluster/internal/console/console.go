@@ -1,8 +1,9 @@
 // Package console serves the web pages that show an operator the state of the cluster.
 //
-// The node renders every page, so a page works without script. The script only listens to a
-// stream that says "something has changed", and then fetches its page again. So the browser's
-// work depends on the size of a page, and not on the number of locks or events.
+// The node renders every page, so a page works without script. The script fetches the page again
+// when a stream announces a change, or after five seconds. So the browser's work depends on the size
+// of a page, and not on the number of locks or events. The script also signs the viewer in, and sends
+// an administrator's actions to the HTTP API.
 //
 // # Invariants
 //

@@ -93,7 +93,7 @@ const (
 	AskIndex       = 'i' // -> index for a linearizable read, and the replicated time; answered by the leader
 	AskStatus      = 's' // StatusQuery -> fsm result
 	AskTable       = 't' // whether a stale table will do -> snapshot of the table
-	AskClaimStates = 'k' // []claimState -> []claimState, filled in from the table
+	AskClaimStates = 'k' // []pending.ClaimState -> the same list, filled in from the table
 	AskEnded       = 'e' // fsm.Fence -> fsm.Cause: why that hold has ended
 	AskVoters      = 'o' // -> ids of the servers with a vote
 	AskDead        = 'd' // fsm.Process: a client reports that this process has ended

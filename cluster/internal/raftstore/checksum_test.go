@@ -146,9 +146,9 @@ func readEntry(s *Stores, want *raft.Log) error {
 	return errUnharmed
 }
 
-// TestEveryFlippedBitIsNoticed flips each bit of each stored entry and value, one at a time,
+// TestEveryFlippedBitIsNoticedOrHarmless flips each bit of each stored entry and value, one at a time,
 // while the store is open.
-func TestEveryFlippedBitIsNoticed(t *testing.T) {
+func TestEveryFlippedBitIsNoticedOrHarmless(t *testing.T) {
 	dir := sampleDir(t)
 	path := filepath.Join(dir, LogFile)
 	type value struct {
