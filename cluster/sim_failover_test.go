@@ -156,7 +156,7 @@ func (s *sim) converge() {
 
 // A voter whose log is behind notices the crash of the leader first, and loses its election. The
 // other voter notices the crash after that, and must not wait for the heartbeat timeout.
-func TestSimulatedVoterStandsAfterAnotherHasLost(t *testing.T) {
+func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()

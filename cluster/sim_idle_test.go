@@ -54,8 +54,11 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 					inc, index := n.pending.Incarnation(), leader.replica.AppliedIndex()
 					for range 40 {
 						time.Sleep(500 * time.Millisecond)
-						if now := n.pending.Incarnation(); now != inc || !leader.knows(inc) {
-							t.Fatalf("got incarnation %d, then %d, want no change; the table has the first: %v", inc, now, leader.knows(inc))
+						if now := n.pending.Incarnation(); now != inc {
+							t.Fatalf("got incarnation %d, then %d, want no change", inc, now)
+						}
+						if !leader.knows(inc) {
+							t.Fatalf("incarnation %d is missing from the leader's table", inc)
 						}
 					}
 					if now := leader.replica.AppliedIndex(); now != index {

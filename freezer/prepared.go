@@ -82,7 +82,7 @@ func (p *Prepared) Done() <-chan struct{} { return p.done }
 
 // Err returns why the freeze has ended. It is nil before Done is closed, and if Thaw ended the
 // freeze. Otherwise it is [ErrDeadline], [ErrLease], [ErrGuardLost], [ErrThawed], [ErrBroken],
-// or the reason why something could not be thawed.
+// or the reason why something could not be frozen or thawed.
 func (p *Prepared) Err() error {
 	select {
 	case <-p.done:

@@ -128,7 +128,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I7: fence 2 has a deadline without", func(m *Machine) { editHold(m, 2, func(h *Hold) { h.Limit = 0 }) }},
 		{"I7: the deadline of fence 2", func(m *Machine) { editHold(m, 2, func(h *Hold) { h.Limit = 201 }) }},
 		{"I7: the deadline of fence 2", func(m *Machine) { hold(m, 2).timer = noTimer }},
-		{"I13: 2 servers removed, of 1 ids", func(m *Machine) { m.removed[1].ID = m.removed[0].ID }},
+		{"I13: 2 servers removed, with 1 distinct ids", func(m *Machine) { m.removed[1].ID = m.removed[0].ID }},
 		{"I13: no server is named", func(m *Machine) { m.removed[0].ID = "" }},
 		{"I13: 1025 servers removed", func(m *Machine) {
 			for i := range maxRemoved - 1 {

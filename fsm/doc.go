@@ -27,7 +27,7 @@
 //     The request is refused if its mode or number of slots differs. A request for All is
 //     also refused if it names a lock that the hold does not have.
 //  2. Other claimants use one of the locks with another number of slots: the request is
-//     refused. A refusal changes nothing.
+//     refused. A refusal changes no hold and no waiter.
 //  3. Block is set, and the claimant already waits with the same request. The waiter keeps its
 //     place, and gets the new request's terms, as in rule 1. Two requests are the same if they list
 //     the same Locks in the same order, and agree in Choice, Mode, Slots, Priority, Once and Retry.
@@ -284,7 +284,8 @@
 // when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
 // takes at most 8,192 steps.
 //
-// The table remembers the runs of 2,048 ordinary locks. When a run exceeds that limit, the table sorts
-// these locks and forgets a quarter of them. It also remembers 16,384 locks that were requested with
-// Once. At that limit, a request with Once for a new lock scans all remembered locks.
+// The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
+// sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that
+// were requested with Once. At that limit, a request with Once for a new lock scans all remembered
+// locks.
 package fsm

@@ -26,8 +26,8 @@ var errNoServer = errors.New("no server is named")
 // decided but not complete, and a new leader will finish it.
 type RemoveServer struct {
 	ID   string
-	Name string // Name and Addr are for people to read
-	Addr string
+	Name string // the orders of every node with this name end, even if the node has another id
+	Addr string // only for people to read
 	Out  bool
 }
 
@@ -129,7 +129,7 @@ func (m *Machine) checkRemoved() error {
 		ids[c.ID] = true
 	}
 	if len(ids) != len(m.removed) || len(ids) > maxRemoved {
-		return fmt.Errorf("I13: %d servers removed, of %d ids", len(m.removed), len(ids))
+		return fmt.Errorf("I13: %d servers removed, with %d distinct ids; want no duplicates, and at most %d servers", len(m.removed), len(ids), maxRemoved)
 	}
 	return nil
 }

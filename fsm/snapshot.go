@@ -139,9 +139,11 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, turns by time
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
-//	zero, zero, uvarint last order, uvarint count, the number of ended orders for each
-//	    reason, uvarint count, open orders by id, uvarint count, closed orders by time;
-//	    nothing if there never was an order
+//	only if there has ever been an order:
+//	    zero, zero, uvarint id of the last order
+//	    uvarint count, one uvarint per reason: how many orders ended for that reason
+//	    uvarint count, open orders by id
+//	    uvarint count, closed orders by time
 //	CRC-32C of all before it, 4 bytes, little-endian
 //
 // Encode stops at the first error that the function write returns, and returns this error.
@@ -280,7 +282,8 @@ func appendHold(b []byte, h *Hold) []byte {
 }
 
 // HoldsDigest is a hash of the holds alone. Unlike [Machine.Digest], it stays the same while time
-// passes and nodes join, and after [Machine.Recover]. It changes when a hold begins, changes or ends.
+// passes and nodes join. It changes when a hold begins, changes or ends. [Machine.Recover] changes
+// it only if an open order releases its hold.
 func (s *Snapshot) HoldsDigest() uint64 {
 	var sum uint64 // a sum does not depend on the order of the holds
 	var b []byte

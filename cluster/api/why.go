@@ -12,8 +12,11 @@ type Why struct {
 
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count.
-	Usual  *int64  `json:"usual_ms,omitempty"`
-	Paused *Pauses `json:"paused,omitempty"` // what may keep this lock from being granted
+	Usual *int64 `json:"usual_ms,omitempty"`
+
+	// Paused has the pauses of this lock, and the drained hosts of the entries in Waiters. Its counts
+	// cover only the entries in Holders and Waiters. GET /v1/pauses has the full counts.
+	Paused *Pauses `json:"paused,omitempty"`
 }
 
 // Holder is a hold with its command.

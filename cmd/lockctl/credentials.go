@@ -64,8 +64,10 @@ type route struct {
 }
 
 // route returns the route to the admin socket or to the HTTP port. With a key or a token, the HTTP
-// port is reached over TLS, and the node must prove its identity before it gets the token. An
-// https:// address without credentials is an error, but only here: many commands never use the address.
+// port is reached over TLS, and the node must prove its identity before it gets the token.
+//
+// route refuses an https:// address without credentials. lockctl does not check this at start-up,
+// because many commands never use the address.
 func (p *program) route() (route, error) {
 	plain := &net.Dialer{Timeout: dialTime}
 	t, err := p.token()

@@ -44,7 +44,7 @@ output. The cluster keeps serving meanwhile. Only administrators can save.`,
 				return errors.New("a backup is not text: give a file, or redirect the output")
 			}
 			if info, err := os.Stat(args[0]); err == nil && !info.Mode().IsRegular() && args[0] != "-" {
-				return fmt.Errorf("%s is a directory or a device: give the name of a file, or - for the standard output", plain(args[0]))
+				return fmt.Errorf("%s is not a regular file: give the name of a file, or - for the standard output", plain(args[0]))
 			}
 			in := sameCluster
 			if stale {

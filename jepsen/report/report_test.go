@@ -77,7 +77,7 @@ func TestClocksAreDrawn(t *testing.T) {
 	}
 	b, err = os.ReadFile(filepath.Join(out, clockFile))
 	if n := strings.Count(string(b), "<polyline"); err != nil || n != 4 {
-		t.Errorf("got %d lines in the clock picture, and error %v, want 4 lines: two for each server", n, err)
+		t.Fatalf("got %d lines in the clock picture, and error %v, want 4 lines: two for each server", n, err)
 	}
 	// A clock that is ahead is drawn above one that is behind.
 	var x, start, ahead, behind float64

@@ -93,15 +93,14 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 	}()
 	waited := make(chan error, 1)
 	go func() { waited <- cmd.Wait() }()
-	for {
+	for running := true; running; {
 		select {
 		case <-signals:
 			_ = cmd.Process.Signal(syscall.SIGTERM)
 			time.AfterFunc(stopTime, func() { _ = cmd.Process.Kill() })
-			continue
 		case err = <-waited:
+			running = false
 		}
-		break
 	}
 	<-thawed
 	var exit *exec.ExitError
@@ -117,8 +116,9 @@ func Sandbox(out io.Writer, args ...string) (int, error) {
 // thawOnExit thaws the file systems that the sandbox leaves frozen. Otherwise they would stay
 // frozen for ever, and keep their loop devices.
 //
-// The sandbox announces each freeze and thaw through the socket reports, and waits for one byte as
-// the answer. It must wait, because thawOnExit can open a file system only while the sandbox lives.
+// The parameter reports is a socket. The sandbox announces each freeze and thaw on it, and waits for
+// a one-byte answer. It must wait, because thawOnExit can open a file system only while the sandbox
+// lives.
 //
 // thawOnExit holds a descriptor of each frozen file system, and thaws them all when the socket
 // closes. The socket closes when the sandbox's first process exits. Waiting for that process with

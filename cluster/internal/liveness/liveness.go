@@ -38,8 +38,8 @@ type watchedProcess struct {
 	reporting bool
 	unsure    bool // the first lookup in another pid namespace has failed; see Watch.locateAgain
 
-	// reported has the holds that are in an unanswered report. Pending lists only these holds, because
-	// the other holds of the process may have anchors.
+	// reported has the holds that are in an unanswered report. [Watch.Pending] returns only these
+	// holds. The process's other holds may have anchors, and must then stay held.
 	reported map[fsm.Fence]struct{}
 }
 
