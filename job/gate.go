@@ -31,7 +31,8 @@ import (
 //     then sends one byte.
 //  3. We pass on the signals that we have received and not handled yet (see Job.takeOver). Then we
 //     send the byte back, and the child executes the command.
-//  4. If exec fails, the child sends the errno. If exec succeeds, the socket closes.
+//  4. If exec fails, the child sends the errno, and exits when we close the socket. If exec
+//     succeeds, the socket closes.
 
 // gateName is the name (argv[0]) of a process that waits at the gate.
 const gateName = "job-gate"
@@ -107,7 +108,12 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 	if n, _, err := receive(sock, ready[:]); n == 0 || err != nil {
 		return 0
 	}
-	return reportError(sock, execute(path, argv, changes, inherited))
+	code := reportError(sock, execute(path, argv, changes, inherited))
+	// Stay alive for [Job.OpenOrUndo]. After the shutdown, the parent reads the end of the message.
+	if unix.Shutdown(sock, unix.SHUT_WR) == nil {
+		_, _, _ = receive(sock, ready[:])
+	}
+	return code
 }
 
 // execute executes a command in this process. It returns only with an error.

@@ -140,6 +140,13 @@ func Prepare(o Options) (*Job, error) {
 // which is a [StartError], the Job has ended. A signal during the start may cause such an error:
 // see [StartSignal].
 func (j *Job) Open(changes []string, inherited *os.File) error {
+	return j.OpenOrUndo(changes, inherited, func() {})
+}
+
+// OpenOrUndo is like [Job.Open]. If the command cannot be executed, it calls undo while the process
+// [Job.PID] still exists. So the caller can return a lock before a watcher of that process sees it
+// end. OpenOrUndo does not call undo if the error is [ErrGateEnded].
+func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) error {
 	notifying.Wait()
 	select {
 	case j.opened <- struct{}{}:
@@ -150,6 +157,9 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 	_ = syscall.Kill(j.pid, syscall.SIGCONT) // it may have been stopped while we waited
 	var w *witness
 	err := openGate(j.gate, changes, inherited, func() { w = j.takeOver() })
+	if err != nil && !errors.Is(err, ErrGateEnded) {
+		undo()
+	}
 	_ = j.gate.Close() // after an error, this ends the process at the gate if it still runs
 	select {
 	case j.running <- w:

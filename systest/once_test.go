@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -106,4 +107,31 @@ func TestIdleTimeBeforeAnElectionCountsForASchedule(t *testing.T) {
 	time.Sleep(4 * time.Second)
 	leader(t, f).Kill()
 	u.start(f.Nodes[0], command).want(0, "ran\n")
+}
+
+// A command that cannot be executed is not a run, whichever node lockersh asks. The node of another
+// host gives no anchor. Then lockersh must undo the grant before its own host's node sees the
+// command's process end. That would be a race, so the test repeats each case.
+func TestFailedStartIsNotARun(t *testing.T) {
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 2, Agents: 1, Hosts: true, Wrap: func(name string) []string {
+		if name != "a1" {
+			return nil
+		}
+		// Hide our processes from the agent, as on a real other host.
+		return []string{"unshare", "--pid", "--mount-proc", "--kill-child"}
+	}})
+	u := newUser(t, f)
+	here := leader(t, f)
+	u.start(here, "echo '#!/none' >broken; chmod +x broken").want(0, "")
+	for _, asked := range []*farm.Node{here, f.Nodes[2]} {
+		for i, option := range slices.Repeat([]string{"", "--exec", "--wait-all", "--lease 60"}, 5) {
+			command := fmt.Sprintf("lockersh --dhost %s --lock %s-%d --once 1h %s -- ", asked.Client(), asked.Name, i, option)
+			u.start(here, command+"./broken").want(127, ".*\n")
+			u.start(here, command+"echo ran").want(0, "ran\n")
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -119,7 +120,8 @@ func (h *lockedCommand) start() (code int, err error) {
 	if code, err := h.awaitLock(h.lock, h.signals, h.job.Done(), nil); err != nil {
 		return code, err
 	}
-	h.undo = append(h.undo, func() { release(h.lock) })
+	undoGrant := sync.OnceFunc(func() { release(h.lock) })
+	h.undo = append(h.undo, undoGrant)
 	if err := writeFence(h.fenceFD, h.lock.Fence()); err != nil {
 		return exitInternal, err
 	}
@@ -136,7 +138,9 @@ func (h *lockedCommand) start() (code int, err error) {
 	if err := h.guard.watch(h.job.PID(), h.anchor, h.lock.Grant().Since+h.locker.Lease, h.batch.mark()); err != nil {
 		return exitInternal, err
 	}
-	if err := h.job.Open(h.environment(h.lock, id, h.job.PID()), h.anchor); err != nil {
+	// Without an anchor, the hold ends with the command's process, and then counts as a run for
+	// --once. So a failed start must undo the grant before that process ends.
+	if err := h.job.OpenOrUndo(h.environment(h.lock, id, h.job.PID()), h.anchor, undoGrant); err != nil {
 		sig := job.StartSignal(err)
 		if sig == 0 && errors.Is(err, job.ErrGateEnded) {
 			sig = delayedSignal(h.signals)
