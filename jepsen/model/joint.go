@@ -108,7 +108,8 @@ func (s Joint) acquire(in Input, out Output) (bool, Joint) {
 // If in.First is set, the grant must be for the first free lock.
 func (s Joint) matchesRequest(in Input, out Output) bool {
 	if in.All {
-		return len(out.At) == len(in.At)
+		missing := func(i int) bool { return !slices.Contains(out.At, i) }
+		return len(out.At) == len(in.At) && !slices.ContainsFunc(in.At, missing)
 	}
 	if len(out.At) != 1 {
 		return false
