@@ -101,6 +101,7 @@ func TestNumbers(t *testing.T) {
 		{"duration", "30", `"30": wants a time such as 90s, 5m or 2h`},
 		{"bool", "TRUE ", "true"},
 		{"bool", "yes", `"yes": wants true or false`},
+		{"seconds", "2000000000", `"2000000000": wants at most 1000000000 seconds`},
 		{"seconds", "soon", `"soon": wants a number of seconds, or a time such as 90s, 5m or 2h`},
 	} {
 		fs := pflag.NewFlagSet("x", pflag.ContinueOnError)

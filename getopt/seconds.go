@@ -2,6 +2,7 @@ package getopt
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"strconv"
 	"time"
@@ -22,8 +23,11 @@ var errSeconds = errors.New("wants a number of seconds, or a time such as 90s, 5
 
 func setSeconds(to *time.Duration, text string, signed bool) error {
 	d, err := time.ParseDuration(text)
-	if f, e := strconv.ParseFloat(text, 64); e == nil && math.Abs(f) <= maxSeconds { // false for NaN
+	switch f, e := strconv.ParseFloat(text, 64); { // NaN matches neither case
+	case e == nil && math.Abs(f) <= maxSeconds:
 		d, err = time.Duration(f*float64(time.Second)), nil
+	case e == nil && f > maxSeconds:
+		return fmt.Errorf("wants at most %.0f seconds", maxSeconds)
 	}
 	if err != nil || d < 0 && !signed {
 		return errSeconds

@@ -52,7 +52,7 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 		{args: "--timeout soon c", err: `option --timeout: "soon": wants a number of seconds, or a time such as 90s, 5m or 2h`},
 		{args: "--timeout -1 c", err: `option --timeout: "-1": wants a number of seconds, or a time such as 90s, 5m or 2h`},
 		{args: "--timeout NaN c", err: `option --timeout: "NaN": wants a number of seconds, or a time such as 90s, 5m or 2h`},
-		{args: "--timeout 1e300 c", err: `option --timeout: "1e300": wants a number of seconds, or a time such as 90s, 5m or 2h`},
+		{args: "--timeout 1e300 c", err: `option --timeout: "1e300": wants at most 1000000000 seconds`},
 		{args: "--slots -1 c", err: `option --slots: "-1": wants a whole number, 0 or more`},
 		{args: "--no-verbose=1 c", err: "option --no-verbose takes no value"},
 		{args: "--=x c", err: "unknown option --"},
