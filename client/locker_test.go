@@ -204,7 +204,7 @@ func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
 	}
 	qa, qb := a.requests(transport.VerbLock)[0], b.requests(transport.VerbLock)
 	if qa.ID == [16]byte{} || (qa.ID != qb[0].ID && qa.ID != qb[1].ID) {
-		t.Error("the retry has another request id, want the same")
+		t.Fatal("the retry has another request id, want the same")
 	}
 	mine := slices.IndexFunc(qb, func(q transport.Request) bool { return q.ID == qa.ID })
 	if qa.Turn != 1 || qb[mine].Turn != 2 {
@@ -582,7 +582,7 @@ func TestLockWithoutAServer(t *testing.T) {
 	}}, f)
 	err := l.Lock(t.Context())
 	if !errors.Is(err, ErrNoServer) || down == nil || retries != 2 {
-		t.Errorf("got error %v, %v for the hook Down, %d retries; want %v, an error, 2", err, down, retries, ErrNoServer)
+		t.Errorf("Lock returned %v, Hooks.Down got %v, and there were %d retries; want %v from Lock, an error for Hooks.Down, and 2 retries", err, down, retries, ErrNoServer)
 	}
 	if !strings.Contains(err.Error(), f.addr()) {
 		t.Errorf("got error %q, want one with the server's address %s", err, f.addr())

@@ -32,7 +32,7 @@ func TestEventStreamsMayEndAnywhere(t *testing.T) {
 			got = append(got, e.Fence)
 		}
 		if !slices.Equal(got, tt.want) || (err != nil) != tt.fails {
-			t.Errorf("%s: got the fences %v and error %v; want the fences %v, and whether an error is expected: %v", name, got, err, tt.want, tt.fails)
+			t.Errorf("%s: got the fences %v and error %v; want the fences %v (error expected: %v)", name, got, err, tt.want, tt.fails)
 		}
 	}
 }

@@ -164,13 +164,13 @@ func startShell(t *testing.T, name string) (pid, child int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Kill(child, syscall.SIGKILL)
 		_ = c.Process.Kill()
 		_ = c.Wait()
 	})
 	if _, err := fmt.Fscan(out, &child); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { _ = syscall.Kill(child, syscall.SIGKILL) })
 	await(t, "the child to execute sleep", func() bool { return procfs.Of(child).Argv0() == "sleep" })
 	return c.Process.Pid, child
 }
@@ -304,17 +304,17 @@ func TestSuspendActsOnTheTablesAnswer(t *testing.T) {
 	}
 	locks.answers <- errors.New("no answer")
 	if err := suspend(t.Context()); err == nil || !strings.Contains(err.Error(), "the job will be ended") || !there() {
-		t.Errorf("no answer: got error %v, file exists %v; want a warning that the job may be ended, true", err, there())
+		t.Errorf("no answer: got error %v, file exists %v; want a warning that the job may be ended, and the file kept", err, there())
 	}
 	locks.holds = []Hold{{Fence: 3, Locks: []string{"a"}, PID: job.Pid, Here: true}, {Fence: 4, Locks: []string{"b"}, PID: job.Pid, Here: true}}
 	if err := suspend(t.Context()); err == nil || !strings.Contains(err.Error(), "also holds b") || there() {
-		t.Errorf("job with a second lock: got error %v, file exists %v; want one that names b, false", err, there())
+		t.Errorf("job with a second lock: got error %v, file exists %v; want an error that names the lock b, and the file removed", err, there())
 	}
 	locks.holds = nil
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := suspend(ctx); err == nil || !strings.Contains(err.Error(), "has not answered") || !there() {
-		t.Errorf("order ended before the answer: got error %v, file exists %v; want that the table has not answered, true", err, there())
+		t.Errorf("order ended before the answer: got error %v, file exists %v; want an error about the missing answer, and the file kept", err, there())
 	}
 	if state := stateOf(job.Pid); state == 0 || state == 'Z' {
 		t.Fatal("the job was killed before its lock was suspended")
