@@ -60,11 +60,17 @@ const (
 // Command is a command for the lock table. Only types of this package implement it.
 type Command interface{ isCommand() }
 
-// Acquire asks for locks. The claimant is (Owner, ID). If a claimant that has a hold asks again, it
-// gets the same hold, with the limits and the process of the new request. If a claimant that waits
-// asks again, it keeps its place in the queue only if the new request also has Block, and the same
-// Locks, Choice, Mode, Slots, Priority, Once and Retry. An Acquire with a Turn gets Superseded if
-// it arrives after the claimant's Acquire with a higher Turn, or after its Release with ID and no fence.
+// Acquire asks for locks. The claimant is (Owner, ID). The package comment has the exact rules.
+//
+// If a claimant that has a hold repeats its request, it gets the same hold, unless the hold is
+// suspended. The hold takes the limits and the process of the new request, and its time limit starts
+// again. If a claimant that waits asks again, it keeps its place in the queue only if the new request
+// also has Block, and the same Locks, Choice, Mode, Slots, Priority, Once and Retry.
+//
+// An Acquire with a Turn gets Superseded if it is late. It is late if the table has already applied
+// one of these commands from the same claimant:
+//   - an Acquire with a higher Turn
+//   - a Release that has an ID but no Fence
 type Acquire struct {
 	Owner      string
 	ID         RequestID
@@ -84,7 +90,8 @@ type Acquire struct {
 // Release ends holds and waiters of a claimant.
 //
 // With Fence it ends only the hold with that fence, whatever Locks names. Owner and ID must match
-// the hold if they are set. The result is NotHeld if the hold has already ended.
+// the hold if they are set. The result is NotHeld if the hold has already ended. If Owner is set, a
+// suspended hold stays, and the result is NotHeld too.
 //
 // Without Fence it ends all holds and waiters of Owner on Locks, except suspended holds. If ID is
 // set, it ends only those with that ID. After a Release with an ID, every Acquire of this claimant
@@ -115,7 +122,8 @@ type Break struct {
 
 // ProcessGone ends autounlock holds and waiters of a process that has ended. It ends only those
 // that are listed in Fences and Tickets and still belong to the process. So a late report cannot
-// end the claims of a newer process with the same pid.
+// end the claims of a newer process with the same pid. A hold that is being resumed does not end: it
+// is suspended again.
 type ProcessGone struct {
 	Process Process
 	Fences  []Fence

@@ -121,7 +121,7 @@ func run(args []string) int {
 	frozen := map[string]bool{}
 	if len(o.mounts) > 1 {
 		for _, m := range o.mounts {
-			s, _ := freezer.QueryFS(m) // if it fails, so does the thaw
+			s, _ := freezer.QueryFS(m) // after an error, the result of the thaw alone decides
 			frozen[m] = s.Frozen
 		}
 	}

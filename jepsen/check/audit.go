@@ -71,7 +71,8 @@ func (a *audit) sawAllBetween(fence, next uint64) bool {
 // mayHaveEndedUnseen says whether the hold of the acquire p may have ended without an event in any
 // stream. That is impossible if some stream has no gap for as long as the hold can have lasted. An
 // exclusive hold lasts at most until the lock's next grant. A shared hold or a slot can last until
-// the end of the run.
+// the end of the run. For a hold of several locks, the check is lenient: a gap for any one of the
+// locks is enough.
 func (a *audit) mayHaveEndedUnseen(p history.Pair) bool {
 	if _, seen := a.ends[p.Return.Fence]; seen {
 		return false
@@ -226,8 +227,9 @@ type fenceRange struct{ first, last uint64 }
 // between that grant and the close.
 //
 // A server ends its streams when it receives a snapshot, so Event.Gap marks that loss too. A jump in
-// the fences without this marker leaves the range open. In [queue], an assumed gap can only prevent
-// an alarm. Here it would remove an excuse, and turn lawful grants into violations.
+// the fences without this marker leaves the range open. [queue] treats such a jump as a gap, which
+// only makes that check more lenient. Doing so here would drop the range, and valid grants would be
+// reported as violations.
 func passedOverRanges(events []history.Event) map[waiterKey][]fenceRange {
 	type nodeTicket struct {
 		node   string
