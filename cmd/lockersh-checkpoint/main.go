@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/runner"
 )
 
 const usage = `lockersh-checkpoint is a part of lockersh. Install it in the same directory as lockersh. Only

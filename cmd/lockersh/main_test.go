@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/runner"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/job"
 )

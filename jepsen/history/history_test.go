@@ -102,7 +102,7 @@ func TestWriteEDN(t *testing.T) {
 // Knossos requires that each line of a numbered process is a call, or the return of its open
 // call. After an unknown outcome the process must make no more calls.
 func TestEDNHasOneReturnForEachCall(t *testing.T) {
-	paths, err := filepath.Glob("../regressions/*/history.jsonl")
+	paths, err := filepath.Glob("../testdata/regressions/*/history.jsonl")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no stored histories: %v", err)
 	}

@@ -19,7 +19,7 @@ import (
 
 // Each stored history of up to 64 KiB gets a report, and the page shows that the run failed.
 func TestStoredHistoriesHaveReports(t *testing.T) {
-	dirs, err := filepath.Glob("../regressions/*")
+	dirs, err := filepath.Glob("../testdata/regressions/*")
 	if err != nil || len(dirs) == 0 {
 		t.Fatalf("found no stored histories: %v", err)
 	}

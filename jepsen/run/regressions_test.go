@@ -32,9 +32,9 @@ func TestRegressions(t *testing.T) {
 		"two-of-any":     check.Linearizable,
 		"wall-clock":     "no hold is lost",
 	}
-	dirs, err := filepath.Glob("../regressions/*")
+	dirs, err := filepath.Glob("../testdata/regressions/*")
 	if err != nil || len(dirs) != len(by) {
-		t.Errorf("%d histories in ../regressions, want the %d that this test knows: %v", len(dirs), len(by), err)
+		t.Errorf("%d histories in ../testdata/regressions, want the %d that this test knows: %v", len(dirs), len(by), err)
 	}
 	for _, dir := range dirs {
 		in, err := run.Load(dir)

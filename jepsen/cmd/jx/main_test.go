@@ -79,7 +79,7 @@ func TestCrashedRunIsNotAPass(t *testing.T) {
 		t.Skip("a sandbox needs root")
 	}
 	dir := t.TempDir()
-	copyRun(t, "../../regressions/last-come", dir) // the run has stored its results before it crashes
+	copyRun(t, "../../testdata/regressions/last-come", dir) // the run has stored its results before it crashes
 	if err := run.SaveResults(dir, nil, run.Summary{Runs: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestCrashedRunIsNotAPass(t *testing.T) {
 // its exit status shows the verdict.
 func TestCheckExitStatusIsTheVerdict(t *testing.T) {
 	dir := t.TempDir()
-	copyRun(t, "../../regressions/last-come", dir)
+	copyRun(t, "../../testdata/regressions/last-come", dir)
 	var out, errs bytes.Buffer
 	code := dispatch(context.Background(), []string{"check", dir}, &out, &errs)
 	if code != exitFail || !strings.Contains(out.String(), "first come, first served") {
