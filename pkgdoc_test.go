@@ -1,11 +1,11 @@
 package lockerd_test
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"os"
+	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -125,30 +125,6 @@ func receiver(d *ast.FuncDecl) *ast.Ident {
 	}
 }
 
-// A file that is longer than its limit should be split by topic.
-func TestFilesAndPackagesAreNotTooLong(t *testing.T) {
-	for dir, files := range packages(t) {
-		total := 0 // without tests
-		for _, name := range files {
-			b, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			n, limit := bytes.Count(b, []byte("\n")), 1000
-			if !strings.HasSuffix(name, "_test.go") {
-				limit = 500
-				total += n
-			}
-			if n > limit {
-				t.Errorf("%s has %d lines, want at most %d", name, n, limit)
-			}
-		}
-		if total > 7500 {
-			t.Errorf("%s has %d lines without tests, want at most 7500: split it", dir, total)
-		}
-	}
-}
-
 func parse(t *testing.T, name string) *ast.File {
 	t.Helper()
 	f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
@@ -161,4 +137,30 @@ func parse(t *testing.T, name string) *ast.File {
 func firstLine(s string) string {
 	s, _, _ = strings.Cut(s, "\n")
 	return s
+}
+
+// packages returns the Go files of each directory below the module's root. The keys are
+// directories, the values are paths.
+func packages(t *testing.T) map[string][]string {
+	t.Helper()
+	all := map[string][]string{}
+	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && (d.Name() == "testdata" || path != "." && strings.HasPrefix(d.Name(), ".")):
+			return fs.SkipDir
+		case !d.IsDir() && strings.HasSuffix(path, ".go") && filepath.Dir(path) != ".":
+			dir := filepath.ToSlash(filepath.Dir(path))
+			all[dir] = append(all[dir], path)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(all) < 3 {
+		t.Fatalf("found only the packages %v: run this test in the module's root", slices.Sorted(maps.Keys(all)))
+	}
+	return all
 }

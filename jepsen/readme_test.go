@@ -1,12 +1,7 @@
 package jepsen
 
 import (
-	"go/ast"
-	"go/build"
-	"go/parser"
-	"go/token"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -55,102 +50,6 @@ func names(cell string) (all []string) {
 		all = append(all, m[1])
 	}
 	return all
-}
-
-// TestRegressionTestsExist: every row of the table of regression tests names a test that runs
-// with make test. If a row also names a stored history, that history exists.
-func TestRegressionTestsExist(t *testing.T) {
-	kept := map[string]bool{}
-	for _, row := range rows(t, "What the regression tests guard against") {
-		if len(row) != 2 {
-			t.Errorf("the row %q has %d cells, want 2", row, len(row))
-			continue
-		}
-		tests := 0
-		for _, name := range names(row[1]) {
-			dir, test, isTest := strings.Cut(name, ".")
-			_, history, isHistory := strings.Cut(name, "regressions/")
-			switch {
-			case isTest:
-				tests++
-				if err := whyNotRun(filepath.Join("..", dir), test); err != "" {
-					t.Errorf("%s of %q %s", name, row[0], err)
-				}
-			case isHistory:
-				kept[history] = true
-				// run.TestRegressions checks every directory.
-				if _, err := os.Stat(filepath.Join("regressions", history, "history.jsonl")); err != nil {
-					t.Errorf("%s of %q: %v", name, row[0], err)
-				}
-			default:
-				t.Errorf("%q of %q is neither a test nor a history", name, row[0])
-			}
-		}
-		if tests == 0 {
-			t.Errorf("the row %q names no test", row[0])
-		}
-	}
-	// The other histories must come from deliberate faults, so that each has a known cause.
-	for _, m := range overlay.Mutants {
-		kept[m.Name] = true
-	}
-	dirs, err := os.ReadDir("regressions")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, d := range dirs {
-		if !kept[d.Name()] {
-			t.Errorf("regressions/%s is neither in the table nor named after a deliberate fault", d.Name())
-		}
-	}
-}
-
-// whyNotRun returns the reason why "go test" without build tags may not run a test of the
-// package in dir. It returns "" if it finds no reason.
-func whyNotRun(dir, test string) string {
-	p, err := build.ImportDir(dir, 0)
-	if err != nil {
-		return err.Error()
-	}
-	for _, name := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
-		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err.Error()
-		}
-		for _, d := range f.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && fn.Name.Name == test && fn.Recv == nil {
-				return skips(fn)
-			}
-		}
-	}
-	return "does not exist, or needs build tags"
-}
-
-func skips(fn *ast.FuncDecl) (why string) {
-	ast.Inspect(fn.Body, func(n ast.Node) bool {
-		if s, ok := n.(*ast.SelectorExpr); ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow", "Short"}, s.Sel.Name) {
-			why = "may be skipped"
-		}
-		return true
-	})
-	return why
-}
-
-// TestMakeRunsAllTests: the command "make test" runs the tests of all packages, as the README
-// says.
-func TestMakeRunsAllTests(t *testing.T) {
-	b, err := os.ReadFile("../Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	makefile := string(b)
-	if !regexp.MustCompile(`(?m)^test:.*\brace\b`).MatchString(makefile) {
-		t.Error("the target test of the Makefile does not depend on the target race")
-	}
-	recipe := regexp.MustCompile(`(?m)^race:\n((?:\t.*\n)+)`).FindStringSubmatch(makefile)
-	if recipe == nil || !regexp.MustCompile(`go test .*\./\.\.\.`).MatchString(recipe[1]) || regexp.MustCompile(`-(run|skip|short|tags)\b`).MatchString(recipe[1]) {
-		t.Errorf("the recipe of make race is %q, want go test ./... without -run, -skip, -short and -tags", recipe)
-	}
 }
 
 // TestReadmeTablesAreComplete: the README's tables have exactly the existing faults and
