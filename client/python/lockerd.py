@@ -4,7 +4,7 @@
         write_report(lock.fence)
 
 A lock is exclusive, has no time limit, and ends with the process that took it. The servers
-come from IPCLOCKER_HOST and IPCLOCKER_PORT. See docs/other-languages.md.
+come from IPCLOCKER_HOST and IPCLOCKER_PORT. See docs/clients.md.
 """
 
 import contextlib

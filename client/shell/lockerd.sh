@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# A client of lockerd for POSIX shells on Linux. See docs/other-languages.md.
+# A client of lockerd for POSIX shells on Linux. See docs/clients.md.
 #
 #   . ./lockerd.sh
 #   lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [--] NAME
