@@ -70,7 +70,7 @@ var bans = []ban{
 		"they test and measure the programs from outside, as users run them",
 	},
 	{
-		"./cmd/... -./cmd/internal/...", "./internal/keys/keystest ./internal/testns ./transport/pipenet",
+		"./cmd/... -./cmd/internal/...", "./internal/keys/keystest ./internal/testenv ./internal/testns ./transport/pipenet",
 		"a program must not link the helpers of tests",
 	},
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -25,7 +26,7 @@ const testTimeout = time.Minute
 
 // TestMain fails if a Locker leaves goroutines behind.
 func TestMain(m *testing.M) {
-	code := m.Run()
+	code := testenv.Isolated(m).Run()
 	if code == 0 {
 		deadline := time.Now().Add(testTimeout)
 		for {

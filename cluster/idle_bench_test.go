@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"syscall"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/internal/testenv"
 	programs "github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -30,10 +30,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		b.Skipf("this benchmark needs %d open files: %v", files.Cur, err)
 	}
-	lockerd := b.TempDir() + "/lockerd"
-	if out, err := exec.Command("go", "build", "-o", lockerd, "../cmd/lockerd").CombinedOutput(); err != nil {
-		b.Fatalf("build: %v\n%s", err, out)
-	}
+	lockerd := testenv.Program(b, "lockerd")
 	f, err := programs.New(b.Context(), programs.Options{Binary: lockerd, Files: files.Cur})
 	if err != nil {
 		b.Fatal(err)

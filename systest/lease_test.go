@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -421,8 +422,6 @@ func beat(t *testing.T) string {
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
-	if out, err := exec.Command("go", "build", "-o", path, "./testdata/beat").CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
+	must(t, testenv.Build(filepath.Dir(path), "./testdata/beat"))
 	return path
 }

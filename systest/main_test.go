@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -23,29 +23,14 @@ func TestMain(m *testing.M) {
 		os.Exit(rescue())
 	}
 	testsig.Default()
-	os.Exit(func() int {
-		if dir := os.Getenv(programsEnv); dir != "" {
-			findPrograms(dir)
-			return m.Run()
-		}
-		dir, err := os.MkdirTemp("", "systest-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		findPrograms(dir)
-		out, err := exec.Command("go", "build", "-o", dir+"/", "../cmd/lockerd", "../cmd/lockersh", "../cmd/lockersh-checkpoint", "../cmd/lockctl").CombinedOutput()
-		if err != nil {
-			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
-func findPrograms(dir string) {
-	lockerd, lockersh, lockctl = filepath.Join(dir, "lockerd"), filepath.Join(dir, "lockersh"), filepath.Join(dir, "lockctl")
+	run := func(dir string) int {
+		lockerd, lockersh, lockctl = filepath.Join(dir, "lockerd"), filepath.Join(dir, "lockersh"), filepath.Join(dir, "lockctl")
+		return testenv.Isolated(m).Run()
+	}
+	if dir := os.Getenv(programsEnv); dir != "" {
+		os.Exit(run(dir))
+	}
+	os.Exit(testenv.WithPrograms([]string{"lockerd", "lockersh", "lockersh-checkpoint", "lockctl"}, run))
 }
 
 // start runs a cluster until the test ends. If the test fails, it prints the end of each node's

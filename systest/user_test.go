@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -43,7 +44,7 @@ func (u *user) prepare(at *farm.Node, text string) *shellRun {
 	c := exec.CommandContext(limited(u.t, 5*time.Minute), "sh", "-c", text)
 	c.Dir, c.SysProcAttr = u.home, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
-	c.Env = []string{"PATH=" + filepath.Dir(lockersh) + ":" + os.Getenv("PATH"), "HOME=" + u.home, "XDG_RUNTIME_DIR=" + u.home + "/run", "USER=ann"}
+	c.Env = []string{"PATH=" + filepath.Dir(lockersh) + ":" + os.Getenv("PATH"), "HOME=" + u.home, "XDG_RUNTIME_DIR=" + u.home + "/run", "USER=ann", testenv.NoConfig}
 	if at != nil {
 		hosts := []string{at.Client()}
 		for _, n := range u.farm.Nodes {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // binDir is the directory with the programs freezefs and thawfs.
@@ -26,19 +26,10 @@ var binDir string
 
 func TestMain(m *testing.M) {
 	freezer.AtGuard()
-	var err error
-	if binDir, err = os.MkdirTemp("", "freezefs"); err != nil {
-		panic(err)
-	}
-	out, err := exec.Command("go", "build", "-o", binDir, ".", "../thawfs").CombinedOutput()
-	code := 1
-	if err != nil {
-		fmt.Printf("%v\n%s", err, out)
-	} else {
-		code = m.Run()
-	}
-	_ = os.RemoveAll(binDir)
-	os.Exit(code)
+	os.Exit(testenv.WithPrograms([]string{"freezefs", "thawfs"}, func(dir string) int {
+		binDir = dir
+		return testenv.Isolated(m).Run()
+	}))
 }
 
 func programs() (freezefs, thawfs string) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -23,21 +24,10 @@ import (
 var bin string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "lockbench-test-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		out, err := exec.Command("go", "build", "-o", dir+"/", ".", "../lockerd", "../lockersh").CombinedOutput()
-		if err != nil {
-			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
-			return 1
-		}
+	os.Exit(testenv.WithPrograms([]string{"lockbench", "lockerd", "lockersh"}, func(dir string) int {
 		bin = dir
-		return m.Run()
-	}())
+		return testenv.Isolated(m).Run()
+	}))
 }
 
 func TestBadArgumentsAreExplained(t *testing.T) {

@@ -10,14 +10,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // The other tests use fake nodes. This one checks that lockctl understands a real lockerd.
 func TestLockctlReadsARealNode(t *testing.T) {
-	bin := filepath.Join(t.TempDir(), "lockerd")
-	if out, err := exec.Command("go", "build", "-o", bin, "../lockerd").CombinedOutput(); err != nil {
-		t.Fatalf("build lockerd: %v\n%s", err, out)
-	}
+	bin := testenv.Program(t, "lockerd")
 	admin := filepath.Join(t.TempDir(), "admin")
 	cmd := exec.CommandContext(t.Context(), bin, "--port", "0", "--peer", "127.0.0.1:0", "--gossip", "off", "--http", "127.0.0.1:0",
 		"--data-dir", t.TempDir(), "--name", "n1", "--admin", admin)

@@ -10,13 +10,14 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/job"
 )
 
 func TestMain(m *testing.M) {
 	job.AtGate()
 	checkpoint.AtStage()
-	testscript.Main(m, map[string]func(){"lockctl": func() {
+	testscript.Main(testenv.Isolated(m), map[string]func(){"lockctl": func() {
 		if d, err := time.ParseDuration(os.Getenv("LOCKCTL_TEST_SILENCE")); err == nil {
 			maxSilence = d
 		}
@@ -48,6 +49,7 @@ func TestScripts(t *testing.T) {
 			if criu != nil { // the scripts have another HOME, so they may not find CRIU by themselves
 				env.Setenv("LOCKERD_CRIU", criu.Path)
 			}
+			env.Vars = append(env.Vars, testenv.NoConfig)
 			socket := filepath.Join(env.WorkDir, "admin")
 			env.Setenv("LOCKERD_ADMIN", socket)
 			return serveFreezer(socket, env.Defer)

@@ -342,7 +342,7 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 		if f.NoOptDefVal != "" {
 			return
 		}
-		_, _, err := parse([]string{"--" + f.Name, ""}, env())
+		_, _, err := parse([]string{"--" + f.Name, ""}, env("LOCKERD_DATA_DIR", t.TempDir()))
 		switch f.Name {
 		case "admin", "advertise", "executors", "hooks", "http-names", "name", "pidstat-port", "protect":
 			if err != nil {

@@ -244,10 +244,10 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 
 // otherVariables lists the LOCKERD_* variables that are not options of lockerd. Its keys omit the
 // prefix. LOCKERD_CRIU is the path of CRIU, for lockerd and all other programs that use CRIU. lockctl
-// reads LOCKERD_TOKEN. The tests read LOCKERD_REQUIRE_*. The others are set for hooks, for the command
-// of lockctl freeze, or for the command of lockersh --checkpoint.
+// reads LOCKERD_TOKEN, and clients read LOCKERD_CLIENT_CONFIG. The tests read LOCKERD_REQUIRE_*. The
+// others are set for hooks, for the command of lockctl freeze, or for the command of lockersh --checkpoint.
 var otherVariables = map[string]bool{
-	"CRIU": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
+	"CRIU": true, "CLIENT_CONFIG": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true,
 	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
 }
 

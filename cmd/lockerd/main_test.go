@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestMain lets the test binary run as lockerd.
@@ -21,7 +23,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("TEST_MAIN_OF_LOCKERD") != "" {
 		main()
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 // daemon is a running lockerd process.

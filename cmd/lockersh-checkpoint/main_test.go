@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // asProgram makes the test binary run main.
@@ -14,7 +16,7 @@ func TestMain(m *testing.M) {
 		main()
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 func TestFullDiskIsAnErrorOfTheOutput(t *testing.T) {

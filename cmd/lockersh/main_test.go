@@ -23,6 +23,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/job"
 )
@@ -36,18 +37,7 @@ func TestMain(m *testing.M) {
 	if os.Args[0] == batch.Name {
 		os.Exit(runner.Run(os.Args[1:]))
 	}
-	testscript.Main(m, map[string]func(){"lockersh": main, keeperName: main, batch.Program: func() {}, "aware": aware})
-}
-
-// buildServer builds lockerd and the other commands that the scripts use, all in one directory.
-// It returns the path of lockerd.
-func buildServer(t *testing.T) (path string) {
-	t.Helper()
-	dir := t.TempDir()
-	if out, err := exec.Command("go", "build", "-o", dir, "../lockerd", "../cr_checkpoint", "../cr_restart").CombinedOutput(); err != nil {
-		t.Fatalf("build the commands: %v\n%s", err, out)
-	}
-	return filepath.Join(dir, "lockerd")
+	testscript.Main(testenv.Isolated(m), map[string]func(){"lockersh": main, keeperName: main, batch.Program: func() {}, "aware": aware})
 }
 
 // aware is the main function of a program, "aware FILE". When it is asked to, it checkpoints
@@ -91,7 +81,7 @@ func aware() {
 //	breaklock NAME           breaks a lock
 func TestScripts(t *testing.T) {
 	testsig.Default()
-	server := buildServer(t)
+	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart"), "lockerd")
 	example, err := filepath.Abs("../../docs/examples/checkpoint.c")
 	if err != nil {
 		t.Fatal(err)
@@ -132,6 +122,7 @@ func TestScripts(t *testing.T) {
 		},
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("IPCLOCKER_PORT", filepath.Join(env.WorkDir, "sock"))
+			env.Vars = append(env.Vars, testenv.NoConfig)
 			env.Setenv("USER", "tester")
 			env.Setenv("COMMANDS", filepath.Dir(server))
 			env.Setenv("CHECKPOINT_C", example)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -140,7 +141,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("PIDSTAT_TEST_MAIN") != "" {
 		main()
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 func TestHelpHasEveryOption(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestMain lets the test binary run as pidstatd.
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv("PIDSTATD_TEST_MAIN") != "" {
 		main()
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 // command returns a command that runs pidstatd.

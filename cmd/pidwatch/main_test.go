@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testns"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -29,7 +30,7 @@ func TestMain(m *testing.M) {
 	case "":
 		testns.Enter()
 		testsig.Default()
-		testns.Exit(m.Run())
+		testns.Exit(testenv.Isolated(m).Run())
 	case "pidwatch":
 		main()
 	default:

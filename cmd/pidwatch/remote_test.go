@@ -7,12 +7,12 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -141,10 +141,9 @@ func (r *remote) wait(cmd *exec.Cmd) {
 // A network namespace has no pids of its own. So the remote host also knows the processes that
 // the test starts here.
 func TestRemoteDeathEndsTheCommand(t *testing.T) {
-	dir := t.TempDir()
 	for name, serve := range map[string]func(r *remote){
 		"pidstatd": func(r *remote) {
-			cmd := r.command(build(t, dir, "pidstatd"), "--nofork")
+			cmd := r.command(testenv.Program(t, "pidstatd"), "--nofork")
 			out, err := cmd.StderrPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -152,7 +151,7 @@ func TestRemoteDeathEndsTheCommand(t *testing.T) {
 			r.start(cmd, out, "serving on")
 		},
 		"lockerd": func(r *remote) {
-			cmd := r.command(build(t, dir, "lockerd"), "--host", r.addr, "--port", "0", "--gossip", "off", "--http", "off",
+			cmd := r.command(testenv.Program(t, "lockerd"), "--host", r.addr, "--port", "0", "--gossip", "off", "--http", "off",
 				"--peer", "127.0.0.1:0", "--data-dir", t.TempDir(), "--name", "n1", "--pidstat-port", "1752", "--admin", "off")
 			out, err := cmd.StderrPipe()
 			if err != nil {
@@ -168,16 +167,6 @@ func TestRemoteDeathEndsTheCommand(t *testing.T) {
 			r.reactionTimes(9)
 		})
 	}
-}
-
-// build builds a program of this module and returns its path.
-func build(t *testing.T, dir, name string) string {
-	t.Helper()
-	path := filepath.Join(dir, name)
-	if out, err := exec.Command("go", "build", "-o", path, "../"+name).CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v %s", name, err, out)
-	}
-	return path
 }
 
 // IPC::Locker's pidstatd only answers questions and sends no notices of deaths. So pidwatch

@@ -65,9 +65,9 @@ func (p *Proc) start(enter func(func() error) error, excused bool) error {
 }
 
 // Environ returns our environment without the variables that would change the options of a node
-// or of a client.
+// or of a client. Clients that get it ignore the host's configuration files.
 func Environ() []string {
-	var env []string
+	env := []string{"LOCKERD_CLIENT_CONFIG=off"}
 	for _, e := range os.Environ() {
 		name, _, _ := strings.Cut(e, "=")
 		if !strings.HasPrefix(name, "LOCKERD_") && !strings.HasPrefix(name, "IPCLOCKER_") && name != "NOTIFY_SOCKET" {

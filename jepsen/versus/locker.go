@@ -291,6 +291,9 @@ func Prepare() error {
 			}
 		}
 	}
+	if err := os.Setenv("LOCKERD_CLIENT_CONFIG", "off"); err != nil {
+		return err
+	}
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("set up loopback: %w", err)

@@ -6,11 +6,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
@@ -54,12 +54,9 @@ func prepared(t *testing.T) Programs {
 	if err := Prepare(); err != nil {
 		t.Fatal(err)
 	}
-	p := Programs{Dir: t.TempDir()}
+	p := Programs{Dir: testenv.Programs(t, "lockerd", "lockersh")}
 	p.Lockerd, p.Lockersh = filepath.Join(p.Dir, "lockerd"), filepath.Join(p.Dir, "lockersh")
-	out, err := exec.Command("go", "build", "-o", p.Dir, "../../cmd/lockerd", "../../cmd/lockersh").CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	var err error
 	if p.Self, err = os.Executable(); err != nil {
 		t.Fatal(err)
 	}

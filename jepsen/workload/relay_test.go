@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -13,7 +15,7 @@ func TestMain(m *testing.M) {
 		_ = Relay(os.Args[2:], os.Stdin, os.Stdout) // DialRelay ignores the exit status
 		return
 	}
-	m.Run()
+	testenv.Isolated(m).Run()
 }
 
 // If the node is down, the dial fails when the relay exits, and does not wait for its timeout.

@@ -118,10 +118,12 @@ func (n *Node) Hostname() string {
 func (n *Node) Named() bool { return n.named }
 
 // Environ returns our environment without the variables that would change a node's options.
+// Clients that get it ignore the host's configuration files.
 func Environ() []string {
-	return slices.DeleteFunc(os.Environ(), func(e string) bool {
+	env := slices.DeleteFunc(os.Environ(), func(e string) bool {
 		return strings.HasPrefix(e, "LOCKERD_") || strings.HasPrefix(e, "IPCLOCKER_") || strings.HasPrefix(e, "NOTIFY_SOCKET=")
 	})
+	return append(env, "LOCKERD_CLIENT_CONFIG=off")
 }
 
 // Running reports whether the node's process is running.

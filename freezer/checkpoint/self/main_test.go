@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // If this variable is set, the test program runs the role that it names. Such processes ask for
@@ -57,7 +58,7 @@ func TestMain(m *testing.M) {
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		panic(err)
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 var found = sync.OnceValues(func() (*checkpoint.CRIU, error) { return checkpoint.Find(context.Background()) })

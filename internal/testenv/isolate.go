@@ -1,0 +1,42 @@
+// Package testenv is the common ground of this module's tests. It hides the host's settings from
+// them, builds the programs for them, and divides them into a quick and a full tier.
+package testenv
+
+import (
+	"os"
+	"regexp"
+	"strings"
+)
+
+// NoConfig is the entry of an environment that makes clients ignore the host's configuration
+// files. A test that makes an environment from nothing must add it.
+const NoConfig = "LOCKERD_CLIENT_CONFIG=off"
+
+var (
+	// settings matches the variables that change what the programs do. LOCKER_* and LOCKERSH_* are
+	// set if the tests themselves run under lockersh. The last two come from systemd.
+	settings = regexp.MustCompile(`^((IPCLOCKER|LOCKERD|LOCKER|LOCKERSH|FREEZEFS)_.*|NOTIFY_SOCKET|RUNTIME_DIRECTORY)$`)
+	// forTests matches those of them that a developer sets for the tests.
+	forTests = regexp.MustCompile(`^LOCKERD_(CRIU|(REQUIRE|SIM|TEST)_.*)$`)
+)
+
+// A Runner runs the tests of a package, as [testing.M] does.
+type Runner interface{ Run() int }
+
+// Isolated returns a Runner that first removes the host's settings from the environment. Use it in
+// the TestMain of each package whose tests create a client or start a program. Nothing changes
+// before Run, so a test binary that plays a program keeps the variables that the test gave it.
+func Isolated(m Runner) Runner { return isolated{m} }
+
+type isolated struct{ tests Runner }
+
+func (i isolated) Run() int {
+	for _, entry := range os.Environ() {
+		if name, _, _ := strings.Cut(entry, "="); settings.MatchString(name) && !forTests.MatchString(name) {
+			_ = os.Unsetenv(name) // cannot fail on Unix
+		}
+	}
+	name, value, _ := strings.Cut(NoConfig, "=")
+	_ = os.Setenv(name, value) // fails only for an invalid name
+	return i.tests.Run()
+}
