@@ -12,24 +12,33 @@ import (
 )
 
 func (p *program) keygenCommand() *cobra.Command {
-	var agent, client, ca string
+	var agent, client, ca, cert, name string
 	c := &cobra.Command{
 		Use:   "keygen",
-		Short: "Print a new cluster key, or derive the key of a lower role",
+		Short: "Print a new cluster key, or derive the key of a lower role or a certificate",
 		Long: `keygen prints a new server key. Give the file to every lockerd with --key-file. The nodes then
 encrypt their traffic, and accept only nodes that have the key. keygen needs no node.
 
 The server key allows everything. Hosts that need less can get a derived key, from which the
 server key cannot be computed. If the file given to --agent or --client has
-several keys, keygen derives one from each.`,
+several keys, keygen derives one from each.
+
+--cert is for clients that cannot use a key, such as the one for Python. It prints one PEM file with
+a certificate of the role client, its private key, and the authorities that verify the nodes. The
+certificate is valid as long as the nodes have the first key of the given file.`,
 		Example: `  lockctl keygen >server.key
   lockctl keygen --agent server.key >agent.key
   lockctl keygen --client server.key >client.key
+  lockctl keygen --cert client.key --name ann >client.pem
   lockctl keygen >>server.key      # the first step of a rotation`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			var text string
 			switch given := cmd.Flags().Changed; {
+			case given("cert"):
+				text, err = exportCertificate(cert, name)
+			case given("name"):
+				return errors.New("--name is the name in a certificate: it needs --cert")
 			case given("agent"):
 				text, err = fromKeys(agent, deriving(keys.Agent))
 			case given("client"):
@@ -52,7 +61,9 @@ several keys, keygen derives one from each.`,
 	c.Flags().StringVar(&agent, "agent", "", "print the key for agents, from the key in this `file`")
 	c.Flags().StringVar(&client, "client", "", "print the key for clients, from the key in this `file`")
 	c.Flags().StringVar(&ca, "ca", "", "print the certificates with which curl checks a node, from the server key in this `file`")
-	c.MarkFlagsMutuallyExclusive("agent", "client", "ca")
+	c.Flags().StringVar(&cert, "cert", "", "print a client's certificate and private key in PEM, from the key in this `file`")
+	c.Flags().StringVar(&name, "name", userName(), "with --cert: the user's `name`, for logs and lock rules")
+	c.MarkFlagsMutuallyExclusive("agent", "client", "ca", "cert")
 	return c
 }
 
@@ -74,6 +85,15 @@ func fromKeys(path string, f func(keys.Key) (string, error)) (string, error) {
 		all.WriteString(text)
 	}
 	return all.String(), nil
+}
+
+func exportCertificate(path, name string) (string, error) {
+	list, err := keys.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	text, err := keys.Export(list, name)
+	return string(text), err
 }
 
 func deriving(role keys.Role) func(keys.Key) (string, error) {

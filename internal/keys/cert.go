@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
@@ -64,13 +63,17 @@ func (k Key) Authorities() (text []byte, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("sign the certificate of the %v authority: %w", role, err)
 		}
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+		text = appendPEM(text, "CERTIFICATE", der)
 	}
 	return text, nil
 }
 
 // issue makes a certificate for a new private key, which exists only in this process.
 func (k Key) issue(id Identity) (*tls.Certificate, error) {
+	return k.issueFor(id, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+}
+
+func (k Key) issueFor(id Identity, usage ...x509.ExtKeyUsage) (*tls.Certificate, error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make a private key: %w", err)
@@ -79,7 +82,7 @@ func (k Key) issue(id Identity) (*tls.Certificate, error) {
 		Subject:   pkix.Name{CommonName: strings.ToValidUTF8(id.Name, "?"), OrganizationalUnit: []string{unit(id.Role)}},
 		NotBefore: always, NotAfter: forever,
 		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		ExtKeyUsage: usage,
 	}
 	for _, host := range id.Hosts {
 		if ip := net.ParseIP(host); ip != nil {

@@ -75,7 +75,7 @@ func (k Key) Sign(role, name string, expires time.Time) (Token, error) {
 		return Token{}, fmt.Errorf("only a key of the role server can sign tokens, and this one has the role %v", k.role)
 	case !slices.Contains([]string{Admin, Operator, Reader}, role):
 		return Token{}, fmt.Errorf("the role %q is unknown: use admin, operator or reader", role)
-	case name == "" || len(name) > maxTokenName || strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) || r == '\ufffd' }):
+	case !validName(name):
 		return Token{}, fmt.Errorf("the name in a token needs 1 to %d bytes of printable UTF-8", maxTokenName)
 	}
 	var id [8]byte
@@ -98,6 +98,10 @@ func (k Key) Sign(role, name string, expires time.Time) (Token, error) {
 	}
 	t.text = signed + "." + base64.RawURLEncoding.EncodeToString(signature)
 	return t, nil
+}
+
+func validName(name string) bool {
+	return name != "" && len(name) <= maxTokenName && !strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) || r == '\ufffd' })
 }
 
 var errNoToken = errors.New("this is not a whole token: lockctl token makes one")
