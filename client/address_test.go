@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/clientconfig"
 )
 
 func TestSplitHosts(t *testing.T) {
@@ -161,7 +163,7 @@ func FuzzSplitHosts(f *testing.F) {
 			if h == "" {
 				t.Errorf("SplitHosts(%q) has an empty entry", list)
 			}
-			host, port, err := splitHostPort(h)
+			host, port, err := clientconfig.SplitHostPort(h)
 			if err == nil && port != "" && host == "" {
 				t.Errorf("SplitHosts(%q): the entry %q has a port and no host", list, h)
 			}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
@@ -20,20 +21,20 @@ var loaded = struct {
 	of map[keys.Files]*keys.Credentials
 }{of: make(map[keys.Files]*keys.Credentials)}
 
-// loadCredentials reads the key or the certificates that the options or the environment name.
-func (o *Options) loadCredentials() (err error) {
+// loadCredentials reads the key or the certificates that the options name, or else the configured ones.
+func (o *Options) loadCredentials(configured keys.Files) (err error) {
 	files := keys.Files{Keys: o.KeyFile}
 	switch {
 	case o.TLS != nil && o.KeyFile != "":
 		return errors.New("the options TLS and KeyFile exclude each other")
 	case o.TLS == nil && o.KeyFile == "":
-		files = keys.FromEnvironment(os.Getenv)
+		files = configured
 	}
 	if o.creds = nil; files == (keys.Files{}) {
 		return nil
 	}
 	if files.CA != "" && files.Cert == "" {
-		return errors.New("IPCLOCKER_TLS_CA is set, but a client also needs a certificate: set IPCLOCKER_TLS_CERT and IPCLOCKER_TLS_KEY")
+		return errors.New("IPCLOCKER_TLS_CA is set, but a client also needs a certificate: set IPCLOCKER_TLS_CERT and IPCLOCKER_TLS_KEY (in client.toml: tls-ca needs tls-cert and tls-key)")
 	}
 	for _, path := range []*string{&files.Keys, &files.Cert, &files.CertKey, &files.CA} {
 		// Make the path absolute, because the process may change its directory later. If the file
@@ -48,7 +49,7 @@ func (o *Options) loadCredentials() (err error) {
 	if o.creds = loaded.of[files]; o.creds != nil {
 		return nil
 	}
-	if o.creds, err = keys.Load(files, keys.Identity{Name: cmp.Or(os.Getenv("USER"), os.Getenv("LOGNAME"))}); err != nil {
+	if o.creds, err = keys.Load(files, keys.Identity{Name: account.Name()}); err != nil {
 		return err
 	}
 	loaded.of[files] = o.creds

@@ -10,13 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // DefaultUser returns the owner that IPC::Locker uses by default: host_pid_USER. If USER is
-// empty, the underscore before it stays.
+// empty, the user's login name replaces it. Blanks in the name become underscores.
 func DefaultUser(pid int) string {
-	return FQDN() + "_" + strconv.Itoa(pid) + "_" + os.Getenv("USER")
+	return FQDN() + "_" + strconv.Itoa(pid) + "_" + account.Word()
 }
 
 // FQDN returns this host's name as Perl's Net::Domain::hostfqdn finds it, so that Go and Perl

@@ -178,13 +178,7 @@ func (o *Options) setDefaults() error {
 		o.Verbose = io.Discard
 	}
 	o.Hooks.printTo(o.Verbose)
-	if err := o.validate(); err != nil {
-		return err
-	}
-	if o.Dial != nil {
-		return nil
-	}
-	return o.loadCredentials()
+	return o.validate()
 }
 
 func (o *Options) validate() error {

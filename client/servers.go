@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -58,8 +59,8 @@ func (s *servers) moved(from endpoint, addrs []string) {
 	var first []endpoint
 	room := maxServers - len(s.list)
 	for _, a := range addrs {
-		host, port, err := splitHostPort(a)
-		if ip := net.ParseIP(host); err != nil || host == "" || ip.IsUnspecified() || !isPort(port) {
+		host, port, err := clientconfig.SplitHostPort(a)
+		if ip := net.ParseIP(host); err != nil || host == "" || ip.IsUnspecified() || !clientconfig.IsPort(port) {
 			continue
 		}
 		at := endpoint{"tcp", a}

@@ -48,10 +48,15 @@ func ReadFile(path string) ([]Key, error) {
 	return parseFile(path, text)
 }
 
+// IsSecret reports whether a supposed file name looks like a key or a token. No message may show it.
+func IsSecret(name string) bool {
+	return strings.HasPrefix(name, "lockerd-") && strings.Contains(name, "-1.") && len(name) > 2*secretSize
+}
+
 // readFile returns the content of a small text file. The parameter what describes the file in
 // errors, for example "key file".
 func readFile(what, path string) ([]byte, error) {
-	if strings.HasPrefix(path, "lockerd-") && strings.Contains(path, "-1.") && len(path) > 2*secretSize {
+	if IsSecret(path) {
 		return nil, fmt.Errorf("the name of the %s is itself a key or a token: save it in a file, and give the file's name", what)
 	}
 	f, err := os.Open(path)

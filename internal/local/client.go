@@ -68,7 +68,7 @@ func start(ctx context.Context, dir string) error {
 		oldSize, err = 0, log.Truncate(0)
 	}
 	if err == nil {
-		err = launch(ctx, log)
+		err = launch(ctx, strings.TrimSuffix(filepath.Dir(dir), statesDir), log)
 	}
 	if err != nil || !needed() {
 		return err
@@ -83,8 +83,9 @@ func start(ctx context.Context, dir string) error {
 }
 
 // launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
-// happens when the daemon is ready, or when it has ended.
-func launch(ctx context.Context, log *os.File) error {
+// happens when the daemon is ready, or when it has ended. With home as its HOME, a lockerd of any
+// version chooses the same state directory as this client.
+func launch(ctx context.Context, home string, log *os.File) error {
 	program, err := findServer()
 	if err != nil {
 		return err
@@ -100,7 +101,7 @@ func launch(ctx context.Context, log *os.File) error {
 	// together with the command.
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
 	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
-	sh.Env = []string{"HOME=" + os.Getenv("HOME"), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
+	sh.Env = []string{"HOME=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
 	withoutAdopting(func() {
 		if err = sh.Start(); err == nil {
 			_ = sh.Wait() // can fail, because package job reaps all children, and may get the shell first

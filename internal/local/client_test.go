@@ -30,3 +30,21 @@ func TestStartSaysHowTheServerEnded(t *testing.T) {
 		}
 	}
 }
+
+func TestStateOfAnEarlierVersionStaysInUse(t *testing.T) {
+	usual, old := t.TempDir(), t.TempDir()
+	for _, c := range []struct {
+		usual, old string
+		usedOld    bool
+		want       string
+	}{
+		{usual, old + "/none", true, usual},
+		{usual, old, true, old},
+		{usual, old, false, usual},
+		{usual + "/none", old, false, old},
+	} {
+		if got := keepOld(c.usual, c.old, c.usedOld); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}

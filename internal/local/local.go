@@ -19,11 +19,12 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/user"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/account"
 )
 
 // Names of the sockets. Even a single server connects to itself as a peer. It uses a UNIX
@@ -42,34 +43,36 @@ const (
 	lockPause = 5 * time.Millisecond
 )
 
+// statesDir is the parent of the state directories, below the home directory.
+const statesDir = ".local/state/lockerd-local"
+
 // stateDir returns the state directory, and creates it. Hosts may share a home directory, so
 // each host has its own state directory.
 func stateDir() (string, error) {
-	home := os.Getenv("HOME")
-	if !isOurs(home) { // under sudo, HOME may still be the calling user's
-		if u, err := user.Current(); err == nil && isOurs(u.HomeDir) {
-			home = u.HomeDir
-		}
-	}
-	if !filepath.IsAbs(home) {
+	home := account.Home()
+	if home == "" {
 		return "", errors.New("this user has no home directory for the data: set HOME")
 	}
 	host, err := os.Hostname()
 	if err != nil {
 		return "", fmt.Errorf("get this host's name: %w", err)
 	}
-	dir := filepath.Join(home, ".local/state/lockerd-local", strings.ReplaceAll(host, "/", "_"))
+	below := filepath.Join(statesDir, strings.ReplaceAll(host, "/", "_"))
+	dir := filepath.Join(home, below)
+	if filepath.Clean(home) == account.ListedHome() {
+		dir = keepOld(dir, "/"+below, os.Getenv("HOME") == "/")
+	}
 	return dir, makeOurs(dir)
 }
 
-// isOurs reports whether an absolute path leads to a directory of this user.
-func isOurs(dir string) bool {
-	info, err := os.Stat(dir)
-	return err == nil && filepath.IsAbs(dir) && isOurDir(info)
-}
-
-func isOurDir(info os.FileInfo) bool {
-	return info.IsDir() && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+// keepOld chooses between the usual state directory and old, which earlier versions made for root
+// with HOME=/. Its server may still run, and its data has the holds and the fences. So callers that
+// used old go on using it, and the user's other callers join them unless they have data of their own.
+func keepOld(usual, old string, usedOld bool) string {
+	if account.Owns(old) && (usedOld || !account.Owns(usual)) {
+		return old
+	}
+	return usual
 }
 
 // makeOurs creates a directory that only this user can enter. An existing directory keeps its
@@ -78,7 +81,7 @@ func makeOurs(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if !isOurs(dir) {
+	if !account.Owns(dir) {
 		return fmt.Errorf("%s belongs to another user", dir)
 	}
 	return nil
@@ -91,7 +94,7 @@ func socketPath(dir, name string) (string, error) {
 		return "", err
 	}
 	// If the directory was in /tmp and has been removed, another user may have taken its name.
-	if info, err := os.Lstat(sockets); err != nil || !isOurDir(info) {
+	if info, err := os.Lstat(sockets); err != nil || !account.OwnsDir(info) {
 		return "", fmt.Errorf("%s is gone, or belongs to another user", sockets)
 	}
 	return filepath.Join(sockets, name), nil

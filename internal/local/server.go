@@ -11,8 +11,10 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // maxSocketPath is the longest path of a socket, in bytes (unix(7)).
@@ -76,7 +78,7 @@ func (s *Server) listen() (err error) {
 func makeSocketDir(state string) (string, error) {
 	sum := sha256.Sum256([]byte(state))
 	for _, parent := range []string{os.Getenv("XDG_RUNTIME_DIR"), "/run/user/" + strconv.Itoa(os.Geteuid()), state} {
-		if dir := filepath.Join(parent, fmt.Sprintf("lockerd-%x", sum[:4])); isOurs(parent) && len(filepath.Join(dir, adminSocket)) <= maxSocketPath {
+		if dir := filepath.Join(parent, fmt.Sprintf("lockerd-%x", sum[:4])); account.Owns(parent) && len(filepath.Join(dir, adminSocket)) <= maxSocketPath {
 			return dir, makeOurs(dir)
 		}
 	}
