@@ -16,11 +16,8 @@ import (
 // name and a port.
 const maxServerName = 512
 
-// Refusal is the error for an operator's command that the cluster refuses. It says why, and
-// what to do.
-type Refusal string
-
-func (r Refusal) Error() string { return string(r) }
+// Refusal is the error for an operator's command that the cluster refuses. The port answers with its text.
+type Refusal = api.Refusal
 
 // readAdminRequest checks that an administrator has sent the request, and decodes its body into
 // req. If either step fails, it writes the error response, and ok is false.

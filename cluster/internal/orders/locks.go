@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -72,7 +72,7 @@ func (l *TaskLocks) Holds(ctx context.Context, lock string) ([]TaskHold, error) 
 }
 
 // Suspend tells the lock table to keep a hold while its job is stored in a file. id identifies
-// that file. If the error is an [adminhttp.Refusal], this call has not suspended the hold: the
+// that file. If the error is an [api.Refusal], this call has not suspended the hold: the
 // hold is over, or it is already suspended by another user or for another file. After any
 // other error, the outcome is unknown, and Suspend may be called again.
 func (l *TaskLocks) Suspend(ctx context.Context, fence uint64, file, id string) error {
@@ -110,16 +110,16 @@ func (l *TaskLocks) submitChecked(ctx context.Context, fence uint64, c fsm.Comma
 	case err != nil:
 		return err
 	case res.Code == fsm.NotHeld:
-		return adminhttp.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
+		return api.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
 	case res.Code == fsm.Refused:
-		return adminhttp.Refusal(res.Reason)
+		return api.Refusal(res.Reason)
 	}
 	return nil
 }
 
 // Resume gives a suspended hold to a process of this host, and returns the hold's new fence.
 // The process was restored from the file that id identifies. If the error is an
-// [adminhttp.Refusal], the process does not get the hold. After any other error, the outcome
+// [api.Refusal], the process does not get the hold. After any other error, the outcome
 // is unknown.
 func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int) (uint64, error) {
 	p, err := pidprobe.Identify(pidprobe.Process{Host: l.Table.Host(), PID: int32(pid)})
@@ -138,7 +138,7 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 	case res.Code == fsm.Granted:
 		return uint64(res.Fence), nil
 	case res.Code != fsm.NotHeld:
-		return 0, adminhttp.Refusal(res.Reason)
+		return 0, api.Refusal(res.Reason)
 	}
 	// NotHeld may be the answer to a retry: the first attempt succeeded, but its answer was lost.
 	// In that case, the process already has the hold.
@@ -151,7 +151,7 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 			return uint64(h.Fence), nil
 		}
 	}
-	return 0, adminhttp.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
+	return 0, api.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
 }
 
 // submitUntilAnswered proposes a command until it is answered, or ctx ends.

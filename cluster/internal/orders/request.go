@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -26,7 +25,7 @@ func OpenCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
 		c.Timeout = fsm.Millis(r.TimeoutMS)
 	}
 	if err := fsm.Validate(c); err != nil {
-		return c, adminhttp.Refusal(err.Error())
+		return c, api.Refusal(err.Error())
 	}
 	return c, nil
 }
@@ -36,8 +35,8 @@ func OpenCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
 func NotFound(r api.ThawRequest, all []api.OrderInfo) error {
 	for _, o := range all {
 		if o.ID == r.ID {
-			return adminhttp.Refusal(fmt.Sprintf("order %d is a %s, not a %s", o.ID, o.Action, r.Action))
+			return api.Refusal(fmt.Sprintf("order %d is a %s, not a %s", o.ID, o.Action, r.Action))
 		}
 	}
-	return adminhttp.Refusal(fmt.Sprintf("there is no order %d, or it was closed long ago", r.ID))
+	return api.Refusal(fmt.Sprintf("there is no order %d, or it was closed long ago", r.ID))
 }
