@@ -80,6 +80,9 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	if h.Suspended != nil {
 		return refused(h.suspendedText())
 	}
+	if h.Ending != nil {
+		return refused(fmt.Sprintf("this owner's hold of %s is ending (%v): release it first", brief(h.Locks[0]), h.Ending.Cause))
+	}
 	if a.Choice == All {
 		for _, name := range a.Locks {
 			if !slices.Contains(h.Locks, name) {
@@ -102,6 +105,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	updated.Limit, updated.Lease = a.Limit, a.Lease
 	updated.Granted, updated.Renewed = m.now, m.now
 	updated.Process, updated.Autounlock = a.Process, a.Autounlock
+	updated.Notice, updated.Orphaned, updated.KeptBy = a.Notice, nil, ""
 	m.replaceHold(c, &updated)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &updated))
 	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks)}

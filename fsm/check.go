@@ -71,6 +71,9 @@ func (m *Machine) checkHold(c *claim, indexes bool) error {
 	if err := request.Validate(); err != nil {
 		return fmt.Errorf("I6: fence %d: %w", h.Fence, err)
 	}
+	if err := m.checkNotice(h); err != nil {
+		return err
+	}
 	if err := m.checkSuspended(h); err != nil {
 		return err
 	}
@@ -88,6 +91,8 @@ func (m *Machine) checkWait(c *claim, indexes bool) error {
 		return fmt.Errorf("I7: ticket %d begins in the future", w.Ticket)
 	case !w.Request.Block:
 		return fmt.Errorf("I6: ticket %d waits, but its request has no Block", w.Ticket)
+	case w.Request.Notice != 0 && m.format < FormatNotice:
+		return fmt.Errorf("I22: ticket %d has a notice in format %d", w.Ticket, m.format)
 	case m.ready(c) != nil:
 		return fmt.Errorf("I4: ticket %d could be granted", w.Ticket)
 	case c.timer != noTimer:

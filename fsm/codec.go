@@ -28,6 +28,11 @@ const (
 	kindUnpause
 	kindAcquireExtras
 	kindReleaseExit
+	kindAcquireNotice
+	kindBreakNow
+	kindProcessGoneUnwatched
+	kindMove
+	kindKeptBy
 )
 
 const (
@@ -44,6 +49,7 @@ const (
 	flagSuspended
 	flagResumed
 	flagRun
+	flagMore // the hold has fields of FormatNotice
 )
 
 // versionUnix is the encoding version of an entry whose Unix field is set.
@@ -127,7 +133,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindReleaseExit && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if kind > kindKeptBy && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -141,8 +147,11 @@ func (r *reader) proposal() Proposal {
 // kindOf returns the kind of a command. For any other value it returns 0, which no reader
 // accepts.
 func kindOf(c Command) byte {
-	switch c.(type) {
+	switch v := c.(type) {
 	case Acquire:
+		if v.Notice != 0 {
+			return kindAcquireNotice
+		}
 		if NeedsRuns(c) {
 			return kindAcquireExtras
 		}
@@ -155,9 +164,19 @@ func kindOf(c Command) byte {
 	case Withdraw:
 		return kindWithdraw
 	case Break:
+		if v.Now {
+			return kindBreakNow
+		}
 		return kindBreak
 	case ProcessGone:
+		if v.Unwatched {
+			return kindProcessGoneUnwatched
+		}
 		return kindProcessGone
+	case Move:
+		return kindMove
+	case KeptBy:
+		return kindKeptBy
 	case Renew:
 		return kindRenew
 	case Tick:
@@ -221,6 +240,10 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendString(b, c.Owner)
 		b = binary.AppendUvarint(b, uint64(c.Fence))
 		b = appendBool(b, c.Attach)
+	case Move:
+		b = appendProcess(appendUvarints(appendString(b, c.Owner), c.Fence), c.Process)
+	case KeptBy:
+		b = appendString(appendUvarints(appendString(b, c.Owner), c.Fence), c.Text)
 	case NodeJoin:
 		b = appendString(b, c.Name)
 		b = append(b, c.Nonce[:]...)
@@ -258,9 +281,9 @@ func (r *reader) command(kind byte) Command {
 	switch kind {
 	case kindAcquire:
 		return r.acquire()
-	case kindAcquireExtras:
+	case kindAcquireExtras, kindAcquireNotice:
 		c := r.acquire()
-		if c.Extras = r.extras(); c.isZero() {
+		if c.Extras = r.extras(); c.isZero() || (c.Notice != 0) != (kind == kindAcquireNotice) {
 			r.fail("a request without the extras that its kind announces")
 		}
 		return c
@@ -274,14 +297,19 @@ func (r *reader) command(kind byte) Command {
 		return c
 	case kindWithdraw:
 		return Withdraw{Ask: r.ask()}
-	case kindBreak:
-		return Break{Locks: r.names(), By: r.text(MaxOwner, "user name"), Fence: Fence(r.uvarint())}
-	case kindProcessGone:
+	case kindBreak, kindBreakNow:
+		return Break{Locks: r.names(), By: r.text(MaxOwner, "user name"), Fence: Fence(r.uvarint()), Now: kind == kindBreakNow}
+	case kindProcessGone, kindProcessGoneUnwatched:
 		return ProcessGone{
 			Process: r.process(), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
+			Unwatched: kind == kindProcessGoneUnwatched,
 		}
 	case kindRenew:
 		return Renew{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Attach: r.bool()}
+	case kindMove:
+		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
+	case kindKeptBy:
+		return KeptBy{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Text: r.text(MaxKeptBy, "list of processes")}
 	case kindTick:
 		return Tick{}
 	case kindNodeJoin:

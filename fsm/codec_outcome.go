@@ -17,6 +17,9 @@ const maxDecodedReason = 2 * MaxReason
 // fields.
 const resultOfOrder = 0x80
 
+// resultEnding is like resultOfOrder, for Result.Ending, which comes last.
+const resultEnding = 0x40
+
 // AppendResult appends the encoding of r, which includes its length:
 //
 //	version, uvarint length, fields
@@ -39,7 +42,7 @@ func DecodeResult(b []byte) (Result, []byte, error) {
 }
 
 func appendResult(b []byte, r Result) []byte {
-	code := byte(r.Code)
+	code := byte(r.Code) | flagIf(r.Ending != nil, resultEnding)
 	if r.Order != 0 {
 		code |= resultOfOrder
 	}
@@ -60,12 +63,15 @@ func appendResult(b []byte, r Result) []byte {
 	if r.Order != 0 {
 		b = binary.AppendUvarint(b, uint64(r.Order))
 	}
+	if r.Ending != nil {
+		b = appendEnding(b, r.Ending)
+	}
 	return b
 }
 
 func (r *reader) result() Result {
 	code := r.byte()
-	v := Result{Code: Code(code &^ resultOfOrder)}
+	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding))}
 	if v.Code > Deadlocked {
 		r.fail("unknown result code %d", v.Code)
 	}
@@ -87,6 +93,9 @@ func (r *reader) result() Result {
 		if v.Order = OrderID(r.uvarint()); v.Order == 0 {
 			r.fail("an order with the id 0")
 		}
+	}
+	if code&resultEnding != 0 {
+		v.Ending = r.ending()
 	}
 	return v
 }
@@ -128,7 +137,7 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	r.version()
 	e := Event{Kind: EventKind(r.byte())}
 	switch {
-	case e.Kind > EventSuspended:
+	case e.Kind > EventEnding:
 		r.failNewer("event kind %d is not known here", e.Kind)
 	case e.Kind == 0:
 		r.fail("an event of kind 0")

@@ -155,7 +155,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"version 0", patched(0, 0), ErrCorrupt, "version 0"},
 		{"later version", patched(0, 3), ErrNewer, "upgrade this node"},
 		{"later version of a proposal", patched(3, 2), ErrNewer, "upgrade this node"},
-		{"later kind", patched(4, 21), ErrNewer, "command kind 21 is not known here"},
+		{"later kind", patched(4, 26), ErrNewer, "command kind 26 is not known here"},
 		{"unknown kind above the order commands", patched(4, 40), ErrNewer, "upgrade this node"},
 		{"later format", encoded(UseFormat{Format: LatestFormat + 1}), ErrNewer, "upgrade this node"},
 		{"format 1", encoded(UseFormat{Format: 1}), ErrCorrupt, "format 1"},

@@ -63,7 +63,7 @@ type Command interface{ isCommand() }
 // Acquire asks for locks. The claimant is (Owner, ID). The package comment has the exact rules.
 //
 // If a claimant that has a hold repeats its request, it gets the same hold, unless the hold is
-// suspended. The hold takes the limits and the process of the new request, and its time limit starts
+// suspended or ending. The hold takes the limits and the process of the new request, and its time limit starts
 // again. If a claimant that waits asks again, it keeps its place in the queue only if the new request
 // also has Block, and the same Locks, Choice, Mode, Slots, Priority, Once and Retry.
 //
@@ -114,10 +114,14 @@ type Withdraw struct{ Ask Ask }
 
 // Break ends all holds of Locks. With Fence it ends only the hold with that fence. The result
 // is NotHeld if that hold has ended, or if Locks are named too and the hold has none of them.
+//
+// A hold with a Notice only begins to end, unless Now is set. Result.Fence is then the highest fence
+// of such a hold.
 type Break struct {
 	Locks []string
 	By    string
 	Fence Fence
+	Now   bool // needs [FormatNotice]
 }
 
 // ProcessGone ends autounlock holds and waiters of a process that has ended. It ends only those
@@ -128,6 +132,11 @@ type ProcessGone struct {
 	Process Process
 	Fences  []Fence
 	Tickets []Ticket
+
+	// Unwatched says that no node watches the process, so no anchor can keep its holds for the rest of
+	// the job. A hold with a Notice is then orphaned: it ends after [MoveTime], unless a [Move] comes
+	// first. Unwatched needs [FormatNotice].
+	Unwatched bool `json:",omitempty"`
 }
 
 // Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach,

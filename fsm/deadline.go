@@ -12,17 +12,29 @@ func expiry(from, span Millis) (at Millis, ok bool) {
 	return from + span + 1, true
 }
 
-// Deadline returns when the hold ends by itself; ok is false if it does not.
+// Deadline returns when the hold ends by itself, or begins to end; ok is false if it does not.
 func (h *Hold) Deadline() (at Millis, ok bool) {
-	limit, limited := expiry(h.Granted, h.Limit)
-	lease, leased := expiry(h.Renewed, h.Lease)
-	switch {
-	case limited && leased:
-		return min(limit, lease), true
-	case limited:
-		return limit, true
+	at, cause := h.deadline()
+	return at, cause != CauseNone
+}
+
+// deadline returns the earliest of the hold's deadlines and its cause, or CauseNone.
+func (h *Hold) deadline() (first Millis, why Cause) {
+	consider := func(from, span Millis, cause Cause) {
+		if at, ok := expiry(from, span); ok && (why == CauseNone || at < first) {
+			first, why = at, cause
+		}
 	}
-	return lease, leased
+	if h.Ending != nil {
+		consider(h.Ending.At, h.Notice, h.Ending.Cause)
+	} else {
+		consider(h.Granted, h.Limit, CauseLimit)
+	}
+	consider(h.Renewed, h.Lease, CauseLease)
+	if h.Orphaned != nil {
+		consider(*h.Orphaned, MoveTime, CauseProcessGone)
+	}
+	return first, why
 }
 
 const noTimer = -1

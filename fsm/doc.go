@@ -104,6 +104,16 @@
 // The search considers modes, slots, choices and the order of the queues, but no time limits. The
 // result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
+// # Notice
+//
+// A holder needs time to end its job. So a hold with a Notice ([Extras]) outlasts a [Break] and its
+// limit. It is then ending ([Ending]), and its holder gets an [EventEnding]. The hold ends when the
+// Notice has passed, or earlier in any usual way: by a release, with its process or its lease, or by
+// a Break with Now. Its event and its run have the cause of the Ending in every case.
+//
+// Nothing revives an ending hold. A request under rule 1 is refused, and a [Suspend] gets NotHeld.
+// [Renew], [Move] and [KeptBy] work as before.
+//
 // # Disconnected nodes
 //
 // A client learns of its grant from the node that it has asked. If that node is disconnected from
@@ -212,8 +222,9 @@
 //
 // # Events
 //
-// Every change to a hold or a waiter has an event, in the order of the changes. There are two
-// exceptions. A [Renew] without Attach has none, since it only says that the holder is alive. The
+// Every change to a hold or a waiter has an event, in the order of the changes. There are a few
+// exceptions. A [KeptBy] has none, and neither has a [ProcessGone] that only orphans a hold.
+// A [Renew] without Attach has none, since it only says that the holder is alive. The
 // second [Suspend] of a hold has none, since it only says that the job has ended. Nodes that join
 // or leave have no events, only results. An order has an event whenever its state changes. A report
 // that changes a part, but not the state of the order, has none.
@@ -266,6 +277,9 @@
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
 //	     uses Once, the table remembers a window for its lock. No waiter that should be
 //	     skipped is left waiting.
+//	I22  Only a hold with a Notice is ending or orphaned, and not since a time in the
+//	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
+//	     table with a format below 6.
 //
 // # Cost
 //

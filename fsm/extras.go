@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Extras are the options of an [Acquire] that need [FormatRuns]. The package comment explains them
-// under Priorities, Runs and Deadlocks.
+// Extras are the options of an [Acquire] that need [FormatRuns] or a later format. The package
+// comment explains them under Priorities, Runs, Deadlocks and Notice.
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
@@ -18,6 +18,8 @@ type Extras struct {
 
 	Inside     []Outer // the holds that the client runs under
 	NoDeadlock bool    // answer Deadlocked if queueing the request would cause a deadlock
+
+	Notice Millis // how long the hold may outlast a Break or its Limit; needs [FormatNotice]
 }
 
 // Outer names a hold that a request has inherited: the client runs inside the command of that
@@ -34,7 +36,7 @@ const (
 )
 
 func (x *Extras) isZero() bool {
-	return x.Priority == 0 && !x.Record && x.Once == 0 && !x.Retry && x.Age == 0 && len(x.Inside) == 0 && !x.NoDeadlock
+	return x.Priority == 0 && !x.Record && x.Once == 0 && !x.Retry && x.Age == 0 && len(x.Inside) == 0 && !x.NoDeadlock && x.Notice == 0
 }
 
 func (a *Acquire) validateExtras() error {
@@ -45,15 +47,15 @@ func (a *Acquire) validateExtras() error {
 		return errors.New("a request to run once needs exactly one lock, in exclusive mode")
 	case a.Once == 0 && (a.Retry || a.Age != 0):
 		return errors.New("a retry and an age are allowed only in a request to run once")
+	case a.Notice > MaxNotice:
+		return fmt.Errorf("a notice of %d ms is too long; at most %d are allowed", a.Notice, MaxNotice)
 	case len(a.Inside) > MaxInside:
 		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", len(a.Inside), MaxInside)
 	}
 	return nil
 }
 
-// NeedsRuns reports whether a command sets fields that need [FormatRuns]. A node must pass such a
-// command through [WithoutRuns] while the cluster uses an earlier format, because the leader may be
-// unable to read it.
+// NeedsRuns reports whether a command sets fields that need [FormatRuns]. See also [FormatOf].
 func NeedsRuns(c Command) bool {
 	switch c := c.(type) {
 	case Acquire:
@@ -98,25 +100,34 @@ const (
 	flagRecord = 1 << iota
 	flagRetry
 	flagNoDeadlock
+	flagNotice
 )
 
 func appendExtras(b []byte, x Extras) []byte {
-	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock))
+	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|flagIf(x.Notice != 0, flagNotice))
 	b = appendUvarints(b, uint64(int64(x.Priority)+MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside)))
 	for _, o := range x.Inside {
 		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)
+	}
+	if x.Notice != 0 {
+		b = appendUvarints(b, x.Notice)
 	}
 	return b
 }
 
 func (r *reader) extras() Extras {
-	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock, "flags")
+	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock|flagNotice, "flags")
 	x := Extras{
 		Record: flags&flagRecord != 0, Retry: flags&flagRetry != 0, NoDeadlock: flags&flagNoDeadlock != 0,
 		Priority: int32(r.upTo(2*MaxPriority, "priority")) - MaxPriority, Once: r.millis(), Age: r.millis(),
 	}
 	for range r.count(MaxInside, 2, "inherited holds") {
 		x.Inside = append(x.Inside, Outer{Fence: Fence(r.uvarint()), ID: r.id()})
+	}
+	if flags&flagNotice != 0 {
+		if x.Notice = Millis(r.upTo(uint64(MaxNotice), "notice")); x.Notice == 0 {
+			r.fail("a notice of 0")
+		}
 	}
 	return x
 }

@@ -1,6 +1,9 @@
 package fsm
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // LatestFormat is the highest format that this release knows; it knows all lower ones too. A format
 // is a version of everything that the nodes of a cluster must be able to read: log entries,
@@ -11,7 +14,8 @@ import "fmt"
 // Format 3 adds [RevokeToken]. Its snapshots include the list of revoked tokens.
 // Format 4 adds [Pause] and [Unpause]. Its snapshots include pauses and the effects of [Machine.Recover].
 // Format 5 adds [Extras], Release.Exit and Entry.Unix. Its snapshots include runs.
-const LatestFormat = 5
+// Format 6 adds Extras.Notice, Break.Now, ProcessGone.Unwatched, [Move], [KeptBy] and [EventEnding].
+const LatestFormat = 6
 
 // FormatTokens is the first format in which tokens can be revoked.
 const FormatTokens = 3
@@ -21,6 +25,51 @@ const FormatPauses = 4
 
 // FormatRuns is the first format with runs, priorities and reports of deadlocks.
 const FormatRuns = 5
+
+// FormatNotice is the first format in which a holder can get notice before its hold ends.
+const FormatNotice = 6
+
+// ErrFormat is the error of [ForFormat] for a [Move] or a [KeptBy]. Its text is the Reason with
+// which the table refuses them.
+var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
+
+// FormatOf returns the format that a command about holds and waiters needs, and 1 for other
+// commands. While the cluster uses an earlier format, a node must pass the command through
+// [ForFormat], because the leader may be unable to read it.
+func FormatOf(c Command) uint64 {
+	switch kindOf(c) {
+	case kindAcquireExtras, kindReleaseExit:
+		return FormatRuns
+	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy:
+		return FormatNotice
+	}
+	return 1
+}
+
+// ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
+// cluster can do without, and returns an error if c needs more than that.
+func ForFormat(c Command, format uint64) (Command, error) {
+	if format >= FormatNotice || format >= FormatOf(c) {
+		return c, nil
+	}
+	switch v := c.(type) {
+	case Acquire:
+		v.Notice = 0
+		c = v
+	case Break:
+		v.Now = false
+		c = v
+	case ProcessGone:
+		v.Unwatched = false
+		c = v
+	case Move, KeptBy:
+		return nil, ErrFormat
+	}
+	if format < FormatRuns {
+		return WithoutRuns(c)
+	}
+	return c, nil
+}
 
 // UseFormat says that the cluster uses this format from now on. A server whose release does not
 // know the format stops when it reads this command.

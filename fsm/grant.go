@@ -106,6 +106,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 		Process:    a.Process,
 		Autounlock: a.Autounlock,
 		Resumed:    s,
+		Notice:     a.Notice,
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: m.ago(0), Once: a.Once != 0}
@@ -133,6 +134,9 @@ func (m *Machine) endHold(c *claim, cause Cause, by string) { m.endRun(c, cause,
 
 // endRun is endHold with the exit status of the hold's command, which may be ExitUnknown.
 func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
+	if e := c.hold.Ending; e != nil {
+		cause, by = e.Cause, e.By
+	}
 	m.remove(c)
 	e := m.holdEvent(EventReleased, c.hold)
 	e.Cause, e.By = cause, by

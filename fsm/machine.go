@@ -20,6 +20,11 @@ type Hold struct {
 	Suspended  *Suspension // nil unless its job is on disk
 	Resumed    *Suspension // set by Resume, cleared by Renew; becomes Suspended again if the process ends
 	Run        *Start      // nil unless the hold is a run
+
+	Notice   Millis  // see Extras
+	Ending   *Ending // nil unless the holder has been given notice
+	Orphaned *Millis // when the death of Process was reported, or nil: see ProcessGone.Unwatched
+	KeptBy   string  // the processes that keep the hold after its command has ended; only shown to people
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
@@ -141,11 +146,9 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 	if err := Validate(c); err != nil {
 		return refused(err.Error())
 	}
-	if m.format < FormatRuns && NeedsRuns(c) {
-		var err error
-		if c, err = WithoutRuns(c); err != nil {
-			return refused(err.Error())
-		}
+	c, err := ForFormat(c, m.format)
+	if err != nil {
+		return refused(err.Error())
 	}
 	switch c := c.(type) {
 	case Acquire:
@@ -160,6 +163,10 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.processGone(c)
 	case Renew:
 		return m.renew(ask, c)
+	case Move:
+		return m.move(c)
+	case KeptBy:
+		return m.keptBy(c)
 	case Suspend:
 		return m.suspend(c)
 	case Resume:
@@ -201,11 +208,11 @@ func (m *Machine) expire() {
 		if c == nil || at > m.now {
 			break
 		}
-		cause := CauseLease
-		if limit, ok := expiry(c.hold.Granted, c.hold.Limit); ok && limit == at {
-			cause = CauseLimit
+		if _, cause := c.hold.deadline(); cause == CauseLimit && c.hold.Ending == nil {
+			m.evict(c, cause, "")
+		} else {
+			m.endHold(c, cause, "")
 		}
-		m.endHold(c, cause, "")
 	}
 	m.expireOrders()
 	m.expireSettling()

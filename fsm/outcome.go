@@ -25,7 +25,7 @@ func (c Code) String() string {
 // a field is set.
 type Result struct {
 	Code  Code
-	Fence Fence // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0
+	Fence Fence // Granted, Renew, Suspend: the hold's fence; NotHeld: the requested fence, or 0. See also Break
 
 	// Granted, Renew, Suspend: the locks that are held.
 	// Queued, Deadlocked: the locks that Reason names.
@@ -45,6 +45,7 @@ type Result struct {
 	Node   Incarnation // NodeJoin
 	Order  OrderID     // OrderOpen, OrderEnd
 	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock
+	Ending *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
 }
 
 // Check names a holder that may be dead. The client gets it as the reply autounlock_check.
@@ -68,7 +69,7 @@ const (
 	EventSuperseded
 
 	// EventRenewed: a later request of the same claimant has taken over its hold or waiter.
-	// Ask and Process come from the later request. The command Renew does not cause this event.
+	// Ask and Process come from the later request. A Move causes this event too, but a Renew does not.
 	EventRenewed
 
 	EventAway // a waiter is set aside, and others may pass it: its node is disconnected, or its host is drained
@@ -86,11 +87,15 @@ const (
 	// identify the last holder. By is the user who asked for the suspension. Context says where the
 	// job is.
 	EventSuspended
+
+	// EventEnding: the holder must end its job, and release the hold. Cause and By say why. The
+	// EventReleased of the hold repeats them.
+	EventEnding
 )
 
 func (k EventKind) String() string {
 	return word(int(k), "none", "granted", "queued", "released", "withdrawn", "superseded", "renewed", "away", "back",
-		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended")
+		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended", "ending")
 }
 
 // Cause says why a hold or a wait ended.

@@ -106,7 +106,12 @@ func (m *Machine) breakLocks(c Break) Result {
 		if m.holds.byKey[uint64(cl.hold.Fence)] != cl {
 			continue // a hold of several locks, which this loop has already ended
 		}
-		m.endHold(cl, CauseBroken, c.By)
+		if c.Now || cl.hold.Notice == 0 {
+			m.endHold(cl, CauseBroken, c.By)
+		} else {
+			m.evict(cl, CauseBroken, c.By)
+			r.Fence = max(r.Fence, cl.hold.Fence)
+		}
 		ended.add(cl.hold.Locks...)
 		owners.add(cl.hold.Owner)
 	}
@@ -131,8 +136,10 @@ func (m *Machine) processGone(c ProcessGone) Result {
 	for _, f := range c.Fences {
 		switch cl := m.holds.byKey[uint64(f)]; {
 		case cl == nil || !cl.endsWith(c.Process):
-		case cl.hold.Resumed != nil:
+		case cl.hold.Resumed != nil && cl.hold.Ending == nil:
 			m.suspendHold(cl, cl.hold.Resumed, CauseProcessGone)
+		case c.Unwatched && cl.hold.Notice != 0:
+			m.orphan(cl)
 		default:
 			m.endHold(cl, CauseProcessGone, "")
 		}
@@ -142,12 +149,9 @@ func (m *Machine) processGone(c ProcessGone) Result {
 }
 
 func (m *Machine) renew(ask Ask, c Renew) Result {
-	cl := m.holds.byKey[uint64(c.Fence)]
-	if cl == nil || cl.hold.Owner != c.Owner {
-		return Result{Code: NotHeld, Fence: c.Fence}
-	}
-	if cl.hold.Suspended != nil {
-		return Result{Code: NotHeld, Fence: c.Fence, Reason: cl.hold.suspendedText()}
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
 	}
 	updated := *cl.hold
 	updated.Renewed, updated.Resumed, updated.Run = m.now, nil, m.confirm(updated.Run)
@@ -161,7 +165,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 		m.skipWaiters(updated.Locks[0])
 		m.grantWaiters()
 	}
-	return Result{Fence: updated.Fence, Locks: updated.Locks}
+	return Result{Fence: updated.Fence, Locks: updated.Locks, Ending: updated.Ending}
 }
 
 // names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events

@@ -138,7 +138,7 @@ func (r *reader) hold() *Hold {
 		known |= flagSuspended | flagResumed
 	}
 	if r.runs {
-		known |= flagRun
+		known |= flagRun | flagMore // check refuses flagMore below FormatNotice
 	}
 	if flags&^known != 0 {
 		r.fail("unknown flags %#x", flags)
@@ -152,6 +152,9 @@ func (r *reader) hold() *Hold {
 	}
 	if flags&flagRun != 0 {
 		h.Run = new(r.start())
+	}
+	if flags&flagMore != 0 {
+		r.notice(h)
 	}
 	return h
 }

@@ -269,7 +269,8 @@ func appendHold(b []byte, h *Hold) []byte {
 	b = appendUvarints(b, h.Limit, h.Lease, h.Granted, h.Renewed)
 	b = appendProcess(b, h.Process)
 	b = append(b, flagIf(h.Autounlock, flagAutounlock)|flagIf(h.Attached, flagAttached)|
-		flagIf(h.Suspended != nil, flagSuspended)|flagIf(h.Resumed != nil, flagResumed)|flagIf(h.Run != nil, flagRun))
+		flagIf(h.Suspended != nil, flagSuspended)|flagIf(h.Resumed != nil, flagResumed)|flagIf(h.Run != nil, flagRun)|
+		flagIf(h.noticeFlags() != 0, flagMore))
 	for _, s := range [...]*Suspension{h.Suspended, h.Resumed} {
 		if s != nil {
 			b = appendSuspension(b, s)
@@ -277,6 +278,9 @@ func appendHold(b []byte, h *Hold) []byte {
 	}
 	if h.Run != nil {
 		b = appendStart(b, *h.Run)
+	}
+	if h.noticeFlags() != 0 {
+		b = appendNotice(b, h)
 	}
 	return b
 }

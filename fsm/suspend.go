@@ -82,7 +82,7 @@ func (c Resume) validate() error {
 
 func (m *Machine) suspend(c Suspend) Result {
 	cl := m.holds.byKey[uint64(c.Fence)]
-	if cl == nil {
+	if cl == nil || cl.hold.Ending != nil {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h := cl.hold
@@ -111,6 +111,7 @@ func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 	updated.Ask, updated.Attached = Ask{}, false
 	updated.Lease, updated.Autounlock = 0, false
 	updated.Suspended, updated.Resumed = s, nil
+	updated.Notice, updated.Orphaned, updated.KeptBy = 0, nil, ""
 	m.replaceHold(cl, &updated)
 	m.events = append(m.events, e)
 	m.updateAnswer(h.Ask, Result{Code: Done})

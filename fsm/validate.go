@@ -80,6 +80,10 @@ func Validate(c Command) error {
 		return checkNodes(c.Nodes)
 	case RemoveServer:
 		return c.validate()
+	case Move:
+		return c.validate()
+	case KeptBy:
+		return c.validate()
 	case Suspend:
 		return c.validate()
 	case Resume:

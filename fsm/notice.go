@@ -1,0 +1,212 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+)
+
+const (
+	// MaxNotice is the longest [Extras].Notice: one hour.
+	MaxNotice = Millis(3_600_000)
+
+	// MoveTime is how long an orphaned hold waits for a [Move]: see [ProcessGone].
+	MoveTime = Millis(2000)
+
+	// MaxKeptBy is the largest size of [KeptBy].Text, in bytes.
+	MaxKeptBy = 512
+)
+
+// Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
+// for Hold.Notice. An Ending is never changed.
+type Ending struct {
+	Cause Cause  // CauseBroken or CauseLimit
+	By    string // with CauseBroken
+	At    Millis // Hold.Notice counts from here
+}
+
+// Move ties a hold to another process of the same host. The hold keeps its fence, request and
+// deadlines. It is no longer orphaned, and loses its KeptBy. The result is NotHeld if the hold has
+// ended, is suspended, or has another owner.
+type Move struct {
+	Owner   string
+	Fence   Fence
+	Process Process
+}
+
+// KeptBy sets Hold.KeptBy. The result is NotHeld as for a [Move], but an empty Owner matches any hold.
+type KeptBy struct {
+	Owner string
+	Fence Fence
+	Text  string
+}
+
+func (Move) isCommand()   {}
+func (KeptBy) isCommand() {}
+
+func (c Move) validate() error {
+	switch {
+	case c.Fence == 0:
+		return errFence
+	case c.Process.Host == "" || c.Process.PID == 0:
+		return errNoPID
+	}
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkProcess(c.Process))
+}
+
+func (c KeptBy) validate() error {
+	if c.Fence == 0 {
+		return errFence
+	}
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.Text, MaxKeptBy))
+}
+
+// evict takes a hold away from its holder. A hold without a Notice ends at once, and the caller must
+// call grantWaiters. Any other hold begins to end, unless it is ending already.
+func (m *Machine) evict(c *claim, cause Cause, by string) {
+	if c.hold.Notice == 0 {
+		m.endHold(c, cause, by)
+		return
+	}
+	if c.hold.Ending != nil {
+		return
+	}
+	h := *c.hold
+	h.Ending = &Ending{Cause: cause, By: by, At: m.now}
+	m.replaceHold(c, &h)
+	e := m.holdEvent(EventEnding, &h)
+	e.Cause, e.By = cause, by
+	m.events = append(m.events, e)
+	// A node that has lost the answer to its request may lose the event too.
+	if s := m.session(h.Ask.Node); s != nil && s.answer(h.Ask.Seq) != nil {
+		r := *s.answer(h.Ask.Seq)
+		r.Ending = h.Ending
+		s.remember(h.Ask.Seq, r)
+	}
+}
+
+// orphan makes a hold end after MoveTime. A repeated report does not extend that time.
+func (m *Machine) orphan(c *claim) {
+	if c.hold.Orphaned == nil {
+		h := *c.hold
+		h.Orphaned = new(m.now)
+		m.replaceHold(c, &h)
+	}
+}
+
+// usable returns the hold that an owner may change, or nil and the result for the command.
+func (m *Machine) usable(owner string, f Fence) (*claim, Result) {
+	switch cl := m.holds.byKey[uint64(f)]; {
+	case cl == nil || cl.hold.Owner != owner:
+		return nil, Result{Code: NotHeld, Fence: f}
+	case cl.hold.Suspended != nil:
+		return nil, Result{Code: NotHeld, Fence: f, Reason: cl.hold.suspendedText()}
+	default:
+		return cl, Result{}
+	}
+}
+
+func (m *Machine) move(c Move) Result {
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
+	}
+	h := *cl.hold
+	if h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot {
+		return refused("a hold can move only to a process of the same host, boot and pid namespace")
+	}
+	h.Process, h.Orphaned, h.KeptBy = m.intern(c.Process), nil, ""
+	m.replaceHold(cl, &h)
+	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+func (m *Machine) keptBy(c KeptBy) Result {
+	if h := m.Hold(c.Fence); h != nil && c.Owner == "" {
+		c.Owner = h.Owner
+	}
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
+	}
+	h := *cl.hold
+	h.KeptBy = c.Text
+	m.replaceHold(cl, &h)
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+func (m *Machine) checkNotice(h *Hold) error {
+	switch {
+	case h.noticeFlags() == 0:
+	case m.format < FormatNotice || h.Suspended != nil:
+		return fmt.Errorf("I22: fence %d has a notice or a list of processes, but is suspended or of format %d", h.Fence, m.format)
+	case h.Notice > MaxNotice:
+		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
+	case h.Ending != nil && (h.Notice == 0 || h.Ending.At > m.now):
+		return fmt.Errorf("I22: fence %d is ending without a notice, or in the future", h.Fence)
+	case h.Orphaned != nil && (h.Notice == 0 || !h.Autounlock || *h.Orphaned > m.now):
+		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
+	}
+	return nil
+}
+
+// These flags say which fields of [FormatNotice] an encoded hold has.
+const (
+	holdNotice = 1 << iota
+	holdEnding
+	holdOrphaned
+	holdKeptBy
+)
+
+func (h *Hold) noticeFlags() byte {
+	return flagIf(h.Notice != 0, holdNotice) | flagIf(h.Ending != nil, holdEnding) |
+		flagIf(h.Orphaned != nil, holdOrphaned) | flagIf(h.KeptBy != "", holdKeptBy)
+}
+
+// appendNotice writes the flags as a uvarint, and then the fields that are set.
+func appendNotice(b []byte, h *Hold) []byte {
+	b = appendUvarints(b, uint64(h.noticeFlags()))
+	if h.Notice != 0 {
+		b = appendUvarints(b, h.Notice)
+	}
+	if h.Ending != nil {
+		b = appendEnding(b, h.Ending)
+	}
+	if h.Orphaned != nil {
+		b = appendUvarints(b, *h.Orphaned)
+	}
+	if h.KeptBy != "" {
+		b = appendString(b, h.KeptBy)
+	}
+	return b
+}
+
+func (r *reader) notice(h *Hold) {
+	flags := r.uvarint()
+	if flags&holdNotice != 0 {
+		h.Notice = r.millis()
+	}
+	if flags&holdEnding != 0 {
+		h.Ending = r.ending()
+	}
+	if flags&holdOrphaned != 0 {
+		h.Orphaned = new(r.millis())
+	}
+	if flags&holdKeptBy != 0 {
+		h.KeptBy = r.text(MaxKeptBy, "list of processes")
+	}
+	if flags == 0 || flags != uint64(h.noticeFlags()) {
+		r.fail("a hold without the fields that its flags %#x announce", flags)
+	}
+}
+
+func appendEnding(b []byte, e *Ending) []byte {
+	return appendUvarints(appendString(append(b, byte(e.Cause)), e.By), e.At)
+}
+
+func (r *reader) ending() *Ending {
+	e := &Ending{Cause: Cause(r.byte()), By: r.text(MaxOwner, "user name"), At: r.millis()}
+	if e.Cause != CauseBroken && e.Cause != CauseLimit {
+		r.fail("a hold cannot be ending with cause %d", e.Cause)
+	}
+	return e
+}
