@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// ErrElsewhere is returned by Anchor and CheckAnchor when the server cannot watch the process that
-// owns the lock. Usually the server runs on another host.
+// ErrElsewhere is returned by Anchor and CheckAnchor when they reach no node that watches the
+// process that owns the lock. Usually this host has no node.
 var ErrElsewhere = errors.New("the lock server runs on another host")
 
 // Anchor returns an anchor: a connection to the node that keeps the lock held while it is open.
@@ -19,58 +19,95 @@ var ErrElsewhere = errors.New("the lock server runs on another host")
 // process has ended and every copy of the connection's descriptor is closed. There is nothing to
 // read or write on the connection.
 //
-// Anchor works only with a node on the same host, and otherwise returns [ErrElsewhere]. Over TCP
-// with Options.TLS, it returns [ErrUnsupported]. If the node's process ends, the anchor ends too.
-// The lock then depends on the owning process alone again.
-func (l *Locker) Anchor(ctx context.Context) (*os.File, error) {
-	h := l.current.Load()
-	if h == nil {
-		return nil, ErrLost
-	}
-	if h.proto == 1 {
-		return nil, fmt.Errorf("%w: %v is a server of IPC::Locker, which has no anchors", ErrUnsupported, h.at)
-	}
-	c, err := dial(ctx, h.at, &l.opts)
+// The anchor comes from the cluster's node on this host, even if Options.Hosts names only other
+// nodes. Without such a node, Anchor returns [ErrElsewhere]. Over TCP with Options.TLS, it returns
+// [ErrUnsupported]. If the node's process ends, the anchor ends too. The lock then depends on the
+// owning process alone, until the node is back and Anchor is called again.
+func (l *Locker) Anchor(ctx context.Context) (f *os.File, err error) {
+	h, err := l.liveHold("has no anchors")
 	if err != nil {
 		return nil, err
 	}
-	defer c.close()
-	if err := l.askAnchor(ctx, c, h.Fence); err != nil {
-		return nil, err
-	}
-	return c.file()
+	err = l.tryEachOnce(ctx, dial, func(c *conn) error {
+		return l.anchorVia(ctx, c, h.Fence, h.process(), func(anchor *conn) (err error) {
+			f, err = anchor.file()
+			return err
+		})
+	})
+	return f, err
 }
 
 // CheckAnchor tests whether the hold with this fence can have an anchor (see [Locker.Anchor]). It
-// opens an anchor and closes it at once. It returns [ErrElsewhere] if the server cannot watch the
-// owning process. The hold need not belong to this Locker: see [Locker.HeldFences].
+// opens an anchor and closes it at once. It returns [ErrElsewhere] if no node watches the owning
+// process. The hold need not belong to this Locker: see [Locker.HeldFences].
 func (l *Locker) CheckAnchor(ctx context.Context, fence uint64) error {
 	return l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
-		defer c.close()
-		return l.askAnchor(ctx, c, fence)
+		return l.anchorVia(ctx, c, fence, process{int32(l.opts.PID), l.start}, func(*conn) error { return nil })
 	})
 }
 
-// askAnchor makes the connection an anchor of the hold with this fence.
-func (l *Locker) askAnchor(ctx context.Context, c *conn, fence uint64) error {
+// anchorVia gets an anchor from the node at c, or from the node of this host that it names. It calls
+// use with the anchor, and then closes all connections.
+func (l *Locker) anchorVia(ctx context.Context, c *conn, fence uint64, p process, use func(*conn) error) error {
+	defer c.close()
 	q := l.newRequest(transport.VerbAnchor)
-	q.Fence, q.Start, q.Boot = fence, l.start, l.boot
-	if err := c.request(&q); err != nil {
+	q.Fence, q.PID, q.Start, q.Boot = fence, p.pid, p.start, l.boot
+	watchers, err := c.askAnchor(ctx, &q)
+	if err == nil {
+		return use(c)
+	}
+	if l.opts.Dial != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, answerTime, errSilent)
-	defer cancel()
+	for _, w := range watchers {
+		failure := l.anchorAt(ctx, w, q, use)
+		if failure == nil || ctx.Err() != nil || errors.Is(failure, ErrLost) {
+			return failure
+		}
+		// The failure is not wrapped: errAgain would make the caller ask the other servers in vain.
+		err = fmt.Errorf("%w: %v, and the node of this host gave no anchor: %v", ErrElsewhere, c.at, failure)
+	}
+	return err
+}
+
+// anchorAt is anchorVia for one port of this host's node. A node of another cluster may listen there
+// by now. Such a node refuses the request because of its Instance, or lacks the feature.
+func (l *Locker) anchorAt(ctx context.Context, w transport.Watcher, q transport.Request, use func(*conn) error) error {
+	c, err := dial(ctx, endpoint{w.Network, w.Addr}, &l.opts)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if err := c.require(ctx, transport.FeatureJobs); err != nil {
+		return err
+	}
+	q.Instance = w.Instance
+	if _, err := c.askAnchor(ctx, &q); err != nil {
+		return err
+	}
+	return use(c)
+}
+
+// askAnchor makes the connection an anchor. With ErrElsewhere, it returns the ports to ask instead.
+func (c *conn) askAnchor(ctx context.Context, q *transport.Request) (watchers []transport.Watcher, _ error) {
+	if err := c.request(q); err != nil {
+		return nil, err
+	}
+	timeout := c.startTimer(answerTime)
+	defer timeout.Stop()
 	for {
-		r, err := c.next(ctx, nil)
+		r, err := c.next(ctx, timeout.C)
 		switch {
 		case err != nil:
-			return err
-		case r.Kind == transport.ReplyAnchored && r.Fence == fence:
-			return nil
+			return nil, err
+		case r.Kind == transport.ReplyAnchored && r.Fence == q.Fence:
+			return nil, nil
+		case r.Kind == transport.ReplyWatcher && len(watchers) < transport.MaxWatchers:
+			watchers = append(watchers, r.Watcher)
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil && r.Status.Fault.Word == transport.WordElsewhere:
-			return fmt.Errorf("%w: %v", ErrElsewhere, c.at)
+			return watchers, fmt.Errorf("%w: %v", ErrElsewhere, c.at)
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
-			return fromFault(r.Status.Fault)
+			return nil, fromFault(r.Status.Fault)
 		}
 	}
 }

@@ -87,6 +87,8 @@ func fromFault(f *transport.Fault) error {
 		return fmt.Errorf("%w: %s", ErrSkipped, shown)
 	case transport.WordDeadlock:
 		return fmt.Errorf("%w: %s", ErrDeadlock, shown)
+	case transport.WordUnsupported:
+		return fmt.Errorf("%w: %s", ErrUnsupported, shown)
 	case transport.WordRefused:
 		return fmt.Errorf("%w: %s", ErrRefused, shown)
 	}

@@ -67,8 +67,12 @@ type hold struct {
 	conn    *conn
 	renewed time.Duration // start of the current lease, on CLOCK_BOOTTIME
 
-	lost chan Loss // closed when the monitor has ended
+	lost chan Loss // closed after the first loss, or when the monitor has ended
 	loss atomic.Pointer[Loss]
+
+	ending    atomic.Bool             // the hold counts as lost, but the cluster keeps it until we release it: see Options.Notice
+	confirmed atomic.Bool             // a server has said that the hold is ending
+	moved     atomic.Pointer[process] // set by Move
 
 	unlockSent bool           // an UNLOCK for this hold may have reached a server
 	exit       transport.Exit // the exit status that UNLOCK reports
@@ -81,6 +85,9 @@ type hold struct {
 func (h *hold) start() *hold {
 	h.renewed = max(h.renewed, h.Since)
 	h.lost, h.done = make(chan Loss, 1), make(chan struct{})
+	if loss := h.loss.Swap(nil); loss != nil {
+		h.lose(*loss)
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	h.stop = stop
 	monitor := h.monitor
@@ -93,13 +100,23 @@ func (h *hold) start() *hold {
 	}
 	go func() {
 		defer close(h.done)
-		defer close(h.lost)
 		if loss := monitor(ctx); loss != nil {
-			h.loss.Store(loss)
-			h.lost <- *loss
+			h.ending.Store(false)
+			h.lose(*loss)
+		} else if !h.hasLost() {
+			close(h.lost)
 		}
 	}()
 	return h
+}
+
+// lose records the first loss of the hold, and delivers it. If there is no channel yet, start
+// delivers it.
+func (h *hold) lose(loss Loss) {
+	if h.loss.CompareAndSwap(nil, &loss) && h.lost != nil {
+		h.lost <- loss
+		close(h.lost)
+	}
 }
 
 // stopMonitor ends the monitor. It may be called more than once.
@@ -127,7 +144,7 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 // monitor watches a hold on a lockerd server (protocol 2). It returns the loss if the hold is
 // lost, and nil after stopMonitor.
 func (h *hold) monitor(ctx context.Context) *Loss {
-	if loss := h.loss.Load(); loss != nil {
+	if loss := h.loss.Load(); loss != nil && !h.ending.Load() {
 		return loss // Adopt has already learned that the hold is lost
 	}
 	for {
@@ -178,7 +195,7 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 	r := &retries{pause: firstPause}
 	for {
 		for _, at := range h.l.servers.order() {
-			loss, left := h.left(bootTime())
+			loss, left := h.advance(bootTime())
 			if left <= 0 {
 				return &loss
 			}
@@ -228,7 +245,7 @@ func (h *hold) attach(ctx context.Context, at endpoint, timeout time.Duration) *
 // does. They count the limit from the grant, and the client counts it from the grant's arrival.
 func (h *hold) left(now time.Duration) (Loss, time.Duration) {
 	loss, left := Loss{}, time.Duration(math.MaxInt64)
-	if limit := h.l.opts.HoldLimit; limit > 0 {
+	if limit := h.l.opts.HoldLimit; limit > 0 && !h.ending.Load() {
 		loss, left = Loss{Cause: CauseLimit}, limit-(now-h.Since)
 	}
 	if lease := h.l.opts.Lease; lease > 0 {

@@ -148,7 +148,7 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 	// busy, or with the grant.
 	silence := c.startTimer(answerTime)
 	defer silence.Stop()
-	answered := false
+	answered, reported := false, false
 	for {
 		r, err := c.next(ctx, silence.C)
 		switch {
@@ -173,13 +173,21 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		silence.Reset(transport.ServerSilence)
 		switch r.Kind {
 		case transport.ReplyCheck:
-			a.reportIfDead(ctx, c, r)
+			reported = a.reportIfDead(ctx, c, r) || reported
+		case transport.ReplyProbe:
+			if err := c.send([]byte("HERE\n\n")); err != nil {
+				a.noteUnanswered(c)
+				return err
+			}
 		case transport.ReplyMoved:
 			a.servers.moved(c.at, r.Addrs)
 			a.queued = true
 			a.noteUnanswered(c)
 			return again("lock server %v is stopping", c.at)
 		case transport.ReplyStatus:
+			if reported && a.opts.Try && c.proto == 2 && !r.Status.Locked && r.Status.Fault == nil {
+				return a.ask(ctx, c) // the report may have freed the lock; maxChecks limits the repeats
+			}
 			return a.finish(ctx, c, r.Status, asked)
 		default:
 			a.noteProgress(r)
@@ -232,6 +240,7 @@ func (a *attempt) request() *transport.Request {
 	q.Lease = a.opts.Lease
 	o := &a.opts
 	q.Extras = transport.Extras{Priority: o.Priority, Record: o.Record, Once: o.Once, Retry: o.Retry, Inside: o.Inside, NoDeadlock: o.FailOnDeadlock}
+	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0)
 	if o.Once > 0 {
 		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
 	}
@@ -296,7 +305,7 @@ func (h *hold) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.Lease, timeout)
 	defer cancel()
 	h.renewed = bootTime()
-	st, err := h.conn.exchange(ctx, h.renewal(), nil)
+	st, err := h.conn.exchange(ctx, h.renewal(), h.noteEnding)
 	if err != nil {
 		return err
 	}
@@ -385,26 +394,32 @@ func (a *attempt) cancel(c *conn) bool {
 
 // reportIfDead handles the reply autounlock_check, in which the server names the process that holds
 // the lock. If that process was on this host and is dead, reportIfDead tells the server. It uses a
-// second connection, because our LOCK is still pending on c.
-func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) {
+// second connection, because our LOCK is still pending on c. It returns true if it has sent a report.
+func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) bool {
 	if !a.opts.Autounlock || !r.DeadPID || r.Host != a.host || a.checked[r.PID] ||
 		len(a.checked) >= maxChecks || !isDead(int(r.PID)) {
-		return
+		return false
 	}
 	if a.checked == nil {
 		a.checked = make(map[int32]bool)
 	}
 	a.checked[r.PID] = true
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	// The server may need a few seconds to free the lock: see Locker.Move. A waiter gets its grant
+	// anyway, and must be back in time to answer a probe.
+	limit := time.Second
+	if a.opts.Try {
+		limit = 5 * time.Second
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	second, err := dial(ctx, c.at, &a.opts)
 	if err != nil {
-		return // the report only saves time: without it, the servers learn of the death later
+		return false // the report only saves time: without it, the servers learn of the death later
 	}
 	defer second.close()
 	q := transport.Request{Verb: transport.VerbDeadPID, User: a.opts.User, Proto: 1, DeadHost: r.Host, DeadPID: r.PID}
 	if second.send(q.Append(nil, true)) != nil {
-		return
+		return false
 	}
 	// The server does not answer DEAD_PID. But Append has added the line "EOF", which makes the server
 	// close the connection. That shows that the report has arrived.
@@ -412,6 +427,7 @@ func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) 
 	case <-second.ended:
 	case <-ctx.Done():
 	}
+	return true
 }
 
 // heldBy names the owner of a busy lock for an error message.

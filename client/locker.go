@@ -132,7 +132,7 @@ func (l *Locker) Fence() uint64 { return l.Grant().Fence }
 
 // Lost returns a channel that gets one Loss if the current hold ends without Unlock. The
 // channel is closed after that Loss, and also by Unlock and Close. Before Lock, and after
-// Unlock or Close, Lost returns nil.
+// Unlock or Close, Lost returns nil. With Options.Notice, the Loss may come before the hold ends.
 func (l *Locker) Lost() <-chan Loss {
 	if h := l.current.Load(); h != nil {
 		return h.lost
@@ -177,9 +177,12 @@ func (l *Locker) unlock(ctx context.Context) error {
 		return nil
 	}
 	l.current.Store(nil)
+	h.awaitConfirmation(ctx)
 	h.stopMonitor()
 	if h.hasLost() {
-		if h.exit.Known && h.loss.Load().Cause == CauseProcess {
+		if h.ending.Load() {
+			h.releaseEnding(ctx)
+		} else if h.exit.Known && h.loss.Load().Cause == CauseProcess {
 			// The cluster ended the hold when the process exited, but does not know the exit
 			// status. So send the UNLOCK anyway, to report the status.
 			ctx, cancel := context.WithTimeout(ctx, reportTime)
@@ -293,7 +296,7 @@ func (l *Locker) Close() error {
 	if l.held == nil {
 		return nil
 	}
-	if !l.opts.KeepOnClose && l.opts.PID == os.Getpid() {
+	if !l.opts.KeepOnClose && int(l.held.process().pid) == os.Getpid() {
 		return l.unlock(ctx)
 	}
 	l.current.Store(nil)

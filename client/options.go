@@ -102,6 +102,14 @@ type Options struct {
 	// lease is left. That gives the program time to stop, because the servers grant the lock to
 	// another client only after the whole lease has passed.
 	Lease time.Duration
+	// Notice is the time that the program needs to end its work. If it is not 0, a break or the hold
+	// limit does not free the lock at once. Lost fires, and the next holder waits until Unlock, but at
+	// most for Notice. A Notice above one hour counts as one hour. Servers that are too old for it
+	// free the lock at once. Notice implies Probe.
+	Notice time.Duration
+	// With Probe, other waiters pass this one while the program is stopped, frozen or in a debugger,
+	// or while a hook blocks. That costs one round trip at the end of a wait.
+	Probe bool
 	// WaitLimit is the longest time that Lock waits. 0 means no limit.
 	WaitLimit time.Duration
 	// With Try, Lock does not wait. It returns ErrBusy if another owner has the lock.
@@ -198,7 +206,7 @@ func (o *Options) validate() error {
 		return errors.New("shared and slots exclude each other: either any number of holders can share the lock, or a limited number")
 	case o.PID < 1 || o.PID > math.MaxInt32:
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
-	case o.HoldLimit < 0 || o.Lease < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
+	case o.HoldLimit < 0 || o.Lease < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
 		return errors.New("a time limit, a pause or a number of tries is negative")
 	case o.Priority < -transport.MaxPriority || o.Priority > transport.MaxPriority:
 		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", o.Priority, transport.MaxPriority)

@@ -168,9 +168,15 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 // BreakLock ends all holds of the locks, and returns their owners. If the answer is lost,
 // BreakLock does not ask again, because a second request could break the lock of the next
 // owner. The error then says that the locks may have been broken.
+//
+// If a holder has Options.Notice, BreakLock waits until its hold has ended.
 func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 	var broken []string
+	var ending []uint64
 	onOther := func(r transport.Reply) {
+		if r.Kind == transport.ReplyEnding && len(ending) < maxEntries {
+			ending = append(ending, r.Fence)
+		}
 		if r.Kind == transport.ReplyBroke && len(broken) < maxEntries {
 			broken = append(broken, r.Owner)
 			l.opts.Hooks.Broke(r.Owner)
@@ -204,7 +210,25 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 		}
 		return fmt.Errorf("the locks may have been broken already: %w; see who holds them now (lockctl locks) before you try again", err)
 	})
+	for i := 0; i < len(ending) && err == nil; i++ {
+		err = l.awaitBroken(ctx, ending[i])
+	}
 	return broken, err
+}
+
+// awaitBroken waits until a broken hold has ended. A break that names a fence is safe to repeat, and
+// the server delays its answer while the hold is ending.
+func (l *Locker) awaitBroken(ctx context.Context, fence uint64) error {
+	q := l.newRequest(transport.VerbBreak)
+	q.Fence = fence
+	for {
+		switch _, err := l.askStatus(ctx, q); {
+		case errors.Is(err, ErrLost):
+			return nil
+		case err != nil:
+			return fmt.Errorf("the locks are broken, but their jobs may still be ending: %w", err)
+		}
+	}
 }
 
 // askStatus makes a request that the server answers at once, with a status block.

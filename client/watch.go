@@ -19,7 +19,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 			return nil
 		}
 		now := bootTime()
-		if loss, left := h.left(now); left <= 0 {
+		if loss, left := h.advance(now); left <= 0 {
 			return &loss
 		}
 		switch fired := errors.Is(err, errSilent); {
@@ -42,6 +42,8 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 			}
 		case r.Kind == transport.ReplyLost && r.Fence == h.Fence:
 			return &Loss{Cause: r.Cause, By: r.By}
+		case r.Kind == transport.ReplyEnding:
+			h.noteEnding(r)
 		case r.Kind == transport.ReplyMoved:
 			h.l.servers.moved(h.conn.at, r.Addrs)
 			return nil

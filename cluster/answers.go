@@ -83,10 +83,11 @@ func (n *Node) answerers() map[byte]answerer {
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, n.invited(i) }),
 		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return n.logState(), nil }),
 
-		peerwire.AskReport: inJSON(n.ReportOf),
-		peerwire.AskHolds:  inJSON(n.holds),
-		peerwire.AskToken:  inJSON(n.token),
-		peerwire.AskFormat: server(inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return n.usedFormat(ctx) })),
+		peerwire.AskReport:   inJSON(n.ReportOf),
+		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
+		peerwire.AskHolds:    inJSON(n.holds),
+		peerwire.AskToken:    inJSON(n.token),
+		peerwire.AskFormat:   server(inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return n.usedFormat(ctx) })),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
 			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
 		}),

@@ -3,7 +3,9 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -51,7 +53,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if err != nil {
 		return err
 	}
-	gone := fsm.ProcessGone{Process: p}
+	gone := fsm.ProcessGone{Process: p, Unwatched: !own || !n.liveness.Watching()}
 	for _, c := range list {
 		switch {
 		case own && !n.liveness.Place().Lost(c.Process):
@@ -64,8 +66,26 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if gone.Fences, err = n.unanchored(ctx, gone.Fences); err != nil || len(gone.Fences)+len(gone.Tickets) == 0 {
 		return err
 	}
-	_, err = n.Submit(ctx, gone)
+	if _, err = n.Submit(ctx, gone); err == nil && gone.Unwatched {
+		n.awaitOrphans(ctx, gone.Fences)
+	}
 	return err
+}
+
+// awaitOrphans waits until each orphaned hold among the fences has ended or moved. A client that has
+// reported a death expects to find the lock free afterwards.
+func (n *Node) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Duration(fsm.MoveTime)*time.Millisecond)
+	defer cancel()
+	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
+		orphans := false
+		err := n.view(ctx, func(m *fsm.Machine) {
+			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned != nil })
+		})
+		if err != nil || !orphans {
+			return
+		}
+	}
 }
 
 // forwardDeath passes a client's report to m, the node on the process's host. If that node is

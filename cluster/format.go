@@ -43,18 +43,19 @@ func (n *Node) format() (f uint64) {
 // format a second or two after the last node was upgraded.
 const formatWait = 3 * time.Second
 
-// fitFormat adapts c to the cluster's format. c has fields that need fsm.FormatRuns. If the cluster uses
-// an older format, fitFormat strips these fields. If c would mean something else without them, fitFormat
-// instead waits for the cluster to switch formats, and returns a refusal after formatWait.
+// fitFormat adapts c to the cluster's format: see fsm.ForFormat. If a request for locks would mean
+// something else in that format, fitFormat waits for the cluster to switch formats, and returns a
+// refusal after formatWait.
 func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
-	plain, refusal := fsm.WithoutRuns(c)
+	if max(n.format(), n.heardFormat.Load()) >= fsm.FormatOf(c) {
+		return c, nil, nil
+	}
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
-		switch format, err := n.usedFormat(ctx); {
-		case format >= fsm.FormatRuns:
-			return c, nil, nil
+		format, err := n.usedFormat(ctx)
+		switch fitted, refusal := fsm.ForFormat(c, format); {
 		case refusal == nil:
-			return plain, nil, nil
-		case err != nil || ctx.Err() != nil || time.Now().After(until):
+			return fitted, nil, nil
+		case err != nil || ctx.Err() != nil || time.Now().After(until) || errors.Is(refusal, fsm.ErrFormat):
 			return nil, refusal, cmp.Or(err, ctx.Err())
 		}
 	}

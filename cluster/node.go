@@ -369,6 +369,7 @@ func (n *Node) hello() peerwire.Hello {
 	return peerwire.Hello{
 		Protocol: peerwire.Version, Cluster: n.clusterID(), ID: n.id, Name: n.cfg.Name,
 		Host: n.host, Agent: n.cfg.Agent, Version: n.cfg.Version, Format: fsm.LatestFormat, Place: n.liveness.Watches(),
+		Ports: n.anchorPorts(),
 	}
 }
 

@@ -27,6 +27,7 @@ func (n *Node) poll(ctx context.Context, lead *leaderTerm) {
 		Table:   func() *fsm.Snapshot { _, table := n.replica.Capture(); return table },
 		Watched: n.peers.isWatched, Lost: n.peers.lost, Hosts: n.watchedHosts,
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
+			gone.Unwatched = n.format() >= fsm.FormatNotice
 			_, err := lead.do(ctx, gone)
 			return err
 		},

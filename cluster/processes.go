@@ -17,6 +17,7 @@ func (n *Node) openLiveness() error {
 	n.liveness = liveness.New(liveness.Config{
 		Log: n.log, Context: n.ctx, Run: n.run,
 		Unanchored: n.unanchored,
+		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
 			if n.gossip != nil {
 				n.gossip.Spread(gone)

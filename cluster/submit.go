@@ -17,7 +17,8 @@ type Claim = pending.Claim
 // Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
 // Refused. After Queued, notify is called once, with EventGranted, EventWithdrawn or
 // EventSuperseded. After a grant, it is called at most once, with EventReleased, EventSuspended or
-// EventSuperseded. It is not called when the owner itself releases the lock. notify must not
+// EventSuperseded. One EventEnding may come before that, if the request has a Notice.
+// It is not called when the owner itself releases the lock. notify must not
 // block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
 func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
 	c := n.pending.NewClaim(notify)
@@ -56,7 +57,7 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	if err := fsm.Validate(cmd); err != nil {
 		return fsm.Result{Code: fsm.Refused, Reason: err.Error()}, nil
 	}
-	if fsm.NeedsRuns(cmd) {
+	if fsm.FormatOf(cmd) > 1 {
 		var refusal error
 		if cmd, refusal, err = n.fitFormat(ctx, cmd); refusal != nil {
 			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error()}, err

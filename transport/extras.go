@@ -14,12 +14,15 @@ const (
 	FeaturePriority = "priority"
 	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
 	FeatureWhy      = "why"
+	FeatureJobs     = "jobs" // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
 )
 
 // Limits of Extras.
 const (
-	MaxPriority = 10_000
-	MaxInside   = 16
+	MaxPriority  = 10_000
+	MaxInside    = 16
+	MaxNotice    = time.Hour
+	MaxProcesses = 512 // bytes
 )
 
 // Extras are the settings of proto 2 that apply to the next verb only.
@@ -39,6 +42,12 @@ type Extras struct {
 	NoDeadlock bool    // fail if waiting would cause a deadlock
 
 	Exit Exit // for an UNLOCK
+
+	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
+	Probe     bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
+	Now       bool          // for a BREAK_LOCK: give no notice
+	Processes string        // for KEPT_BY: one line of text
+	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
 }
 
 // Outer names a hold that a client has inherited, by its fence and the id of its request.
@@ -97,6 +106,21 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.NoDeadlock {
 		dst = appendLine(dst, "deadlock", "fail")
 	}
+	if x.Notice != 0 {
+		dst = appendSeconds(dst, "notice", x.Notice)
+	}
+	if x.Probe {
+		dst = appendBool(dst, "probe", true)
+	}
+	if x.Now {
+		dst = appendBool(dst, "now", true)
+	}
+	if x.Processes != "" {
+		dst = appendLine(dst, "processes", x.Processes)
+	}
+	if x.Instance != "" {
+		dst = appendLine(dst, "instance", x.Instance)
+	}
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
@@ -130,6 +154,18 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		if x.NoDeadlock = v == "fail"; !x.NoDeadlock && v != "warn" {
 			return Faultf(WordBadRequest, "deadlock must be warn or fail, not %s", quote(v))
 		}
+	case "notice":
+		if x.Notice, fault = seconds("notice", rest); x.Notice > MaxNotice {
+			return Faultf(WordBadRequest, "notice can be at most %v seconds, not %s", MaxNotice.Seconds(), quote(firstWord(rest)))
+		}
+	case "probe":
+		x.Probe = isTrue(rest)
+	case "now":
+		x.Now = isTrue(rest)
+	case "processes":
+		x.Processes, fault = processes(rest)
+	case "instance":
+		x.Instance, fault = name("node's instance", firstWord(rest))
 	case "exit":
 		v := firstWord(rest)
 		n, err := strconv.ParseUint(v, 10, 8)
@@ -139,6 +175,17 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil}
 	}
 	return fault
+}
+
+func processes(rest []byte) (string, *Fault) {
+	text := strings.TrimRight(string(rest), " \t\r")
+	switch {
+	case len(text) > MaxProcesses:
+		return "", Faultf(WordTooLong, "processes can have at most %d bytes, not %d", MaxProcesses, len(text))
+	case !printable(strings.ReplaceAll(text, " ", "")):
+		return "", Faultf(WordBadRequest, "processes cannot contain control characters: %s", quote(text))
+	}
+	return text, nil
 }
 
 func outers(rest []byte) (list []Outer, _ *Fault) {

@@ -66,7 +66,7 @@ func foreignLine(line []byte) *Foreign {
 		return nil
 	}
 	switch string(key) {
-	case "user", "locks", "lock", "boot":
+	case "user", "locks", "lock", "boot", "processes", "instance":
 		return nil
 	}
 	switch name := rest[bytes.LastIndexAny(rest, " \t")+1:]; string(bytes.ToUpper(name[:max(len(name)-4, 0)])) {

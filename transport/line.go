@@ -19,20 +19,21 @@ const (
 
 // Error words: the first word of an "error" line. Programs use them to distinguish errors.
 const (
-	WordNoLeader   = "no_leader"
-	WordTooLong    = "too_long"
-	WordTooMany    = "too_many"
-	WordBadRequest = "bad_request"
-	WordRefused    = "refused"
-	WordTimeout    = "timeout"
-	WordCancelled  = "cancelled"
-	WordLost       = "lost"
-	WordSuperseded = "superseded"
-	WordStopping   = "stopping"
-	WordElsewhere  = "elsewhere"
-	WordNoUser     = "no_user"
-	WordSkipped    = "skipped"
-	WordDeadlock   = "deadlock"
+	WordNoLeader    = "no_leader"
+	WordTooLong     = "too_long"
+	WordTooMany     = "too_many"
+	WordBadRequest  = "bad_request"
+	WordRefused     = "refused"
+	WordTimeout     = "timeout"
+	WordCancelled   = "cancelled"
+	WordLost        = "lost"
+	WordSuperseded  = "superseded"
+	WordStopping    = "stopping"
+	WordElsewhere   = "elsewhere"
+	WordNoUser      = "no_user"
+	WordSkipped     = "skipped"
+	WordDeadlock    = "deadlock"
+	WordUnsupported = "unsupported"
 )
 
 // SuspendedText is the start of the text after WordLost if the hold is suspended: its job was saved

@@ -7,7 +7,7 @@ import (
 )
 
 // Status is the block that answers LOCK, UNLOCK, BREAK_LOCK, STATUS, and in
-// proto 2 RENEW and CANCEL.
+// proto 2 RENEW, CANCEL, MOVE and KEPT_BY.
 type Status struct {
 	Obtained bool   // print_waiting was sent before, so the block begins with print_obtained
 	Owner    string // the owner of the first busy lock, or the client's own user if it holds one of the locks
@@ -66,7 +66,7 @@ func AppendDeadlock(dst []byte, cycle string) []byte {
 
 // AppendFeatures answers FEATURES.
 func AppendFeatures(dst []byte) []byte {
-	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy)
+	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy, FeatureJobs)
 }
 
 // AppendWhy answers WHY. The parameter json must not contain a newline.
@@ -130,10 +130,37 @@ func AppendHoldsEnd(dst []byte) []byte { return append(dst, '\n') }
 // AppendLost tells the client that a hold has ended, and the cause. The parameter by is the
 // user who broke or suspended the hold, or "".
 func AppendLost(dst []byte, fence uint64, cause, by string) []byte {
+	return appendLoss(dst, "lost", fence, cause, by)
+}
+
+// AppendEnding is like AppendLost, for a hold that lasts until its holder has ended the job.
+func AppendEnding(dst []byte, fence uint64, cause, by string) []byte {
+	return appendLoss(dst, "ending", fence, cause, by)
+}
+
+func appendLoss(dst []byte, key string, fence uint64, cause, by string) []byte {
 	if by == "" {
-		return appendLine(dst, "lost", strconv.FormatUint(fence, 10), cause)
+		return appendLine(dst, key, strconv.FormatUint(fence, 10), cause)
 	}
-	return appendLine(dst, "lost", strconv.FormatUint(fence, 10), cause, by)
+	return appendLine(dst, key, strconv.FormatUint(fence, 10), cause, by)
+}
+
+// AppendProbe asks a waiting client for a sign of life. The client answers HERE.
+func AppendProbe(dst []byte) []byte { return append(dst, "probe\n"...) }
+
+// Watcher is a client port of a node that watches a process, and so can give an anchor for it.
+type Watcher struct {
+	Instance string `json:"instance"` // identifies the node until it stops
+	Network  string `json:"network"`  // tcp or unix
+	Addr     string `json:"addr"`     // as processes on the node's host dial it
+}
+
+// MaxWatchers is the largest number of Watchers in an answer.
+const MaxWatchers = 16
+
+// AppendWatcher tells the client where to repeat its ANCHOR. The error WordElsewhere follows.
+func AppendWatcher(dst []byte, w Watcher) []byte {
+	return appendLine(dst, "watcher", oneLine(w.Instance), oneLine(w.Network), oneLine(w.Addr))
 }
 
 // AppendMoved tells the client that the server is stopping, and which servers to ask instead.

@@ -32,6 +32,9 @@ const (
 	ReplyDeadlock                      // Text: the cycle
 	ReplyFeatures                      // Text: the names of the server's features, separated by spaces
 	ReplyWhy                           // Text: JSON
+	ReplyEnding                        // Fence, Cause, By
+	ReplyProbe                         // no fields
+	ReplyWatcher                       // Watcher
 )
 
 // Reply is one line of a reply, or a status block.
@@ -50,6 +53,7 @@ type Reply struct {
 	By      string
 	Addrs   []string
 	Text    string
+	Watcher Watcher
 }
 
 // maxReplyWords is the largest number of lock names in a status block, and of addresses in a
@@ -181,11 +185,21 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		return Reply{Kind: ReplyFeatures, Text: string(rest)}, nil
 	case "why":
 		return Reply{Kind: ReplyWhy, Text: string(rest)}, nil
-	case "lost":
+	case "probe":
+		return Reply{Kind: ReplyProbe}, nil
+	case "watcher":
+		instance, rest := word(rest)
+		network, addr := word(rest)
+		return Reply{Kind: ReplyWatcher, Watcher: Watcher{string(instance), string(network), string(addr)}}, nil
+	case "lost", "ending":
+		kind := ReplyLost
+		if key == "ending" {
+			kind = ReplyEnding
+		}
 		fence, rest := word(rest)
 		cause, by := word(rest)
 		n, err := replyNumber(fence, 64)
-		return Reply{Kind: ReplyLost, Fence: n, Cause: string(cause), By: string(by)}, err
+		return Reply{Kind: kind, Fence: n, Cause: string(cause), By: string(by)}, err
 	case "moved":
 		reply := Reply{Kind: ReplyMoved}
 		for len(rest) > 0 && len(reply.Addrs) < maxReplyWords {

@@ -30,6 +30,9 @@ const (
 	VerbAnchor
 	VerbFeatures
 	VerbWhy
+	VerbMove
+	VerbKeptBy
+	VerbHere
 )
 
 var verbNames = [...]string{
@@ -51,6 +54,9 @@ var verbNames = [...]string{
 	VerbAnchor:   "ANCHOR",
 	VerbFeatures: "FEATURES",
 	VerbWhy:      "WHY",
+	VerbMove:     "MOVE",
+	VerbKeptBy:   "KEPT_BY",
+	VerbHere:     "HERE",
 }
 
 // String returns the verb as clients send it.
@@ -118,7 +124,7 @@ type Request struct {
 //
 // With Proto 2, Append also writes settings that have their default values, to override those of an
 // earlier request on the connection. The settings pid and hostname are an exception. If PID is 0 and
-// Autounlock is false, Append leaves them out, unless the verb is ANCHOR. The server then keeps their
+// Autounlock is false, Append leaves them out, unless the verb is ANCHOR or MOVE. The server then keeps their
 // earlier values.
 //
 // The caller must make sure that lock names, the user and host names contain no white space.
@@ -140,7 +146,7 @@ func (q *Request) AppendAgain(dst []byte) []byte {
 	dst = appendLine(dst, "locks", q.Locks...)
 	switch q.Verb {
 	case VerbUnlock:
-	case VerbAnchor:
+	case VerbAnchor, VerbMove:
 		dst = q.appendProcess(dst)
 	default:
 		dst = q.appendLockSettings(dst)
@@ -184,7 +190,7 @@ func (q *Request) appendProto2(dst []byte) []byte {
 	switch q.Verb {
 	case VerbLock:
 		dst = q.appendLockTerms(dst)
-	case VerbAnchor:
+	case VerbAnchor, VerbMove:
 	default:
 		return dst
 	}

@@ -16,7 +16,7 @@ type Reader struct {
 	in       lines
 	set      Request // the current settings
 	faults   [settingCount]*Fault
-	searched int  // number of bytes after in.start that TakeCancel has searched without finding a verb
+	searched int  // number of bytes after in.start that takeVerb has searched without finding a verb
 	begun    bool // Next has checked the first byte of the connection
 }
 
@@ -85,7 +85,12 @@ func (r *Reader) Buffered() int { return r.in.buffered() }
 
 // TakeCancel reports whether the next verb in the buffered input is CANCEL. If so, TakeCancel
 // processes the setting lines before the CANCEL, and removes them and the CANCEL from the input.
-func (r *Reader) TakeCancel() bool {
+func (r *Reader) TakeCancel() bool { return r.takeVerb(VerbCancel) }
+
+// TakeHere is like TakeCancel, for the verb HERE.
+func (r *Reader) TakeHere() bool { return r.takeVerb(VerbHere) }
+
+func (r *Reader) takeVerb(verb Verb) bool {
 	for {
 		rest := r.in.buf[r.in.start+r.searched : r.in.end]
 		i := bytes.IndexByte(rest, '\n')
@@ -96,10 +101,10 @@ func (r *Reader) TakeCancel() bool {
 		switch verbOf(w) {
 		case VerbNone:
 			r.searched += i + 1
-		case VerbCancel:
-			cancelEnd := r.in.start + r.searched + i + 1
+		case verb:
+			end := r.in.start + r.searched + i + 1
 			r.searched = 0
-			for r.in.start < cancelEnd {
+			for r.in.start < end {
 				line, _ := r.in.next()
 				r.take(line)
 			}
@@ -154,7 +159,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy:
+		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -256,7 +261,9 @@ var settingsOf = [...][]int{
 	VerbStatus:  {setUser, setLocks},
 	VerbRenew:   {setUser, setFence},
 	VerbDeadPID: {setDead},
-	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot},
+	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot, setExtras},
+	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},
+	VerbKeptBy:  {setUser, setFence, setExtras},
 	VerbWhy:     {setUser, setLocks},
 }
 
@@ -281,8 +288,10 @@ func (r *Reader) request(verb Verb) Request {
 		if q.Fault == nil && q.PID == 0 {
 			q.Fault = Faultf(WordBadRequest, "autounlock needs the pid of a process")
 		}
-	case verb == VerbAnchor && (q.Fence == 0 || q.PID == 0 || q.Host == ""):
-		q.Fault = Faultf(WordBadRequest, "ANCHOR needs the fence of a hold, and the pid and the hostname of its process")
+	case verb == VerbKeptBy && (q.Fence == 0 || q.User == ""):
+		q.Fault = Faultf(WordBadRequest, "KEPT_BY needs the fence and the user of a hold")
+	case (verb == VerbAnchor || verb == VerbMove) && (q.Fence == 0 || q.PID == 0 || q.Host == ""):
+		q.Fault = Faultf(WordBadRequest, "%v needs the fence of a hold, and the pid and the hostname of its process", verb)
 	}
 	return q
 }

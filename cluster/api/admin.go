@@ -12,6 +12,7 @@ type BreakRequest struct {
 type BreakAnswer struct {
 	Locks  []string `json:"locks"`
 	Owners []string `json:"owners"`
+	Ending []uint64 `json:"ending,omitempty"` // the fences of the broken holds whose jobs have not ended yet
 }
 
 // TransferRequest is the body of POST /v1/transfer.

@@ -24,6 +24,15 @@ type Hold struct {
 	Autounlock bool        `json:"autounlock"`
 	Waiters    int         `json:"waiters"`             // requests queued for any of Locks
 	Suspended  *Suspension `json:"suspended,omitempty"` // set while the job is on disk; the lock is kept for the job
+	Ending     *Ending     `json:"ending,omitempty"`    // set while the holder ends its job
+	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
+}
+
+// Ending says why a holder has been told to end its job.
+type Ending struct {
+	Cause string `json:"cause"`        // broken or limit
+	By    string `json:"by,omitempty"` // the user who broke the hold
+	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on
 }
 
 // Suspension says who suspended a hold, when, and where the job's checkpoint is.
@@ -52,7 +61,7 @@ type Waiter struct {
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.
 type Event struct {
-	// For a lock, Kind is granted, queued, released, suspended, withdrawn, superseded,
+	// For a lock, Kind is granted, queued, ending, released, suspended, withdrawn, superseded,
 	// renewed, away or back. For an order, it is order-opened, order-freezing, order-frozen,
 	// order-ended or order-closed.
 	Kind string `json:"kind"`

@@ -35,8 +35,17 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		switch {
 		case h.Suspended != nil:
 			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
+		case h.KeptBy != "":
+			say("  its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 		case h.Command != "":
 			say("  its command is %s", transport.Printable(h.Command))
+		}
+		if e := h.Ending; e != nil {
+			reason := "its time limit has passed"
+			if e.Cause != "limit" {
+				reason = Name(e.Cause) + " by " + Name(e.By)
+			}
+			say("  the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
 		}
 	}
 	if why.Holds == 0 {

@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
@@ -179,6 +180,35 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 	return a.breakEach(ctx, b, holds)
 }
 
+// AwaitBroken waits until the holds that b has broken have ended, or until ctx ends. res is the
+// result of Break. AwaitBroken returns the fences of the holds that were still ending at its last look.
+func (a *Control) AwaitBroken(ctx context.Context, b fsm.Break, res fsm.Result) (ending []uint64) {
+	if res.Code != fsm.Done || res.Fence == 0 {
+		return nil
+	}
+	ending = []uint64{uint64(res.Fence)}
+	// It polls, because an agent gets no events about the holds of other hosts.
+	for pause := 5 * time.Millisecond; a.cluster.Holds != nil; pause = min(2*pause, 200*time.Millisecond) {
+		if holds, err := a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence}); err == nil {
+			ending = nil
+			for _, h := range holds {
+				if h.Fence <= res.Fence {
+					ending = append(ending, uint64(h.Fence))
+				}
+			}
+		}
+		if ending == nil {
+			break
+		}
+		select {
+		case <-ctx.Done():
+			return ending
+		case <-time.After(pause):
+		}
+	}
+	return ending
+}
+
 // mayBreak applies the lock rules to a break. A lock without a rule for Break can be broken by
 // operators, and by the callers that may take it.
 func (a *Control) mayBreak(c Caller, locks []string) error {
@@ -196,12 +226,13 @@ func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all
 		all.Code = fsm.NotHeld // becomes Done if the loop breaks the hold
 	}
 	for _, h := range holds {
-		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence})
+		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now})
 		if err != nil || res.Code == fsm.Refused {
 			return res, err
 		}
 		if all.Owner = res.Owner; res.Code == fsm.Done {
 			all.Code, all.Locks, all.Broken = fsm.Done, append(all.Locks, res.Locks...), append(all.Broken, res.Broken...)
+			all.Fence = max(all.Fence, res.Fence)
 		}
 	}
 	slices.Sort(all.Locks)

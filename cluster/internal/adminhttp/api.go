@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -169,7 +170,8 @@ func flag(r *http.Request, name string) (bool, error) {
 	return on, nil
 }
 
-// breakLocks answers POST /v1/break.
+// breakLocks answers POST /v1/break[?now=1][&wait_ms=N]. These options are not in the body,
+// because older nodes refuse fields that they do not know.
 func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.caller(w, r)
 	if !ok {
@@ -180,15 +182,23 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 		fail(w, code, err)
 		return
 	}
+	now, wait, err := breakOptions(r)
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	waiting, stop := context.WithTimeout(r.Context(), wait)
+	defer stop()
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	user, _, _ := strings.Cut(req.By, "@")
 	who = who.Claiming(user)
-	res, err := p.access.Break(ctx, who, fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence)})
+	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now}
+	res, err := p.access.Break(ctx, who, b)
 	if failDenied(w, err) {
 		return
 	}
-	p.log.Info("break", "locks", transport.ExcerptList(req.Locks), "fence", req.Fence, "by", transport.Excerpt(req.By), "who", who.String(), "from", who.From,
+	p.log.Info("break", "locks", transport.ExcerptList(req.Locks), "fence", req.Fence, "now", now, "by", transport.Excerpt(req.By), "who", who.String(), "from", who.From,
 		"broken", transport.ExcerptList(res.Locks), "owners", transport.ExcerptList(res.Broken), "refused", res.Reason, "error", err)
 	switch {
 	case err != nil:
@@ -200,11 +210,27 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	case res.Code != fsm.Done:
 		failNode(w, fmt.Errorf("unexpected answer from the lock table: %v", res.Code))
 	default:
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(wait + watchWrite)) // if it fails, so does the write
 		answer(w, http.StatusOK, api.BreakAnswer{
 			Locks:  transport.ListToUTF8(orEmpty(res.Locks)),
 			Owners: transport.ListToUTF8(orEmpty(res.Broken)),
+			Ending: p.access.AwaitBroken(waiting, b, res),
 		})
 	}
+}
+
+// breakOptions reads the parameters of a break. wait is how long the answer may wait for the broken
+// holds to end. Its default is below the timeout of older releases of lockctl.
+func breakOptions(r *http.Request) (now bool, wait time.Duration, err error) {
+	if now, err = flag(r, "now"); err != nil || !r.URL.Query().Has("wait_ms") {
+		return now, httpWait, err
+	}
+	v := r.URL.Query().Get("wait_ms")
+	ms, err := strconv.ParseUint(v, 10, 64)
+	if err != nil || fsm.Millis(ms) > fsm.MaxNotice {
+		return false, 0, fmt.Errorf("wait_ms=%q: wants a number from 0 to %d", v, fsm.MaxNotice)
+	}
+	return now, time.Duration(ms) * time.Millisecond, nil
 }
 
 // readBreak reads a request to break locks. If it returns an error, code is the HTTP status

@@ -35,7 +35,7 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 		err = s.cfg.Access.MayTake(s.caller(q), q.Locks)
 	case transport.VerbStatus, transport.VerbWhy:
 		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)
-	case transport.VerbUnlock, transport.VerbRenew, transport.VerbAnchor:
+	case transport.VerbUnlock, transport.VerbRenew, transport.VerbAnchor, transport.VerbMove, transport.VerbKeptBy:
 		err = s.checkHold(q)
 	}
 	if err != nil {
@@ -44,7 +44,7 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 	return nil
 }
 
-// checkHold returns an error if the client may not release, renew or anchor the hold that it
+// checkHold returns an error if the client may not release, change or anchor the hold that it
 // names. A hold that this connection already has stays usable, even if the rules have changed.
 func (s *session) checkHold(q transport.Request) error {
 	if s.held[fsm.Fence(q.Fence)] != nil {

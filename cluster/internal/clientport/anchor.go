@@ -15,9 +15,15 @@ func (s *session) anchor(q transport.Request) bool {
 	if _, carried := s.conn.(*streams.Stream); carried || len(s.held) > 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "ANCHOR needs a connection of its own"))
 	}
-	p := fsm.Process{Host: q.Host, PID: q.PID, Start: q.Start, Boot: q.Boot}
+	if q.Instance != "" && q.Instance != s.node.Instance() {
+		return s.refuse(transport.Faultf(transport.WordElsewhere, "the request is meant for another node"))
+	}
+	p := processOf(q)
 	lift, err := s.node.Anchor(p, fsm.Fence(q.Fence), s.endAnchor)
 	if err != nil {
+		for _, w := range s.node.Watchers(s.ctx, p) {
+			s.out = transport.AppendWatcher(s.out, w)
+		}
 		return s.refuse(fault(err))
 	}
 	s.out = transport.AppendAnchored(s.out, q.Fence)

@@ -268,7 +268,7 @@ func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 			continue
 		}
 		switch n.event.Kind {
-		case fsm.EventReleased:
+		case fsm.EventReleased, fsm.EventEnding:
 			return transport.Faultf(transport.WordLost, "the lock was granted, but the hold has already ended: %s", causeWord(n.event.Cause))
 		case fsm.EventSuspended:
 			return transport.Faultf(transport.WordLost, "%sthe lock was granted, but the hold is already suspended", transport.SuspendedText)
@@ -285,16 +285,19 @@ func (s *session) answerWait(n notice, later []notice) bool {
 	h := n.hold
 	if n.event.Kind == fsm.EventGranted {
 		if lost := endedFault(h, later); lost != nil {
-			h.claim.Forget()
+			s.withdraw(h.claim) // an ending hold is still in the table
 			return s.refuse(lost)
 		}
 		if hungUp(s.conn) {
 			h.claim.Cancel()
 			return false
 		}
-		if p := acquireCommand(h.request).Process; s.node.Stopped(p) {
+		if p := processOf(h.request); s.node.Stopped(p) {
 			h.claim.Cancel()
-			return s.waitWhileStopped(h, p)
+			return s.waitWhileStopped(h, func() bool { return s.node.Stopped(p) })
+		}
+		if h.request.Probe {
+			return s.probe(h, n.event)
 		}
 		return s.answerGranted(h, n.event.Fence, n.event.Locks, true)
 	}
@@ -313,38 +316,6 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		return s.refuse(skippedFault(n.event.By))
 	}
 	return s.refuse(transport.Faultf(transport.WordLost, "the request was withdrawn: %s", causeWord(n.event.Cause)))
-}
-
-// stoppedEvery is the time between two checks whether a stopped waiter runs again.
-const stoppedEvery = 100 * time.Millisecond
-
-// waitWhileStopped waits until a stopped process runs again, and then repeats the LOCK. answerWait
-// has cancelled the grant, because a stopped process (for example after Ctrl-Z) cannot use it, and
-// would block all other waiters.
-func (s *session) waitWhileStopped(h *sessionHold, p fsm.Process) bool {
-	q, end := h.request, s.waitEnd
-	for s.node.Stopped(p) {
-		if !end.IsZero() && time.Now().After(end) {
-			return s.refuse(waitTimeout(h))
-		}
-		s.waitEnd = time.Now().Add(stoppedEvery)
-		err := s.in.Fill()
-		for _, n := range s.takeNotices() {
-			s.tellLost(n)
-		}
-		switch {
-		case s.mustStop():
-			s.sendMoved()
-			s.closeGracefully()
-			return false
-		case s.proto >= 2 && s.in.TakeCancel():
-			return s.refuse(errCancelled)
-		case err != nil && !errors.Is(err, errWoken):
-			return false
-		}
-	}
-	q.Age += time.Since(h.arrived)
-	return s.lockUntil(q, end)
 }
 
 // holder returns the owner of the first busy lock of a request, or "" if the node cannot tell.
@@ -421,9 +392,9 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 	a := fsm.Acquire{
 		Owner: q.User, ID: q.ID, Turn: q.Turn, Locks: q.Locks, Block: q.Block,
 		Limit: millis(q.Timeout), Lease: millis(q.Lease), Slots: q.Slots,
-		Process:    fsm.Process{Host: q.Host, PID: q.PID, Start: q.Start, Boot: q.Boot},
+		Process:    processOf(q),
 		Autounlock: q.Autounlock,
-		Extras:     fsm.Extras{Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock},
+		Extras:     fsm.Extras{Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock, Notice: millis(q.Notice)},
 	}
 	if q.Once > 0 {
 		a.Age = millis(q.Age)
@@ -441,6 +412,10 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 		a.Mode = fsm.Slots
 	}
 	return a
+}
+
+func processOf(q transport.Request) fsm.Process {
+	return fsm.Process{Host: q.Host, PID: q.PID, Start: q.Start, Boot: q.Boot}
 }
 
 // millis converts a duration to milliseconds. It rounds up, because 0 means "no limit".

@@ -31,6 +31,8 @@ type Node interface {
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Dead(ctx context.Context, p fsm.Process) error
 	Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error)
+	Watchers(ctx context.Context, p fsm.Process) []transport.Watcher // the ports at which p can get an anchor
+	Instance() string                                                // the id of this node in a Watcher
 	Name() string
 	Stopped(p fsm.Process) bool // whether the process is known to be stopped, for example by Ctrl-Z
 	HostAt(ip net.IP) string    // the name of the host with this address; nil means this host
@@ -79,9 +81,10 @@ type session struct {
 	stopping     bool     // the server stops, and the client has not been told yet
 	otherServers []string // other servers for the client, as host:port
 	watch        watchState
-	carried      *streams.Conn // the streams that this connection carries; nil if it carries none
-	ended        bool          // the session has ended, and nobody reads notices any more
-	anchorEnded  bool          // the hold that this connection anchors has ended
+	endBreak     context.CancelFunc // ends the wait of the latest BREAK_LOCK; may be nil
+	carried      *streams.Conn      // the streams that this connection carries; nil if it carries none
+	ended        bool               // the session has ended, and nobody reads notices any more
+	anchorEnded  bool               // the hold that this connection anchors has ended
 }
 
 // sessionHold is one LOCK or RENEW of a session, and later the hold that this request got.
@@ -206,13 +209,16 @@ func (s *session) handleWake() bool {
 	return true
 }
 
-// tellLost tells the client that one of its holds has ended or was suspended.
+// tellLost tells the client that one of its holds is ending, has ended or was suspended.
 func (s *session) tellLost(n notice) {
 	h := n.hold
 	if s.held[h.fence] != h {
 		return
 	}
 	switch n.event.Kind {
+	case fsm.EventEnding:
+		s.out = transport.AppendEnding(s.out, uint64(h.fence), causeWord(n.event.Cause), n.event.By)
+		return
 	case fsm.EventReleased:
 		s.out = transport.AppendLost(s.out, uint64(h.fence), causeWord(n.event.Cause), n.event.By)
 	case fsm.EventSuspended:
@@ -260,6 +266,9 @@ func (s *session) stop(elsewhere []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopping, s.otherServers = true, elsewhere
+	if s.endBreak != nil {
+		s.endBreak()
+	}
 	if s.carried != nil {
 		s.carried.Drain() // the sessions of its streams tell the clients
 		return

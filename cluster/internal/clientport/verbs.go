@@ -1,8 +1,10 @@
 package clientport
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -41,6 +43,8 @@ func (s *session) execute(q transport.Request) bool {
 		}
 		s.restarted = true
 		return true
+	case transport.VerbHere: // a late answer to a probe
+		return true
 	case transport.VerbDeadPID:
 		s.dead(q)
 		return true
@@ -73,6 +77,10 @@ func (s *session) execute(q transport.Request) bool {
 		return s.holds(q)
 	case transport.VerbWhy:
 		return s.why(q)
+	case transport.VerbMove:
+		return s.amend(q, fsm.Move{Owner: q.User, Fence: fsm.Fence(q.Fence), Process: processOf(q)})
+	case transport.VerbKeptBy:
+		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbAnchor:
 		return s.anchor(q)
 	}
@@ -176,7 +184,8 @@ func (s *session) breakLock(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	res, err := s.cfg.Access.Break(s.ctx, s.caller(q), fsm.Break{Locks: q.Locks, By: q.User, Fence: fsm.Fence(q.Fence)})
+	b, began := fsm.Break{Locks: q.Locks, By: q.User, Fence: fsm.Fence(q.Fence), Now: q.Now}, time.Now()
+	res, err := s.cfg.Access.Break(s.ctx, s.caller(q), b)
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
@@ -192,7 +201,36 @@ func (s *session) breakLock(q transport.Request) bool {
 	if res.Code == fsm.NotHeld {
 		return s.answer(transport.Status{Owner: res.Owner, Fault: notHeldFault(q, res)})
 	}
+	if res.Fence != 0 {
+		s.awaitBroken(b, res, began)
+		res.Owner = s.holder(q)
+	}
 	return s.answerAfter(q, res)
+}
+
+// breakWait limits the wait of a BREAK_LOCK in proto 2, whose clients give a server ten seconds to
+// answer. A client of IPC::Locker waits for any length of time.
+const breakWait = 7 * time.Second
+
+// awaitBroken waits until the broken holds have ended. If it cannot wait that long, it tells the
+// client which of them are still ending.
+func (s *session) awaitBroken(b fsm.Break, res fsm.Result, began time.Time) {
+	limit := transport.MaxNotice
+	if s.proto >= 2 {
+		limit = breakWait
+	}
+	ctx, cancel := context.WithDeadline(s.ctx, began.Add(limit))
+	defer cancel()
+	s.mu.Lock()
+	if s.endBreak = cancel; s.stopping {
+		cancel()
+	}
+	s.mu.Unlock()
+	for _, fence := range s.cfg.Access.AwaitBroken(ctx, b, res) {
+		if s.proto >= 2 {
+			s.out = transport.AppendEnding(s.out, fence, causeWord(fsm.CauseBroken), "")
+		}
+	}
 }
 
 // answerAfter answers an UNLOCK or a break that has succeeded. Normally the answer only names
@@ -273,6 +311,25 @@ func (s *session) renew(q transport.Request) bool {
 	}
 	s.addHold(h)
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence})
+}
+
+// amend answers MOVE and KEPT_BY. Unlike RENEW, they leave the hold's notices with their connection.
+func (s *session) amend(q transport.Request, c fsm.Command) bool {
+	if s.flush() != nil {
+		return false
+	}
+	res, err := s.node.Submit(s.ctx, c)
+	switch {
+	case err != nil:
+		return s.refuse(fault(err))
+	case res.Code == fsm.NotHeld:
+		return s.refuse(notHeldFault(q, res))
+	case res.Code == fsm.Refused && res.Reason == fsm.ErrFormat.Error():
+		return s.refuse(transport.Faultf(transport.WordUnsupported, "%s", res.Reason))
+	case res.Code == fsm.Refused:
+		return s.refuse(refusedFault(res))
+	}
+	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: q.Fence})
 }
 
 // cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it while the

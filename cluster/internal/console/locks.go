@@ -36,12 +36,24 @@ func (p *page) holder(h *fsm.Hold) *party {
 	switch {
 	case h.Suspended != nil:
 		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
+	case h.Ending != nil:
+		r.Note = (&record{Kind: fsm.EventEnding, Cause: h.Ending.Cause, By: h.Ending.By}).what()
 	case h.Mode != fsm.Exclusive:
 		r.Note = h.Mode.String()
 	}
-	r.Break = p.action("Break",
-		fmt.Sprintf("Break the hold of %s on %s? Its process may go on running.", transport.Excerpt(h.Owner), transport.ExcerptList(h.Locks)),
-		"/v1/break", api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
+	if h.KeptBy != "" {
+		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy), "; ")
+	}
+	label, path, effect := "Break", "/v1/break", "Its process may go on running."
+	switch {
+	case h.Ending != nil:
+		label, path = "Break now", "/v1/break?now=1"
+	case h.Notice != 0:
+		path, effect = fmt.Sprintf("/v1/break?wait_ms=%d", fsm.MaxNotice), "The lock is free when its job has ended."
+	}
+	r.Break = p.action(label,
+		fmt.Sprintf("Break the hold of %s on %s? %s", transport.Excerpt(h.Owner), transport.ExcerptList(h.Locks), effect),
+		path, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
 	return r
 }
 
@@ -160,7 +172,7 @@ func (r *record) what() string {
 		s = "passed over"
 	case r.Kind == fsm.EventBack:
 		s = "no longer passed over"
-	case r.Cause == fsm.CauseBroken:
+	case r.Cause == fsm.CauseBroken && r.Kind != fsm.EventEnding:
 		s = "broken"
 	case r.Cause != fsm.CauseNone && r.Cause != fsm.CauseOwner:
 		s += ": " + cmp.Or(causes[r.Cause], r.Cause.String())

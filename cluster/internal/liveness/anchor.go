@@ -1,6 +1,11 @@
 package liveness
 
-import "github.com/lockerd/lockerd/fsm"
+import (
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
 
 // An anchor is a client connection that a process and all its descendants inherit. The connection
 // stays open while any of them lives. While it is open, the hold stays, even if the process itself
@@ -84,4 +89,27 @@ func (l *Watch) Anchored(fences []fsm.Fence) (list []fsm.Fence) {
 		}
 	}
 	return list
+}
+
+// explainAfter is the delay of explainAnchored. Most anchors close right after their process has
+// ended, and are not worth a log entry.
+const explainAfter = time.Second
+
+// explainAnchored lets users see why the holds of a dead process last. The caller holds l.mu.
+func (l *Watch) explainAnchored(w *watchedProcess) {
+	for f := range w.fences {
+		if l.Kept == nil || l.anchors[f] == nil {
+			continue
+		}
+		text := fmt.Sprintf("processes that pid %d has left behind", w.process.PID)
+		l.Run(func() {
+			l.pause(explainAfter)
+			l.mu.Lock()
+			kept := l.fences[f] == w && l.anchors[f] != nil
+			l.mu.Unlock()
+			if kept && l.Context.Err() == nil {
+				l.Kept(l.Context, fsm.KeptBy{Fence: f, Text: text})
+			}
+		})
+	}
 }

@@ -68,6 +68,7 @@ type Watch struct {
 	dead         map[*watchedProcess]struct{}         // all dead processes that still have holds or waiters
 	fences       map[fsm.Fence]*watchedProcess
 	tickets      map[fsm.Ticket]*watchedProcess
+	renewed      map[fsm.Fence]bool                 // holds that may have changed their process since the last call of Known
 	unidentified int                                // counts failed identifications, to give each a unique key
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
@@ -84,6 +85,8 @@ type Config struct {
 	// Report tells the cluster that a process has ended, and returns when the cluster has
 	// answered.
 	Report func(context.Context, fsm.ProcessGone) error
+	// Kept, if not nil, tells the cluster that only an anchor keeps a hold.
+	Kept func(context.Context, fsm.KeptBy)
 }
 
 // New makes a Watch that watches nothing yet: see [Watch.Start]. hosts are the names of this host.
@@ -95,6 +98,7 @@ func New(c Config, hosts ...string) *Watch {
 		dead:    make(map[*watchedProcess]struct{}),
 		fences:  make(map[fsm.Fence]*watchedProcess),
 		tickets: make(map[fsm.Ticket]*watchedProcess),
+		renewed: make(map[fsm.Fence]bool),
 		anchors: make(map[fsm.Fence]map[*anchor]struct{}),
 	}
 }
@@ -166,6 +170,7 @@ func (l *Watch) Note(events []fsm.Event) {
 			l.dropTicket(e.Ticket)
 			if mine && e.Fence != 0 {
 				l.addFence(e.Process, e.Fence)
+				l.renewed[e.Fence] = true
 			} else if mine {
 				l.addTicket(e.Process, e.Ticket)
 			}
@@ -198,6 +203,7 @@ func (l *Watch) HasEnded(p fsm.Process) bool {
 func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	clear(l.renewed)
 	for f := range l.fences {
 		fences = append(fences, f)
 	}
@@ -227,7 +233,9 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	for _, c := range list {
 		if c.Fence != 0 {
 			held[c.Fence] = true
-			l.addFence(c.Process, c.Fence)
+			if !l.renewed[c.Fence] { // otherwise list may name the former process
+				l.addFence(c.Process, c.Fence)
+			}
 		} else {
 			queued[c.Ticket] = true
 			l.addTicket(c.Process, c.Ticket)
@@ -349,6 +357,7 @@ func (l *Watch) markDead(w *watchedProcess) {
 func (l *Watch) dropFence(f fsm.Fence) {
 	if w := l.fences[f]; w != nil {
 		delete(l.fences, f)
+		delete(l.renewed, f)
 		delete(w.fences, f)
 		delete(w.reported, f)
 		l.dropIfUnused(w)
@@ -396,6 +405,7 @@ func (l *Watch) end(w *watchedProcess) {
 	delete(l.watched, w.key)
 	l.markDead(w)
 	l.report(w)
+	l.explainAnchored(w)
 }
 
 // Close ends the watch.

@@ -56,7 +56,7 @@ func (l *Watch) report(w *watchedProcess) {
 				l.pause(reportPause)
 				continue
 			}
-			l.dropReported(gone)
+			l.dropReported(w, gone)
 		}
 	})
 }
@@ -103,12 +103,14 @@ func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
 
 // dropReported drops the holds and waiters of a report that the cluster has answered. Waiting for
 // their events would not work: a hold or waiter that had ended before the report gets no further
-// event.
-func (l *Watch) dropReported(gone fsm.ProcessGone) {
+// event. A hold may also have moved to another process, so its anchors stay.
+func (l *Watch) dropReported(w *watchedProcess, gone fsm.ProcessGone) {
 	l.mu.Lock()
 	defer l.unlock()
 	for _, f := range gone.Fences {
-		l.endFence(f)
+		if l.fences[f] == w {
+			l.dropFence(f)
+		}
 	}
 	for _, t := range gone.Tickets {
 		l.dropTicket(t)

@@ -107,6 +107,7 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 		switch e.Kind {
 		case fsm.EventQueued, fsm.EventRenewed:
 			continue
+		case fsm.EventEnding:
 		case fsm.EventGranted:
 			if !e.Waited {
 				continue
@@ -148,7 +149,11 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 
 func (n *Node) Attach(_ context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (claim, fsm.Result, error) {
 	c := &fakeClaim{n: n, notify: notify, attach: true}
-	return c, n.Apply(fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c), n.Failure()
+	res := n.Apply(fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c)
+	if e := res.Ending; e != nil {
+		notify(fsm.Event{Kind: fsm.EventEnding, Fence: fence, Cause: e.Cause, By: e.By})
+	}
+	return c, res, n.Failure()
 }
 
 func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) {
@@ -229,7 +234,16 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (func(), erro
 	}, nil
 }
 
-func (n *Node) Name() string { return "n1" }
+// Watchers knows only a node on host h3.
+func (n *Node) Watchers(_ context.Context, p fsm.Process) []transport.Watcher {
+	if p.Host != "h3" {
+		return nil
+	}
+	return []transport.Watcher{{Instance: "i3", Network: "unix", Addr: "/run/a b"}, {Instance: "i3", Network: "tcp", Addr: "127.0.0.1:2751"}}
+}
+
+func (n *Node) Instance() string { return "i1" }
+func (n *Node) Name() string     { return "n1" }
 func (n *Node) Stopped(p fsm.Process) bool {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // These are the frames of the protocol between nodes. Raft has connections and a protocol of its own.
@@ -62,6 +63,8 @@ type Hello struct {
 	Version  string         `json:"version"`
 	Format   uint64         `json:"format,omitempty"` // its fsm.LatestFormat; the first release omits it
 	Place    liveness.Place `json:"place"`
+
+	Ports []transport.Watcher `json:"ports,omitempty"` // where the processes of Place get their anchors
 }
 
 // Welcome describes the server that answers. Boot changes with every start of that node's
@@ -106,6 +109,7 @@ const (
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
 	AskFormat      = 'a' // -> the format that the cluster uses
+	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader

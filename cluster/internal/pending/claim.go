@@ -21,6 +21,7 @@ type Claim struct {
 	earlyEvents []fsm.Event   // events that came before the answer to the request
 	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
 	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
+	noticed     bool          // the client has been told that its hold is ending
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
 	undone      chan struct{} // made when undo queues a Withdraw, and closed when that is answered
@@ -141,6 +142,9 @@ func (p *Requests) updateClaim(open *Call, res fsm.Result) {
 		// A copy that went to an earlier leader may be granted all the same, so withdraw the request.
 		p.undo(c)
 	}
+	if res.Ending != nil {
+		c.keepEvent(c.endingEvent(res.Fence, res.Locks, res.Ending))
+	}
 	switch res.Code {
 	case fsm.Granted:
 		c.fence = res.Fence
@@ -163,17 +167,22 @@ func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	switch e := c.earlyEvents[len(c.earlyEvents)-1]; {
 	case e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner:
 		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks}, false
-	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted:
+	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted, e.Kind == fsm.EventEnding:
 		return res, true
 	default:
 		return fsm.Result{Code: fsm.Queued, Ticket: e.Ticket}, false
 	}
 }
 
+// endingEvent returns the EventEnding that this node may have missed.
+func (c *Claim) endingEvent(fence fsm.Fence, locks []string, e *fsm.Ending) fsm.Event {
+	return fsm.Event{Kind: fsm.EventEnding, Ask: c.ask, Owner: c.request.Owner, Locks: locks, Fence: fence, Cause: e.Cause, By: e.By, At: e.At}
+}
+
 // keepEvent stores an event that came before the answer.
 func (c *Claim) keepEvent(e fsm.Event) {
 	switch e.Kind {
-	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded:
+	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventEnding:
 		c.earlyEvents = append(c.earlyEvents, e)
 	}
 }
@@ -239,6 +248,11 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		}
 		c.fence = e.Fence
 		return true
+	case fsm.EventEnding:
+		// If the grant was missed, Reconcile delivers it, and then this event.
+		tell := c.fence != 0 && !c.noticed
+		c.noticed = c.noticed || tell
+		return tell
 	case fsm.EventReleased:
 		p.endClaim(c)
 		return e.Cause != fsm.CauseOwner

@@ -45,15 +45,16 @@ type ClaimState struct {
 
 	Waiting bool
 	Fence   fsm.Fence
-	Heir    bool // a later request with the same Owner and ID has taken over the hold or the place in the queue
-	OnDisk  bool // the hold is suspended: the lock is kept for a job that is on disk
+	Heir    bool        // a later request with the same Owner and ID has taken over the hold or the place in the queue
+	OnDisk  bool        // the hold is suspended: the lock is kept for a job that is on disk
+	Ending  *fsm.Ending `json:",omitempty"`
 }
 
 func (c *Claim) state() ClaimState {
 	return ClaimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
 }
 
-// ReadFrom sets Waiting, Heir and OnDisk from the table, and for a hold also Fence and Locks.
+// ReadFrom sets Waiting, Heir and OnDisk from the table, and for a hold also Fence, Locks and Ending.
 func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	hold, wait := m.Claim(s.Ask)
 	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
@@ -61,7 +62,7 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	h := m.Hold(s.Known)
 	s.OnDisk = h != nil && h.Suspended != nil
 	if hold != nil {
-		s.Fence, s.Locks = hold.Fence, hold.Locks
+		s.Fence, s.Locks, s.Ending = hold.Fence, hold.Locks, hold.Ending
 	}
 	s.Waiting = wait != nil
 }
@@ -102,6 +103,11 @@ func (p *Requests) Reconcile(table []ClaimState) {
 		if s.Fence != 0 && c.fence == 0 {
 			c.fence = s.Fence
 			tell(c, fsm.EventGranted, s)
+		}
+		if s.Ending != nil {
+			if e := c.endingEvent(s.Fence, s.Locks, s.Ending); p.applyEvent(c, e) {
+				calls = append(calls, func() { c.notify(e) })
+			}
 		}
 		kind, known := s.end()
 		switch {

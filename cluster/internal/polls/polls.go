@@ -276,7 +276,9 @@ func (p *Polls) report(ctx context.Context, q fsm.Process) {
 		}
 		p.mu.Lock()
 		for _, f := range gone.Fences {
-			p.dropFence(f)
+			if t := p.fences[f]; t != nil && t.process == q { // the hold may have moved
+				p.dropFence(f)
+			}
 		}
 		for _, t := range gone.Tickets {
 			p.dropTicket(t)

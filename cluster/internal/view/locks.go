@@ -74,11 +74,14 @@ func (v *View) Hold(i int) api.Hold {
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
 		Fence: uint64(h.Fence), Mode: h.Mode.String(), Slots: h.Slots,
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(now - h.Granted), Lease: int64(h.Lease),
-		Autounlock: h.Autounlock, Waiters: v.waiters[i],
+		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy),
 	}
 	if h.Limit > 0 {
-		left := int64(h.Limit) - int64(now-h.Granted)
+		left := max(0, int64(h.Limit)-int64(now-h.Granted))
 		d.Left = &left
+	}
+	if e := h.Ending; e != nil {
+		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.Notice)-int64(now-e.At))}
 	}
 	if s := h.Suspended; s != nil {
 		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(now - s.At), Context: s.Context, Ending: !s.Ended}

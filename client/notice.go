@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// limitLag is how long Unlock waits for the cluster to reach a hold limit that the client has reached.
+const limitLag = 500 * time.Millisecond
+
+// beginEnding reports a loss, although the hold and its monitor go on: see Options.Notice.
+func (h *hold) beginEnding(loss Loss) {
+	h.ending.Store(true)
+	h.lose(loss)
+}
+
+// noteEnding handles the reply "ending", and ignores all others.
+func (h *hold) noteEnding(r transport.Reply) {
+	if r.Kind == transport.ReplyEnding && r.Fence == h.Fence {
+		h.confirmed.Store(true)
+		h.beginEnding(Loss{Cause: r.Cause, By: r.By})
+	}
+}
+
+// advance is like left. But a hold with a notice begins to end at its limit, and then has more time.
+func (h *hold) advance(now time.Duration) (Loss, time.Duration) {
+	if loss, left := h.left(now); left <= 0 && loss.Cause == CauseLimit && h.l.opts.Notice > 0 {
+		h.beginEnding(loss)
+	}
+	return h.left(now)
+}
+
+// awaitConfirmation waits until the cluster knows that the hold is ending. The client's clock may
+// reach the hold limit first, and the cluster would record an earlier release as an ordinary one.
+func (h *hold) awaitConfirmation(ctx context.Context) {
+	const step = 5 * time.Millisecond
+	for range limitLag / step {
+		if !h.ending.Load() || h.confirmed.Load() || sleep(ctx, step) != nil {
+			return
+		}
+	}
+}
+
+// releaseEnding releases an ending hold. If that fails, the hold ends when its notice has passed.
+func (h *hold) releaseEnding(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	// A job that was told to stop may exit with 0. That must not count as a success for Options.Retry.
+	h.exit = transport.Exit{NotRun: h.exit.NotRun}
+	_ = h.l.release(ctx, h)
+}

@@ -1,0 +1,114 @@
+package clientport
+
+import (
+	"errors"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// A waiter has maxProbe to answer a probe. It has less if the grant could expire meanwhile, because
+// an expired grant counts as a run. It has minProbe if the server stops.
+const (
+	maxProbe = 2 * time.Second
+	minProbe = 250 * time.Millisecond
+)
+
+func probeTime(q transport.Request) time.Duration {
+	d := maxProbe
+	for _, limit := range [...]time.Duration{q.Lease, q.Timeout} {
+		if limit > 0 {
+			d = min(d, limit/2)
+		}
+	}
+	return max(d, minProbe)
+}
+
+// errNoSign means that a waiter has not answered its probe in time.
+var errNoSign = errors.New("the client gives no sign of life")
+
+// probe reports a grant once the waiter has shown that it runs. Until then the client knows nothing
+// of the grant, so it is safe to take the grant back. probe reports whether the session goes on.
+func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
+	s.out = transport.AppendProbe(s.out)
+	var f *transport.Fault
+	switch err := s.awaitHere(h); {
+	case err == nil:
+		return s.answerGranted(h, grant.Fence, grant.Locks, true)
+	case errors.Is(err, errNoSign):
+		s.withdraw(h.claim)
+		return s.waitWhileStopped(h, func() bool { return !s.in.TakeHere() })
+	case errors.As(err, &f):
+		s.withdraw(h.claim)
+		return s.refuse(f)
+	}
+	h.claim.Cancel()
+	return false
+}
+
+// awaitHere waits for the answer to a probe. Its error is errNoSign, errHungUp, or the answer to the LOCK.
+func (s *session) awaitHere(h *sessionHold) error {
+	end, stopping := s.waitEnd, false
+	defer func() {
+		if s.waitEnd = end; stopping {
+			s.stop(s.otherServers) // the client is told after the probe
+		}
+	}()
+	s.waitEnd = time.Now().Add(probeTime(h.request))
+	for {
+		notices := s.takeNotices()
+		for _, n := range notices {
+			s.tellLost(n)
+		}
+		if f := endedFault(h, notices); f != nil {
+			return f
+		}
+		if s.mustStop() {
+			stopping, s.waitEnd = true, time.Now().Add(minProbe)
+		}
+		switch {
+		case s.in.TakeHere():
+			return nil
+		case s.in.TakeCancel():
+			return errCancelled
+		case !time.Now().Before(s.waitEnd):
+			return errNoSign
+		}
+		if err := s.in.Fill(); err != nil && !errors.Is(err, errWoken) {
+			return errHungUp
+		}
+	}
+}
+
+// stoppedEvery is the time between two checks whether a stopped waiter runs again.
+const stoppedEvery = 100 * time.Millisecond
+
+// waitWhileStopped waits until a stopped process runs again, and then repeats the LOCK. The caller
+// has cancelled the grant, because a stopped process (for example after Ctrl-Z) cannot use it, and
+// would block all other waiters.
+func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
+	q, end := h.request, s.waitEnd
+	for stopped() {
+		if !end.IsZero() && time.Now().After(end) {
+			return s.refuse(waitTimeout(h))
+		}
+		s.waitEnd = time.Now().Add(stoppedEvery)
+		err := s.in.Fill()
+		for _, n := range s.takeNotices() {
+			s.tellLost(n)
+		}
+		switch {
+		case s.mustStop():
+			s.sendMoved()
+			s.closeGracefully()
+			return false
+		case s.proto >= 2 && s.in.TakeCancel():
+			return s.refuse(errCancelled)
+		case err != nil && !errors.Is(err, errWoken):
+			return false
+		}
+	}
+	q.Age += time.Since(h.arrived)
+	return s.lockUntil(q, end)
+}

@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// watchersWait limits the question to the leader in Watchers. The start of a job waits for it.
+const watchersWait = 500 * time.Millisecond
+
+// anchorPorts returns this node's client ports, as processes of this host dial them. UNIX sockets
+// come first, because they need no key.
+func (n *Node) anchorPorts() (ports []transport.Watcher) {
+	for _, ln := range n.cfg.Clients {
+		switch a := ln.Addr().(type) {
+		case *net.UnixAddr:
+			path, err := filepath.Abs(a.Name)
+			if err != nil || strings.HasPrefix(a.Name, "@") { // an abstract socket has no directory
+				path = a.Name
+			}
+			ports = slices.Insert(ports, 0, transport.Watcher{Instance: n.boot, Network: "unix", Addr: path})
+		case *net.TCPAddr:
+			if a.IP.IsUnspecified() {
+				a = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: a.Port}
+			}
+			ports = append(ports, transport.Watcher{Instance: n.boot, Network: "tcp", Addr: a.String()})
+		}
+	}
+	return ports
+}
+
+// knownWatchers returns the ports of the nodes that watch p, among this node and its peers.
+func (n *Node) knownWatchers(p fsm.Process) (ports []transport.Watcher) {
+	if n.liveness.Watches().Has(p) {
+		ports = n.anchorPorts()
+	}
+	n.peers.mu.Lock()
+	defer n.peers.mu.Unlock()
+	for _, other := range n.peers.byPlace[liveness.KeyOf(p)] {
+		if other.hello.Place.Has(p) {
+			ports = append(ports, other.hello.Ports...)
+		}
+	}
+	return ports[:min(len(ports), transport.MaxWatchers)]
+}
+
+// Watchers returns the ports of the nodes that watch p. If this node knows none, it asks the leader:
+// an agent has no peers, and a server that has just started lacks some.
+func (n nodeForSessions) Watchers(ctx context.Context, p fsm.Process) []transport.Watcher {
+	ports := n.knownWatchers(p)
+	if l := n.leaderLink(); len(ports) == 0 && l != nil {
+		ctx, cancel := context.WithTimeout(ctx, watchersWait)
+		defer cancel()
+		ports, _ = decoded[[]transport.Watcher](l.ask(ctx, peerwire.AskWatchers, mustJSON(p))) // an older leader knows none
+	}
+	return ports
+}
+
+// Instance returns the id in this node's own [transport.Watcher].
+func (n nodeForSessions) Instance() string { return n.boot }
