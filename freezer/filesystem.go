@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"golang.org/x/sys/unix"
 )
 
@@ -78,21 +78,21 @@ func FS(ctx context.Context, mount string, flags FSFlags, timeout int) (frozen b
 const timeoutVariable = "FREEZEFS_DEFAULT_TIMEOUT"
 
 // DefaultFSTimeout is how long [FreezeFS] freezes a file system if the caller gives no
-// timeout. It is the number of seconds in the environment's FREEZEFS_DEFAULT_TIMEOUT; less
+// timeout. It is the time, such as 90 or 5m, in the environment's FREEZEFS_DEFAULT_TIMEOUT; less
 // than 0 means no deadline. If the variable is empty or 0, it is [DefaultTimeout].
 func DefaultFSTimeout() (time.Duration, error) {
 	text := os.Getenv(timeoutVariable)
 	if text == "" {
 		return DefaultTimeout, nil
 	}
-	n, err := strconv.Atoi(text)
-	if err != nil || n > maxSeconds {
-		return 0, fmt.Errorf("%w: %s=%q is not a whole number of seconds up to %d", ErrOption, timeoutVariable, text, maxSeconds)
+	d, err := timespan.Parse(text)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %s=%q: %w", ErrOption, timeoutVariable, text, err)
 	}
-	if n == 0 {
+	if d == 0 {
 		return DefaultTimeout, nil
 	}
-	return time.Duration(max(n, -1)) * time.Second, nil
+	return max(d, -time.Second), nil
 }
 
 // FreezeFS freezes the file system that is mounted at a directory, with all its other mounts

@@ -10,11 +10,14 @@
 package getopt
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 // Parse sets the flags in args, and returns the words that are not options. Unlike pflag, it
@@ -55,32 +58,64 @@ func parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, litera
 			}
 			continue
 		}
-		name, value, given := strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
-		o, err := find(fs, name)
-		switch {
-		case err != nil:
+		uses, err := resolve(fs, arg, args)
+		if err != nil {
 			return nil, false, err
-		case o.flag.NoOptDefVal == "" && !given:
-			if len(args) == 0 {
-				return nil, false, fmt.Errorf("option --%s requires a value", o.flag.Name)
-			}
-			value, args = args[0], args[1:]
-			if isOption(fs, value) {
-				return nil, false, fmt.Errorf("option --%s requires a value, and %s is an option; is a variable empty?", o.flag.Name, Quote(value))
-			}
-		case o.negated && given:
-			return nil, false, fmt.Errorf("option --%s takes no value", o.name)
-		case o.negated:
-			value = "false"
-		case !given:
-			value = o.flag.NoOptDefVal
 		}
-		if err := Set(fs, o.flag, value); err != nil {
-			return nil, false, fmt.Errorf("option --%s: %w", o.flag.Name, err)
+		for _, u := range uses {
+			if args, err = u.apply(fs, args); err != nil {
+				return nil, false, err
+			}
 		}
 	}
 	return words, false, nil
 }
+
+// use is one occurrence of an option on the command line.
+type use struct {
+	option
+	value string
+	given bool // the value is in the same word as the option
+}
+
+// resolve returns the options that a word stands for. The words after it are in rest.
+func resolve(fs *pflag.FlagSet, word string, rest []string) ([]use, error) {
+	name, value, given := strings.Cut(strings.TrimPrefix(word[1:], "-"), "=")
+	o, err := find(fs, name)
+	own := use{o, value, given}
+	if uses := findBorrowed(fs, word, own, rest); uses != nil {
+		return uses, nil
+	}
+	return []use{own}, err
+}
+
+// apply sets the flag. It may take the value from args, and returns the words that are left.
+func (u use) apply(fs *pflag.FlagSet, args []string) (rest []string, err error) {
+	switch {
+	case takesValue(u.flag) && !u.given:
+		switch {
+		case len(args) == 0:
+			return nil, fmt.Errorf("option --%s requires a value", u.flag.Name)
+		case args[0] == "--":
+			return nil, fmt.Errorf(`option --%s requires a value, and "--" ends the options; is a variable empty?`, u.flag.Name)
+		case isOption(fs, args[0]):
+			return nil, fmt.Errorf("option --%s requires a value, and %s is an option; is a variable empty?", u.flag.Name, Quote(args[0]))
+		}
+		u.value, args = args[0], args[1:]
+	case u.negated && u.given:
+		return nil, fmt.Errorf("option --%s takes no value", u.name)
+	case u.negated:
+		u.value = "false"
+	case !u.given:
+		u.value = u.flag.NoOptDefVal
+	}
+	if err := Set(fs, u.flag, u.value); err != nil {
+		return nil, fmt.Errorf("option --%s: %w", u.flag.Name, err)
+	}
+	return args, nil
+}
+
+func takesValue(f *pflag.Flag) bool { return f.NoOptDefVal == "" }
 
 // isOption reports whether a word is "--" followed by the full name of an option. Such a word is not
 // accepted as the value of another option. It usually comes from a mistake in a script: if $PORT is
@@ -145,7 +180,7 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 		for _, o := range names(f) {
 			rank := 2
 			switch {
-			case text == "" || !strings.HasPrefix(o.name, text):
+			case text == "" || isBorrowed(f) || !strings.HasPrefix(o.name, text):
 				continue
 			case o.name == text && o.name == f.Name:
 				rank = 0
@@ -170,7 +205,33 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 			return all[0], nil
 		}
 	}
-	return option{}, fmt.Errorf("unknown option --%s", strings.Trim(Quote(text), `"`))
+	return option{}, fmt.Errorf("unknown option --%s%s", strings.Trim(Quote(text), `"`), hint(fs, text, true))
+}
+
+// hint suggests an option in place of an unknown name. If negations is true, the program accepts
+// --no-NAME.
+func hint(fs *pflag.FlagSet, name string, negations bool) string {
+	var known []string
+	fs.VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
+		known = append(known, "--"+f.Name)
+		if negations && !takesValue(f) && !isBorrowed(f) && !strings.HasPrefix(f.Name, "no") {
+			known = append(known, "--no-"+f.Name)
+		}
+	})
+	return suggest.Hint("--"+name, known)
+}
+
+// Suggest adds the name of a similar option to pflag's error for an unknown option. It returns other
+// errors unchanged. It is for programs that do not use [Parse].
+func Suggest(fs *pflag.FlagSet, err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {
+		return fmt.Errorf("%w%s", err, hint(fs, unknown.GetSpecifiedName(), false))
+	}
+	return err
 }
 
 // New is the annotation of options that IPC::Locker does not have. If a prefix fits one of

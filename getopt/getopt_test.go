@@ -41,7 +41,11 @@ func TestParse(t *testing.T) {
 		{"–port 7", true, `"–port" begins with a typographic dash: write --port`},
 		{"—DEBUG", false, `"—DEBUG" begins with a typographic dash: write --debug`},
 		{"–x -", true, "port= debug=false fork=false [–x -]"},
-		{"--noport", true, "unknown option --noport"},
+		{"--noport", true, "unknown option --noport; did you mean --port?"},
+		{"--prot 7", true, "unknown option --prot; did you mean --port?"},
+		{"--no-debgu", true, "unknown option --no-debgu; did you mean --no-debug?"},
+		{"--port -- a", false, `option --port requires a value, and "--" ends the options; is a variable empty?`},
+		{"--port=-- a", false, "port=-- debug=false fork=false [a]"},
 		{"--x", true, "unknown option --x"},
 		{"--=1", true, "unknown option --"},
 	} {
@@ -98,7 +102,8 @@ func TestNumbers(t *testing.T) {
 		{"words", `a"b`, `["a""b"]`},
 		{"words", " ,", `" ,": wants words separated by commas`},
 		{"duration", "5s\r\n", "5s"},
-		{"duration", "30", `"30": wants a time such as 90s, 5m or 2h`},
+		{"duration", "30", "30s"},
+		{"duration", "1d", "24h0m0s"},
 		{"bool", "TRUE ", "true"},
 		{"bool", "yes", `"yes": wants true or false`},
 		{"seconds", "2000000000", `"2000000000": wants at most 1000000000 seconds`},
@@ -161,7 +166,7 @@ func TestSeconds(t *testing.T) {
 			t.Errorf("Seconds %s: got %v, %v; want %v, or an error if it is negative", text, time.Duration(unsigned), err, want)
 		}
 	}
-	for _, text := range []string{"", "x", "1e10", "-1e10", "NaN", "Inf", "1e999", "5 s", "5x"} {
+	for _, text := range []string{"", "x", "1e10", "-1e10", "NaN", "Inf", "1e999", "5x"} {
 		var s SignedSeconds
 		if err := s.Set(text); err == nil {
 			t.Errorf("%q: got %v, want an error", text, time.Duration(s))

@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 // These are the exit statuses of every Program, with the meanings of sysexits(3).
@@ -55,7 +57,7 @@ func (p *Program) Answer(s Standard, fs *pflag.FlagSet) int {
 
 // Misused reports an invalid command line, and returns ExitUsage.
 func (p *Program) Misused(err error) int {
-	fmt.Fprintf(os.Stderr, "%%Error: %s: %s; see --help\n", p.Name, Printable(err.Error()))
+	fmt.Fprintf(os.Stderr, "%%Error: %s: %s\n", p.Name, Printable(suggest.Or(err, "; see --help").Error()))
 	return ExitUsage
 }
 

@@ -1,36 +1,26 @@
 package getopt
 
 import (
-	"errors"
-	"fmt"
-	"math"
 	"strconv"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 // Seconds is the value of an option that takes a time. A plain number means seconds. A value
-// can also have a unit, such as 90s, 5m or 2h. Negative values are invalid.
+// can also have units, such as 90min, 1h30m or 1d. Negative values are invalid.
 type Seconds time.Duration
 
 // SignedSeconds are Seconds that may be negative.
 type SignedSeconds time.Duration
 
-// maxSeconds is the largest plain number of seconds, about thirty years. It does not limit a
-// value with a unit.
-const maxSeconds = 1e9
-
-var errSeconds = errors.New("wants a number of seconds, or a time such as 90s, 5m or 2h")
-
 func setSeconds(to *time.Duration, text string, signed bool) error {
-	d, err := time.ParseDuration(text)
-	switch f, e := strconv.ParseFloat(text, 64); { // NaN matches neither case
-	case e == nil && math.Abs(f) <= maxSeconds:
-		d, err = time.Duration(f*float64(time.Second)), nil
-	case e == nil && f > maxSeconds:
-		return fmt.Errorf("wants at most %.0f seconds", maxSeconds)
+	d, err := timespan.Parse(text)
+	if err != nil {
+		return err
 	}
-	if err != nil || d < 0 && !signed {
-		return errSeconds
+	if d < 0 && !signed {
+		return timespan.ErrSyntax
 	}
 	*to = d
 	return nil

@@ -11,6 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 // Set sets a flag to a value from the command line or from any other source. Numbers are decimal,
@@ -57,13 +59,12 @@ var accepted = map[string]string{
 	"uint32":      "a whole number, 0 or more",
 	"intSlice":    "whole numbers separated by commas",
 	"stringSlice": "words separated by commas",
-	"duration":    "a time such as 90s, 5m or 2h",
 }
 
 var errEmpty = errors.New("it is empty")
 
-// normalize rewrites a value so that pflag reads it correctly. pflag itself reads 010 as 8, and
-// keeps blanks.
+// normalize rewrites a value so that pflag reads it correctly. pflag itself reads 010 as 8, keeps
+// blanks, and knows fewer ways to write a time.
 func normalize(kind, value string) (string, error) {
 	if isInteger(kind) {
 		return decimal(strings.TrimSpace(value))
@@ -71,7 +72,10 @@ func normalize(kind, value string) (string, error) {
 	switch kind {
 	case "bool":
 		return strings.ToLower(strings.TrimSpace(value)), nil
-	case "duration", "string":
+	case "duration":
+		d, err := timespan.Parse(value)
+		return d.String(), err
+	case "string":
 		return strings.TrimSpace(value), nil
 	case "intSlice", "stringSlice":
 		words := Fields(value)
@@ -115,13 +119,14 @@ type Command[C any] interface {
 	Commands() []C
 }
 
-// Decimal makes the integer options of a command and its subcommands read 010 as 10. It is for
-// programs that let cobra parse the command line, and so do not use [Set].
+// Decimal makes the integer options of a command and its subcommands read 010 as 10, and makes
+// their durations read times as [Seconds] does. It is for programs that let cobra parse the command
+// line, and so do not use [Set].
 func Decimal[C Command[C]](c C) {
 	for _, fs := range []*pflag.FlagSet{c.Flags(), c.PersistentFlags()} {
 		fs.VisitAll(func(f *pflag.Flag) {
-			if isInteger(f.Value.Type()) {
-				f.Value = decimalValue{f.Value}
+			if kind := f.Value.Type(); isInteger(kind) || kind == "duration" {
+				f.Value = normalizedValue{f.Value}
 			}
 		})
 	}
@@ -130,13 +135,13 @@ func Decimal[C Command[C]](c C) {
 	}
 }
 
-type decimalValue struct{ pflag.Value }
+type normalizedValue struct{ pflag.Value }
 
-func (v decimalValue) Set(text string) error {
+func (v normalizedValue) Set(text string) error {
 	if strings.HasPrefix(text, "0x") { // hexadecimal stays allowed: unlike 010, 0x10 has only one meaning
 		return v.Value.Set(text)
 	}
-	text, err := decimal(strings.TrimSpace(text))
+	text, err := normalize(v.Type(), text)
 	if err != nil {
 		return err
 	}

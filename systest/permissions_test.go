@@ -266,7 +266,7 @@ func TestUnsafeStartIsRefusedOrWarned(t *testing.T) {
 		"lockerd --tls-cert c --tls-key k --tls-ca a":                        "give --key-file too",
 		"lockctl keygen --agent client.key":                                  "cannot be derived",
 		"lockctl token --role admin":                                         "--key-file",
-		"lockctl token --role admin --for 3":                                 "such as 90d",
+		"lockctl token --role admin --for 0":                                 "such as 90d",
 		"lockctl token --role root --key-file server.key":                    "admin, operator or reader",
 		"IPCLOCKER_KEY_FILE=missing lockersh --lock x true":                  "missing: no such file",
 		`printf '[rule]\nprefix="a"' >c; lockerd --config c`:                 `\[\[rule\]\]`,

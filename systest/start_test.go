@@ -205,7 +205,7 @@ func TestFailedStartIsExplainedInOneLine(t *testing.T) {
 		{"agent without servers", []string{"--agent"}, 64, []string{"--join"}},
 		{"peer port open to the network", []string{"--peer", "0.0.0.0:0"}, 64, []string{"--insecure"}},
 		{"unknown key", []string{"--config", config}, 64, []string{config + ", line 2", "hots"}},
-		{"unknown option", []string{"--jion", "x:1"}, 64, []string{"--jion", "--help"}},
+		{"unknown option", []string{"--jion", "x:1"}, 64, []string{"--jion", "did you mean --join?"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

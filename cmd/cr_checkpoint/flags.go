@@ -8,13 +8,14 @@ import (
 	"os"
 	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 const usage = `cr_checkpoint - save running processes in a checkpoint file
@@ -146,12 +147,12 @@ func flags(o *options) *pflag.FlagSet {
 
 	act.Alone("sync", "", "wait until the file is on disk (default)", func() { o.order.NoSync = false })
 	act.Alone("nosync", "", "do not wait until the file is on disk: it may be lost if the host crashes", func() { o.order.NoSync = true })
-	act.With("time", "t", "SEC", "give up after SEC seconds", func(text string) error {
-		f, err := strconv.ParseFloat(text, 64)
-		if err != nil || !(f > 0 && f <= 1e9) {
-			return errors.New("it must be a number of seconds, more than 0")
+	act.With("time", "t", "SEC", "give up after SEC seconds, or after a time such as 5m", func(text string) error {
+		d, err := timespan.Parse(text)
+		if err != nil || d <= 0 {
+			return errors.New("it must be a number of seconds, more than 0, or a time such as 5m")
 		}
-		o.order.Timeout = time.Duration(f * float64(time.Second))
+		o.order.Timeout = d
 		return nil
 	})
 	fs.StringVar(&o.tcp, "tcp", "refuse", "what to do with open TCP connections; `WHAT` is refuse (fail), restore (after a restart, if the peer still has them), or close (at the restart)")
@@ -198,7 +199,7 @@ func parse(args []string) (*options, error) {
 	o := &options{fd: -1, scope: checkpoint.Tree}
 	fs := flags(o)
 	if err := fs.Parse(args); err != nil {
-		return o, usageError("%s; see --help", err)
+		return o, usageError("%s", suggest.Or(getopt.Suggest(fs, err), "; see --help"))
 	}
 	words := fs.Args()
 	refused := cmp.Or(o.saveErr, o.ptracedErr, o.ptracerErr)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 const usage = `cr_restart - start processes again from a checkpoint file
@@ -160,7 +161,7 @@ func parse(args []string) (*options, error) {
 	err := fs.Parse(args)
 	if err != nil {
 		scanHooks(o, args)
-		return o, usageError("%s; see --help", err)
+		return o, usageError("%s", suggest.Or(getopt.Suggest(fs, err), "; see --help"))
 	}
 	if o.help || o.version {
 		return o, nil

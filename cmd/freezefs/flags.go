@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 const usage = `freezefs - freeze file systems, so that their devices can be copied
@@ -99,7 +99,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("freezefs", pflag.ContinueOnError)
 	fs.SortFlags = false
 	fs.BoolVarP(&o.query, "query", "q", false, "print whether the file systems are frozen; this also continues a guard that a signal has stopped")
-	fs.StringVarP(&o.timeout, "timeout", "t", "0", "thaw after this whole number of `SECONDS`; 0 means the default (60), less than 0 means no timeout")
+	fs.StringVarP(&o.timeout, "timeout", "t", "0", "thaw after this number of `SECONDS`, or a time such as 5m; 0 means the default (60), less than 0 means no timeout")
 	fs.BoolVar(&o.wait, "wait", false, "return only after the thaw; if freezefs ends earlier, for example by a signal, the file systems are thawed")
 	fs.StringArrayVar(&o.protect, "protect", nil, "refuse to freeze the file system of this `DIRECTORY`; may be given several times")
 	fs.BoolVar(&o.dryRun, "dry-run", false, "print the file systems in the sequence in which they would be frozen, and freeze nothing")
@@ -125,12 +125,12 @@ func parse(args []string) (*options, error) {
 		return nil, err
 	}
 	o.order = freezer.Order{Detach: !o.wait}
-	seconds, err := strconv.Atoi(o.timeout)
-	if err != nil || seconds > 1_000_000_000 {
-		return nil, fmt.Errorf("--timeout %s: want a whole number of seconds up to 1000000000", o.timeout)
+	timeout, err := timespan.Parse(o.timeout)
+	if err != nil {
+		return nil, fmt.Errorf("--timeout %s: %w", o.timeout, err)
 	}
-	o.order.Timeout = time.Duration(max(seconds, -1)) * time.Second
-	if seconds == 0 {
+	o.order.Timeout = max(timeout, -time.Second)
+	if timeout == 0 {
 		if o.order.Timeout, err = freezer.DefaultFSTimeout(); err != nil {
 			return nil, err
 		}

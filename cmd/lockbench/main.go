@@ -150,6 +150,7 @@ Exit status:
 			}
 		}),
 		hidden("idle", "Do nothing", func(ctx context.Context) { <-ctx.Done() }))
+	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return getopt.Suggest(c.Flags(), err) })
 	getopt.Decimal(root)
 	return root
 }

@@ -77,16 +77,10 @@ func (t *workTime) milliseconds() int64 {
 // flagError improves pflag's errors. It suggests a similar name for an unknown flag, and replaces
 // strconv's message for a bad number.
 func flagError(cmd *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {
-		var known []string
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, "--"+f.Name) })
-		return fmt.Errorf("%w%s", err, suggest("--"+unknown.GetSpecifiedName(), known))
-	}
 	var bad *pflag.InvalidValueError
 	var number *strconv.NumError
 	if errors.As(err, &bad) && errors.As(err, &number) && number.Func != "ParseBool" {
 		return fmt.Errorf("--%s: %q is not a valid number here", bad.GetFlag().Name, number.Num)
 	}
-	return err
+	return getopt.Suggest(cmd.Flags(), err)
 }

@@ -2,9 +2,10 @@ package main
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
+
+	typos "github.com/lockerd/lockerd/internal/suggest"
 )
 
 // knownCommand checks the arguments of a command that has only subcommands.
@@ -19,43 +20,11 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), suggest(args[0], known))
 }
 
-// suggest returns "; did you mean WORD?", for the end of a message. WORD is the known word that is
-// closest to the typed word. If no word is close, suggest returns "".
+// suggest returns "; did you mean WORD?", or "". The known words are names as the HTTP API sends them.
 func suggest(typed string, known []string) string {
-	// Allow one typing error if the typed word has 2 to 4 bytes, and two if it is longer. limit is
-	// one more than the allowed number: a known word matches if its distance is below limit.
-	best, limit := "", 1+min(2, (len(strings.TrimLeft(typed, "-"))+1)/3)
-	for _, word := range known {
-		if n := len(word) - len(typed); n > -limit && n < limit {
-			if d := distance(strings.ToLower(typed), strings.ToLower(word)); d < limit {
-				best, limit = word, d
-			}
-		}
+	shown := make([]string, len(known))
+	for i, word := range known {
+		shown[i] = plain(word)
 	}
-	if best == "" {
-		return ""
-	}
-	return "; did you mean " + plain(best) + "?"
-}
-
-// distance counts the typing errors between two words: a byte is added, left out, replaced, or
-// swapped with the next one (the optimal string alignment distance).
-func distance(a, b string) int {
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		before, last, row = last, row, before
-		row[0] = i + 1
-		for j := range len(b) {
-			row[j+1] = min(last[j+1], row[j], last[j]) + 1
-			if a[i] == b[j] {
-				row[j+1] = min(row[j+1], last[j])
-			} else if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], before[j-1]+1)
-			}
-		}
-	}
-	return row[len(b)]
+	return typos.Hint(typed, shown)
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 const (
@@ -23,13 +23,7 @@ type lifetime time.Duration
 
 // Set implements pflag.Value.
 func (l *lifetime) Set(text string) error {
-	text = strings.ToLower(strings.TrimSpace(text))
-	d, err := time.ParseDuration(text)
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(number, 10, 16)
-		d = time.Duration(days) * day
-	}
+	d, err := timespan.Parse(strings.ToLower(text))
 	if err != nil || d < time.Second || d > maxLifetime {
 		return fmt.Errorf("must be a time from 1s to %dd, such as 90d or 12h", maxLifetime/day)
 	}

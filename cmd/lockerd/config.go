@@ -23,6 +23,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/services"
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 const (
@@ -67,8 +68,8 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 			continue
 		}
 		flag := fs.Lookup(key)
-		if flag == nil || flagOnly[key] || key == "config" {
-			return usagef("%s: unknown key %q: a key must be the name of an option, see lockerd --help", where, key)
+		if !slices.Contains(configKeys(fs), key) {
+			return usagef("%s: unknown key %q: a key must be the name of an option, see lockerd --help%s", where, key, suggest.Hint(key, configKeys(fs)))
 		}
 		v, err := tomlValue(doc[key], kindOf(flag))
 		if err == nil && o.set[key] == "" {
@@ -80,6 +81,17 @@ func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 		}
 	}
 	return nil
+}
+
+// configKeys lists the keys that a configuration file can have.
+func configKeys(fs *pflag.FlagSet) []string {
+	keys := []string{ruleKey}
+	fs.VisitAll(func(f *pflag.Flag) {
+		if !flagOnly[f.Name] && f.Name != "config" {
+			keys = append(keys, f.Name)
+		}
+	})
+	return keys
 }
 
 // kindOf returns the type of an option's value, as a key of [wants]. Ports have a type of their own,
@@ -101,8 +113,12 @@ func tomlValue(v any, kind string) (string, error) {
 			return v, nil
 		}
 	case int64:
-		if kind == "int" || kind == "port" {
+		if kind == "int" || kind == "port" || kind == "duration" {
 			return strconv.FormatInt(v, 10), nil
+		}
+	case float64:
+		if kind == "duration" {
+			return strconv.FormatFloat(v, 'f', -1, 64), nil
 		}
 	case bool:
 		if kind == "bool" {
@@ -121,7 +137,7 @@ var wants = map[string]string{
 	"string":      `a text in quotes`,
 	"port":        `a number, or a service name in quotes`,
 	"stringSlice": `a list of texts in quotes`,
-	"duration":    `a time in quotes, as in "30s"`,
+	"duration":    `a number of seconds, or a time in quotes, as in "30s"`,
 	"int":         `a whole number`,
 	"bool":        `true or false`,
 }

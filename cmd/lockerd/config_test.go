@@ -47,7 +47,7 @@ bootstrap-expect = 3
 insecure = true
 executors = ["procs", "fs"]
 hooks = "/file"
-hook-timeout = "5s"
+hook-timeout = 5
 protect = ["/srv/a", "/srv/b"]
 admin = "/file.sock"
 `)
@@ -266,7 +266,8 @@ func TestConfigFileErrorsNameTheLine(t *testing.T) {
 		{"# no\n\n[peer]\naddr = \"x\"\n", "line 3: peer: wants a text"},
 		{"[tls]\ncert = \"x\"\n", `line 1: unknown key "tls"`},
 		{"name = 5\n", "line 1: name: wants a text in quotes"},
-		{"hook-timeout = 30\n", `line 1: hook-timeout: wants a time in quotes, as in "30s"`},
+		{"data_dir = \"x\"\n", "did you mean data-dir?"},
+		{"hook-timeout = true\n", `line 1: hook-timeout: wants a number of seconds, or a time in quotes, as in "30s"`},
 		{"\ndebug = \"yes\"\n", "line 2: debug: wants true or false"},
 		{"bootstrap-expect = \"3\"\n", "wants a whole number"},
 		{"pidstat-port = true\n", "line 1: pidstat-port: wants a number, or a service name"},

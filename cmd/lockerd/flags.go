@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 // options are the settings of a node, from the command line, the environment and the file.
@@ -114,7 +115,7 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	words, err := getopt.Parse(fs, args, true)
 	switch {
 	case err != nil:
-		return nil, nil, usagef("%w, see lockerd --help", err)
+		return nil, nil, usagef("%w", suggest.Or(err, ", see lockerd --help"))
 	case o.help || o.version:
 		return o, fs, nil
 	case len(words) > 0:

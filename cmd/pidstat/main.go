@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -112,7 +113,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	words, err := getopt.Parse(fs, args, true)
 	switch {
 	case err != nil:
-		return misuse(stderr, "%v, see --help", err)
+		return misuse(stderr, "%v", suggest.Or(err, ", see --help"))
 	case o.help:
 		fmt.Fprint(stdout, helpHead, fs.FlagUsagesWrapped(80), helpTail)
 		return exitUp

@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -182,7 +183,7 @@ func (o *options) logCounters(ctx context.Context, s *pidprobe.Server, log *log.
 }
 
 func misuse(w io.Writer, format string, args ...any) int {
-	fmt.Fprintf(w, "%%Error: "+format+", see pidstatd --help\n", args...)
+	fmt.Fprintf(w, "%%Error: %v\n", suggest.Or(fmt.Errorf(format, args...), ", see pidstatd --help"))
 	return getopt.ExitUsage
 }
 

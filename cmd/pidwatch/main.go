@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -111,7 +112,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	fs := flags(&o)
 	var err error
 	if o.words, err = getopt.Parse(fs, args, false); err != nil {
-		return complain(stderr, misuse("%v, see --help", err))
+		return complain(stderr, misuse("%v", suggest.Or(err, ", see --help")))
 	}
 	switch {
 	case o.help:

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 // Exit codes of uriexec itself. The first two are from sysexits(3). Shells use the others for a
@@ -70,7 +71,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o, err := parse(args)
 	switch {
 	case err != nil:
-		return complain(stderr, exitUsage, "%v, see 'uriexec --help'", err)
+		return complain(stderr, exitUsage, "%v", suggest.Or(err, ", see 'uriexec --help'"))
 	case o.help:
 		fmt.Fprint(stdout, help)
 		return 0
@@ -187,7 +188,7 @@ func parse(args []string) (*options, error) {
 		case "help":
 			o.help = true
 		default:
-			return nil, fmt.Errorf("unknown option %s", arg)
+			return nil, fmt.Errorf("unknown option %s%s", arg, suggest.Hint("--"+name, []string{"--cd", "--shell", "--show", "--no-show", "--version", "--help"}))
 		}
 		if given {
 			return nil, fmt.Errorf("option --%s takes no value", name)
