@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -23,6 +25,7 @@ const usage = `lockersh - run a command while holding a lock of the cluster
 
 Usage: lockersh --lock NAME [OPTION]... COMMAND...
        lockersh --lock NAME [OPTION]... -- COMMAND [ARGUMENT]...
+       lockersh --lock NAME [OPTION]... -c COMMAND
        lockersh --lock NAME [OPTION]... --for PID
        lockersh --lock NAME --release [--for PID]
        lockersh --locklist [--json]
@@ -44,6 +47,7 @@ Examples:
   lockersh --lock build --slots 4 make                    at most 4 holders
   lockersh --lock job1 --checkpoint /shared/ckpt -- ./job >>log 2>&1
                                                           resumable on any host
+  lockersh --lock db -w 5 -c 'cd /data && make'           options of flock
   lockersh --lock db --for $$                             lock for this shell
   lockersh --lock db --release                            release that lock
 
@@ -57,8 +61,9 @@ Options:
 const usageEnd = `
 Options can be shortened to any unique prefix. They can begin with one dash,
 and case does not matter. --no-NAME turns off an option that takes no value.
-SECONDS can have a fraction, or a unit such as 90s, 5m or 2h. The first word
-that is not an option begins the command.
+SECONDS can have a fraction, or units: 90s, 90min, 1h30m, 1d. The first word
+that is not an option begins the command. Without a number after them, -w is
+short for --wait-all, and -E for --exec.
 
 The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
@@ -97,6 +102,7 @@ Environment:
                   instead of a key: PEM files of your own authority
 
 Exit status: that of the command, 128+n if signal n ended it, or
+    1  the lock is busy, with -n or -w
    64  wrong usage
    69  no server answered in any of the --connect-tries, which take one to two
        minutes by default; or the cluster refused the request; or this host
@@ -110,7 +116,8 @@ Exit status: that of the command, 128+n if signal n ended it, or
        command's checkpoint cannot be restored now
    76  the lock was lost, and lockersh ended the command; or --release found
        that the process does not hold the lock
-   77  deadlock: lockersh runs inside a hold that it would wait for forever
+   77  deadlock: lockersh runs inside a hold that it would wait for forever;
+       or --for would wait for a hold of its own process
    79  the command was saved to disk, and the cluster keeps its lock for it
   126  the command cannot be executed
   127  the command does not exist
@@ -139,6 +146,10 @@ type settings struct {
 	process int32 // the process that gets the lock; 0 if the command gets it
 	release bool
 
+	namesProcess bool     // the command line has --for
+	shells       lineage  // with --for: see findLineage
+	warnings     []string // about a command line that may not do what the user means
+
 	local      bool   // --local is in effect
 	mayBeLocal bool   // no --local, and all servers are on this host: see localHint
 	suspect    string // a value of --lock that was probably meant as one name: see nameList
@@ -156,7 +167,20 @@ type settings struct {
 func (s *settings) lockNames() string { return strings.Join(s.locker.Locks, ":") }
 
 // shownNames returns lockNames in a form that is safe to print.
-func (s *settings) shownNames() string { return transport.Printable(s.lockNames()) }
+func (s *settings) shownNames() string { return showNames(s.locker.Locks) }
+
+func showNames(names []string) string { return transport.Printable(strings.Join(names, ":")) }
+
+func (s *settings) warn(format string, args ...any) {
+	s.warnings = append(s.warnings, fmt.Sprintf(format, args...))
+}
+
+// notice prints a line that --quiet turns off.
+func (s *settings) notice(format string, args ...any) {
+	if !s.quiet {
+		fmt.Fprintf(os.Stderr, "lockersh: "+format+"\n", args...)
+	}
+}
 
 // If a lease cannot be renewed, the command gets the signal of --on-lost when a quarter of the
 // lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the guard
@@ -187,7 +211,7 @@ type raw struct {
 	onceRetry, reentrant   bool
 	failOnDeadlock         bool
 	priority, busyStatus   int
-	onLostRun              string
+	onLostRun, command     string
 }
 
 func flags(r *raw) *pflag.FlagSet {
@@ -197,7 +221,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(lockFlag{names: &r.locks, literal: true}, "name", "like --lock, but colons are part of the `NAME`")
 	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if IPCLOCKER_HOST is set")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
-	fs.BoolVar(&r.shared, "shared", false, "share the lock with other holders that use --shared")
+	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
 	fs.Uint32Var(&r.slots, "slots", 0, "share the lock among at most `N` holders; all of them must give the same N")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "wait no longer than this for the lock, and then end with status 75; 0 means no limit")
@@ -239,10 +263,14 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
 	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Also print who holds the lock, and your place in the queue")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
+	addFlockOptions(fs, r)
 	r.Add(fs)
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
+
+// changed reports whether one of the options was given.
+func changed(fs *pflag.FlagSet, names ...string) bool { return slices.ContainsFunc(names, fs.Changed) }
 
 // parseArgs turns a command line into settings.
 func parseArgs(args []string) (*settings, error) {
@@ -250,11 +278,14 @@ func parseArgs(args []string) (*settings, error) {
 	fs := flags(&r)
 	words, literal, err := getopt.ParseCommand(fs, args)
 	if err != nil {
-		return nil, fmt.Errorf("%w, see lockersh --help", err)
+		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, fenceFD: -1}
 	if s.Asked() {
 		return s, nil
+	}
+	if words, literal, err = readFlock(&r, fs, words, literal); err != nil {
+		return nil, err
 	}
 	// Later checks refuse an empty --for or --on-lost-run, with messages of their own.
 	except := []string{"for", "on-lost-run"}
@@ -296,6 +327,9 @@ func parseArgs(args []string) (*settings, error) {
 	if err := s.readLocal(&r, fs); err != nil {
 		return nil, err
 	}
+	if r.list && (fs.Changed("for") || r.release) {
+		return nil, errors.New("--locklist only prints the locks, so it cannot be used with --for or --release")
+	}
 	if r.list {
 		return s, nil
 	}
@@ -303,6 +337,7 @@ func parseArgs(args []string) (*settings, error) {
 	if len(s.locker.Locks) == 0 {
 		return nil, errors.New("--lock not specified; see --help")
 	}
+	s.warnOfNames(&r)
 	if err := checkSystem(runtime.GOOS, &r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
@@ -332,7 +367,7 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
 	}
 	if s.job.Argv = words; !literal {
-		s.job.Argv = job.Shell(words)
+		s.job.Argv = s.shellCommand(words)
 	}
 	if s.job.LostSignal, err = job.ParseSignal(r.onLost); err != nil {
 		return fmt.Errorf("--on-lost: %w", err)
@@ -365,12 +400,15 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 	case r.checkpoint != "" || r.checkpointable:
 		return errors.New("--checkpoint and --checkpointable need a command, but --for and --release run no command")
 	}
-	s.release = r.release
+	s.release, s.namesProcess = r.release, hasPID
 	s.process = int32(os.Getppid())
 	if hasPID {
 		if s.process, err = pidprobe.ParsePID(r.process); err != nil {
 			return fmt.Errorf("--for %q: %w", r.process, err)
 		}
+	}
+	if int(s.process) == os.Getpid() && !r.release {
+		return fmt.Errorf("--for %d names lockersh itself, so the lock would end at once: that shell has no further command; give a process that goes on, or a command", s.process)
 	}
 	if s.process == 1 && !hasPID {
 		return errors.New("the process that called lockersh has ended, or has pid 1: give the holder's pid with --for")

@@ -65,6 +65,9 @@ func run(args []string) int {
 	if s.suspect != "" && !s.quiet {
 		fmt.Fprintf(os.Stderr, "lockersh: --lock %s names several locks, because colons separate names: for one lock with this name, use --name; for several, repeat --lock\n", transport.Excerpt(s.suspect))
 	}
+	for _, line := range s.warnings {
+		fmt.Fprintln(os.Stderr, "lockersh:", line)
+	}
 	if s.reentrant {
 		if code, err := reenter(s); err != nil {
 			return s.ended(code, err)

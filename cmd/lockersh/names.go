@@ -5,12 +5,16 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/getopt"
 )
 
 // nameList collects the names of --lock and --name, in the order of the command line.
 type nameList struct {
 	list    []string
 	suspect string // the first value of --lock that was split at colons, but probably meant as one name
+	dashed  string // a value of --lock that begins with a dash
+	empty   bool   // a value of --lock was empty
 }
 
 // lockFlag is the option --lock. If literal is true, it is the option --name.
@@ -35,6 +39,10 @@ func (f lockFlag) Set(value string) error {
 		return errors.New("must not be empty")
 	case f.literal:
 		names = []string{value}
+	case value == "":
+		f.names.empty = true
+	case value[0] == '-':
+		f.names.dashed = value
 	case f.names.suspect == "" && looksLikeOneName(value):
 		f.names.suspect = value
 	}
@@ -44,6 +52,16 @@ func (f lockFlag) Set(value string) error {
 		}
 	}
 	return nil
+}
+
+// warnOfNames warns of names that probably come from an empty variable.
+func (s *settings) warnOfNames(r *raw) {
+	if r.locks.dashed != "" {
+		s.warn("%s is read as the name of the lock; is a variable empty? If the name is right, use --name", getopt.Quote(r.locks.dashed))
+	}
+	if r.locks.empty && r.all {
+		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", s.shownNames())
+	}
 }
 
 // looksLikeOneName reports whether a value of --lock was probably meant as one name. If its first

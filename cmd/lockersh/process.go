@@ -13,7 +13,11 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
 )
+
+// lostGrantTime limits the search for a hold after a failed request.
+const lostGrantTime = 2 * time.Second
 
 // lockForProcess takes the lock for a process that runs already. That process holds the lock
 // until it ends. With --release, lockForProcess releases the process's lock instead.
@@ -27,19 +31,20 @@ func lockForProcess(s *settings) (code int, err error) {
 	}
 	s.locker.PID = int(s.process)
 	if s.release {
-		return releaseForProcess(s)
+		return releaseForProcess(s, p)
 	}
 	signals := job.Notify()
 	s.locker.Request = requestID(p, s.locker.Locks)
+	s.shells, _ = findLineage(p)
+	// An earlier lockersh may have taken the lock for this process. If we fail, that hold must
+	// stay, because the process relies on it.
+	earlier, err := s.chooseOwner(signals)
+	if err != nil {
+		return exitStatus(err), err
+	}
 	l, err := client.New(s.locker)
 	if err != nil {
 		return exitUsage, misuse{err}
-	}
-	// An earlier lockersh may have taken the lock for this process. If we fail, that hold must
-	// stay, because the process relies on it.
-	earlier, code, err := earlierFences(l, s.locker.WaitLimit, signals)
-	if err != nil {
-		return code, err
 	}
 	// Suppose the process already has a hold with a time limit, and no node watches the process.
 	// Our request has the same id as the earlier one, so it updates that hold. Without --hold, it
@@ -54,6 +59,13 @@ func lockForProcess(s *settings) (code int, err error) {
 		}
 	}
 	if code, err := s.awaitLock(l, signals, nil, earlier); err != nil {
+		if len(earlier) == 0 && (errors.Is(err, client.ErrTimeout) || errors.As(err, new(signalled))) {
+			// A grant may have been lost on its way. The client does not withdraw a request whose id
+			// we chose, and the process would keep the lock without knowing.
+			ctx, cancel := context.WithTimeout(context.Background(), lostGrantTime)
+			defer cancel()
+			_ = l.Relinquish(ctx) // usually there is no such hold
+		}
 		return code, err
 	}
 	defer func() {
@@ -83,6 +95,14 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
 		return exitInternal, err
 	}
+	switch got := l.Grant().Locks; {
+	case !slices.Contains(earlier, l.Fence()):
+		if len(got) < len(s.locker.Locks) {
+			s.notice("process %d holds %s, which is one of %s", s.process, showNames(got), s.shownNames())
+		}
+	case s.locker.HoldLimit == client.NoLimit || os.Getppid() != int(s.shells.caller()): // otherwise the holder renews its limit
+		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.process, showNames(got))
+	}
 	return 0, nil
 }
 
@@ -91,25 +111,116 @@ func unwatched(pid int32, cause error) error {
 	return fmt.Errorf("the cluster would not notice the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
 }
 
-// earlierFences returns the fences of the holds that the process has already. If a signal
-// arrives, it stops waiting for the server's answer, and returns an error.
-func earlierFences(l *client.Locker, limit time.Duration, signals <-chan os.Signal) (fences []uint64, code int, err error) {
-	ctx, cancel := withWaitLimit(limit)
+// chooseOwner sets the owner of the request, and returns the fences of the holds that this owner has
+// already. If the calling shell has one of the locks, the request repeats the owner of that hold.
+// A signal ends the wait for the server's answer.
+func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err error) {
+	l, err := client.New(s.locker)
+	if err != nil {
+		return nil, misuse{err}
+	}
+	defer l.Close()
+	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()
+	var holds []shellHold
 	answer := make(chan error, 1)
 	go func() {
 		var err error
-		fences, err = l.HeldFences(ctx)
+		holds, err = s.holdsOf(ctx, l, s.shells.inTurn())
 		answer <- err
 	}()
 	select {
-	case err := <-answer:
-		return fences, exitStatus(err), err
+	case err = <-answer:
 	case sig := <-signals:
 		cancel()
 		<-answer
-		return nil, 0, signalled(sig.(syscall.Signal))
+		err = signalled(sig.(syscall.Signal))
 	}
+	if s.locker.User = s.shells.owner(); len(holds) > 0 {
+		s.locker.User = holds[0].Owner
+	}
+	for _, h := range holds {
+		if h.Owner == s.locker.User {
+			earlier = append(earlier, h.Fence)
+		}
+	}
+	// If one hold has all the locks, it also answers a request for any of them.
+	var covered []string
+	for _, h := range holds {
+		if h.Fence == holds[0].Fence {
+			covered = append(covered, h.Locks...)
+		}
+	}
+	if len(covered) > 1 && len(without(s.locker.Locks, covered)) == 0 {
+		s.locker.All = true
+	}
+	return earlier, err
+}
+
+// holdsOf returns the holds of the wanted locks that belong to one of the shells.
+func (s *settings) holdsOf(ctx context.Context, l *client.Locker, shells lineage) ([]shellHold, error) {
+	all, err := holders(ctx, l, s.locker.Locks)
+	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.process || !shells.has(h.shell) }), err
+}
+
+// holders returns at least the holds of the locks. It reads the whole table only if it must.
+func holders(ctx context.Context, l *client.Locker, locks []string) (holds []client.HoldInfo, err error) {
+	for _, name := range locks {
+		why, err := l.Why(ctx, name)
+		if errors.Is(err, client.ErrUnsupported) || why.Holds > len(why.Holders) {
+			table, err := l.Table(ctx)
+			return table.Holds, err
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, h := range why.Holders {
+			h.Locks, h.Owner = []string{name}, transport.FromUTF8(h.Owner)
+			holds = append(holds, client.HoldInfo(h.Hold))
+		}
+	}
+	return holds, nil
+}
+
+// watchOwnHolds returns an error if the request of --for waits for a hold of the calling shell, or
+// of a shell above it. Such a hold can also appear during the wait, when a parallel subshell ends
+// without a release. The checks become rarer as the wait gets longer.
+func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier []uint64) error {
+	for pause := 100 * time.Millisecond; sleepFor(ctx, pause); pause = min(2*pause, time.Minute) {
+		if !l.InQueue() {
+			continue
+		}
+		holds, _ := s.holdsOf(ctx, l, s.shells) // the wait for the lock reports errors
+		// A new hold of our own owner is the grant that we wait for.
+		holds = slices.DeleteFunc(holds, func(h shellHold) bool { return h.Owner == l.User() && !slices.Contains(earlier, h.Fence) })
+		switch blocked := s.blockedBy(holds); {
+		case len(blocked) == 0 || !s.locker.All && len(blocked) < len(s.locker.Locks):
+		case holds[0].shell == s.shells.caller():
+			return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.process, showNames(blocked))
+		default:
+			return fmt.Errorf("%w: this subshell would wait for its own shell %d, which has taken %s or has inherited it from a subshell that has ended: use --release first, or --for $BASHPID in every subshell",
+				client.ErrDeadlock, holds[0].shell, showNames(blocked))
+		}
+	}
+	return nil
+}
+
+// blockedBy returns the locks that a queued request cannot get until one of the holds ends. A shared
+// hold counts too: a shared request is queued only behind a writer, which waits for that hold.
+func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
+	for _, name := range s.locker.Locks {
+		var taken uint32
+		for _, h := range holds {
+			if !slices.Contains(h.Locks, name) {
+				continue
+			}
+			if taken++; h.Slots != s.locker.Slots || taken >= h.Slots {
+				blocked = append(blocked, name)
+				break
+			}
+		}
+	}
+	return blocked
 }
 
 // releaseNew releases the hold, unless an earlier lockersh took it for the process. The parameter
@@ -129,18 +240,4 @@ func requestID(p pidprobe.Process, locks []string) (id [16]byte) {
 	sum := sha256.Sum256([]byte(text))
 	copy(id[:], sum[:])
 	return id
-}
-
-func releaseForProcess(s *settings) (code int, err error) {
-	l, err := client.New(s.locker)
-	if err != nil {
-		return exitUsage, misuse{err}
-	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), releaseTime, fmt.Errorf("%w has answered within %v", client.ErrNoServer, releaseTime))
-	defer cancel()
-	err = l.Relinquish(ctx)
-	if errors.Is(err, client.ErrLost) {
-		return exitLost, fmt.Errorf("process %d does not hold %s", s.process, s.shownNames())
-	}
-	return exitStatus(err), err
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
 	"sync/atomic"
 	"testing"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -34,6 +36,9 @@ func TestRepeatedForEndsEarlyOnlyOnAnotherHost(t *testing.T) {
 						return tc.firstAnswer
 					}
 					return transport.AppendAnchored(nil, q.Fence)
+				case transport.VerbHolds:
+					hold := fmt.Appendf(nil, `{"locks":["x"],"owner":%q,"pid":%d,"fence":7}`, client.DefaultUser(os.Getpid()), os.Getpid())
+					return transport.AppendHoldsEnd(transport.AppendHold(nil, hold))
 				case transport.VerbLock:
 					locks.Add(1)
 				}

@@ -2,5 +2,19 @@
 
 package main
 
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+// getTermios is the ioctl that reads the settings of a terminal.
+const getTermios = unix.TIOCGETA
+
+// findLineage finds no subshells: only the Linux version can recognise them.
+func findLineage(p pidprobe.Process) (l lineage, inside bool) { return lineage{p}, false }
+
+func (l lineage) inTurn() lineage { return l }
+
 // isThread returns false: on these systems, pidprobe.Lookup finds only processes.
 func isThread(int32) bool { return false }

@@ -41,6 +41,16 @@ func offer[T any](c chan<- T, v T) {
 	}
 }
 
+// sleepFor sleeps, and returns false if ctx ends first.
+func sleepFor(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // withWaitLimit returns a context that ends after the time of --timeout, if there is one.
 func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 	if limit == 0 {
@@ -64,6 +74,15 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			case <-s.queued:
 				s.explainWait(ctx, l)
 			case <-ctx.Done():
+			}
+		})
+	} else if !s.quiet && isUsableTerminal(syscall.Stderr) {
+		observers.Go(func() { s.announceWait(ctx, l) })
+	}
+	if s.process > 0 {
+		observers.Go(func() {
+			if err := s.watchOwnHolds(ctx, l, earlier); err != nil {
+				cancel(err)
 			}
 		})
 	}

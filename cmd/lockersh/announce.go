@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// announceAfter is how long lockersh waits before it tells the user at a terminal why.
+const announceAfter = 2 * time.Second
+
+// isUsableTerminal reports whether fd is a terminal to which lockersh can write. After "stty tostop",
+// a write would stop a job in the background.
+func isUsableTerminal(fd int) bool {
+	modes, err := unix.IoctlGetTermios(fd, getTermios)
+	if err != nil || modes.Lflag&unix.TOSTOP == 0 {
+		return err == nil
+	}
+	foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+	return err == nil && foreground == syscall.Getpgrp()
+}
+
+// announceWait prints one line about a wait that has lasted for announceAfter.
+func (s *settings) announceWait(ctx context.Context, l *client.Locker) {
+	for sleepFor(ctx, announceAfter) {
+		if l.InQueue() {
+			if reason := s.waitReason(ctx, l); ctx.Err() == nil {
+				s.notice("waiting: %s", reason)
+			}
+			return
+		}
+	}
+}
+
+// waitReason describes the first of the wanted locks that is held or paused.
+func (s *settings) waitReason(ctx context.Context, l *client.Locker) string {
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	for i, name := range s.locker.Locks {
+		why, err := l.Why(ctx, name)
+		if err != nil {
+			break // older servers do not support Why
+		}
+		if why.Holds > 0 || why.Paused != nil || i == len(s.locker.Locks)-1 {
+			return summary(why, l.User())
+		}
+	}
+	return s.shownNames() + " is held by " + transport.Printable(l.WaitedFor())
+}
+
+// summary gives the holder of a lock, the owner's place in the queue and the usual duration of a run.
+func summary(why api.Why, owner string) string {
+	line := explain.Name(why.Lock)
+	switch {
+	case len(why.Holders) > 0:
+		h := why.Holders[0]
+		line += fmt.Sprintf(" is held by %s (for %s)", explain.Name(h.Owner), explain.Duration(h.GrantedAgo))
+		if why.Holds > 1 {
+			line += fmt.Sprintf(" and %d more", why.Holds-1)
+		}
+	case why.Paused != nil:
+		line += " is paused (see lockctl pauses)"
+	default:
+		line += " is kept for an earlier request"
+	}
+	for _, w := range why.Waiters {
+		if transport.FromUTF8(w.Owner) == owner {
+			line += fmt.Sprintf("; your place is %d of %d", w.Place, why.Queue)
+			break
+		}
+	}
+	if why.Usual != nil {
+		line += "; a run usually takes " + explain.Duration(*why.Usual)
+	}
+	return line
+}

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"os"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/getopt"
+)
+
+// flockBusy is the exit status of flock(1) for a busy lock.
+const flockBusy = 1
+
+// addFlockOptions defines the options of flock(1), in terms of our own.
+func addFlockOptions(fs *pflag.FlagSet, r *raw) {
+	set := func(name, value string) { _ = fs.Set(name, value) } // all values below are valid
+	nonblock := func() { set("try", "true") }
+	exclude := func() { set("shared", "false"); set("slots", "0") }
+	act := getopt.Actions{FlagSet: fs}
+	act.Alone("nonblock", "n", "as in flock: like --try, but end with status 1", nonblock)
+	act.With("wait", "w", "SECONDS", "as in flock: like --timeout, but end with status 1; 0 means -n", func(text string) error {
+		if err := r.timeout.Set(text); err != nil {
+			return err
+		}
+		if set("timeout", text); r.timeout == 0 {
+			nonblock()
+		}
+		return nil
+	})
+	fs.IntVarP(&r.busyStatus, "conflict-exit-code", "E", r.busyStatus, "as in flock: like --busy-status `N`")
+	fs.Lookup("conflict-exit-code").DefValue = "0" // so that the help shows no default
+	act.Alone("exclusive", "x", "as in flock: do not share the lock; this is the default", exclude)
+	act.With("command", "c", "COMMAND", "as in flock: run this text with $SHELL -c", func(text string) error {
+		r.command = text
+		return nil
+	})
+	act.Alone("nb", "", "", nonblock)
+	act.Alone("e", "e", "", exclude) // as in -en; alone, -e is short for --exec
+	fs.Lookup("nb").Hidden, fs.Lookup("e").Hidden = true, true
+	getopt.Borrowed(fs, "nonblock", "wait", "conflict-exit-code", "exclusive", "command", "nb", "e")
+}
+
+// readFlock applies flock's exit status, and returns the command, which -c may have given.
+func readFlock(r *raw, fs *pflag.FlagSet, words []string, literal bool) ([]string, bool, error) {
+	if changed(fs, "nonblock", "nb", "wait") && !changed(fs, "busy-status", "conflict-exit-code") {
+		r.busyStatus = flockBusy
+	}
+	switch {
+	case !fs.Changed("command"):
+		return words, literal, nil
+	case len(words) > 0:
+		return nil, false, errors.New("-c takes the whole command as one word: put it in quotes")
+	case r.command == "":
+		return nil, false, errors.New("-c is empty: give a command; is a variable not set?")
+	}
+	return []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", r.command}, true, nil
+}

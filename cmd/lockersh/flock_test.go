@@ -1,0 +1,96 @@
+package main
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/getopt"
+)
+
+// sameSettings fails unless two command lines mean the same.
+func sameSettings(t *testing.T, args, same string) {
+	t.Helper()
+	want, err := parseArgs(strings.Fields("--lock x " + same))
+	if err != nil {
+		t.Fatalf("%s: %v", same, err)
+	}
+	if got, err := parseArgs(strings.Fields("--lock x " + args)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%q should mean %q:\n got %+v, %v\nwant %+v", args, same, got, err, want)
+	}
+}
+
+func TestOptionsOfFlock(t *testing.T) {
+	t.Setenv("SHELL", "/bin/bash")
+	for same, forms := range map[string][]string{
+		"c":                              {"-x c", "--exclusive c", "-s -x c", "--slots 2 -x c"},
+		"--shared c":                     {"-s c", "-xs c"},
+		"--try --busy-status 1 c":        {"-n c", "--nb c", "--nonblock c", "-xn c", "-en c", "-w 0 c"},
+		"--try --busy-status 0 c":        {"-n -E 0 c", "-E0 -n c", "-nE 0 c", "--conflict-exit-code=0 -n c", "--busy-status 0 -n c"},
+		"--timeout 60 --busy-status 1 c": {"-w 60 c", "-w60 c", "-xw 1m c", "--wait 60 c", "--wait=60 c", "--wai 1min c"},
+		"-- /bin/bash -c a;b":            {"-c a;b", "--command a;b", "-xc a;b"},
+		"--wait-all 7z":                  {"-w 7z", "--wait 7z", "--wait=true 7z"},
+		"--wait-all -- 5":                {"-w -- 5"},
+		"--exec 2to3":                    {"-E 2to3", "-e 2to3", "-ex 2to3"},
+	} {
+		for _, args := range forms {
+			sameSettings(t, args, same)
+		}
+	}
+}
+
+func TestMistakesInOptionsAreNamed(t *testing.T) {
+	for args, want := range map[string]string{
+		"-w 1,5 c":             "a time such as",
+		"-w 1h30 c":            "a time such as",
+		"-w -1 c":              "a time such as",
+		"-E 256 c":             "0 to 255",
+		"-n -E 0 --for 1":      "could not tell",
+		"-c a b":               "in quotes",
+		"--command=":           "is empty",
+		"-c a --for 1":         "run no command",
+		"--lock -- c":          "is a variable empty?",
+		"--locklist --for 1":   "only prints",
+		"--timout 5 c":         "did you mean --timeout?",
+		"-conect-tries 1 c":    "did you mean --connect-tries?",
+		"--non-block c":        "did you mean --nonblock?",
+		"--busy_status 0 -n c": "did you mean --busy-status?",
+	} {
+		if _, err := parseArgs(strings.Fields("--lock x " + args)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", args, err, want)
+		}
+	}
+}
+
+// A new option must not change the meaning of an abbreviation that a release has accepted.
+func TestReleasedAbbreviationsKeepTheirMeaning(t *testing.T) {
+	released := strings.Fields(`lock name local all shared slots try timeout busy-status quiet priority once once-retry
+		reentrant fail-on-deadlock hold lease on-lost on-lost-run grace checkpoint checkpoint-every checkpoint-zstd
+		checkpoint-trust checkpointable checkpoint-wait wait-all exec for release fence-fd dhost port path connect-tries
+		connect-delay locklist json verbose debug help version`)
+	check := func(args ...string) {
+		var got, want raw
+		all, old := flags(&want), pflag.NewFlagSet("", pflag.ContinueOnError)
+		for _, name := range released {
+			f := all.Lookup(name)
+			f.Shorthand = ""
+			old.AddFlag(f)
+		}
+		if words, err := getopt.Parse(old, args, false); err != nil || len(words) > 0 && words[0] == "7" {
+			return
+		}
+		if _, err := getopt.Parse(flags(&got), args, false); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%q has changed its meaning: got %+v, %v", args, got, err)
+		}
+	}
+	for _, name := range released {
+		for _, full := range []string{"-" + name, "--" + name, "-" + strings.ToUpper(name), "-no" + name, "--no-" + name} {
+			for n := 2; n <= len(full); n++ {
+				check(full[:n], "c")
+				check(full[:n], "7")
+			}
+		}
+	}
+}

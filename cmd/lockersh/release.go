@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+// releaseForProcess carries out --release. It never releases a lock that the command line does not
+// name, or one that a parallel subshell uses.
+func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
+	l, err := client.New(s.locker)
+	if err != nil {
+		return exitUsage, misuse{err}
+	}
+	ctx, cancel := context.WithTimeoutCause(context.Background(), releaseTime, fmt.Errorf("%w has answered within %v", client.ErrNoServer, releaseTime))
+	defer cancel()
+	table, err := l.Table(ctx)
+	if err != nil {
+		return exitStatus(err), err
+	}
+	all := shellHolds(table.Holds, s.locker.Locks)
+	holds := s.releasable(all, p)
+	if i := slices.IndexFunc(all, func(h shellHold) bool { return h.PID == p.PID }); i >= 0 && len(holds) == 0 {
+		return exitLost, fmt.Errorf("this shell does not hold %s: the subshell %d does, and is still running", showNames(all[i].Locks), all[i].shell)
+	}
+	for _, h := range holds {
+		if len(without(h.Locks, s.locker.Locks)) > 0 {
+			return exitUsage, fmt.Errorf("nothing was released, because --all took %s as one hold: release these locks together, or take them one by one", showNames(h.Locks))
+		}
+	}
+	missing := s.locker.Locks
+	for _, h := range holds {
+		switch err := s.relinquish(ctx, h.Owner, h.Locks); {
+		case err == nil:
+			missing = without(missing, h.Locks)
+		case !errors.Is(err, client.ErrLost):
+			return exitStatus(err), err
+		}
+	}
+	if len(missing) == len(s.locker.Locks) || s.locker.All && len(missing) > 0 {
+		return exitLost, fmt.Errorf("process %d does not hold %s", p.PID, showNames(missing))
+	}
+	return 0, nil
+}
+
+// releasable selects the holds that --release means: those of the nearest calling shell that has
+// any. For a caller outside the process p, it selects all holds of p.
+func (s *settings) releasable(all []shellHold, p pidprobe.Process) []shellHold {
+	shells := lineage{p}
+	if s.namesProcess {
+		all = slices.DeleteFunc(slices.Clone(all), func(h shellHold) bool { return h.PID != p.PID })
+		var inside bool
+		if shells, inside = findLineage(p); !inside {
+			return all
+		}
+	}
+	// A shell may execute its last command without a fork. That shell has then become this process.
+	shells = append(shells, pidprobe.Process{PID: int32(os.Getpid())})
+	for _, shell := range slices.Backward(shells) {
+		if own := slices.DeleteFunc(slices.Clone(all), func(h shellHold) bool { return h.shell != shell.PID }); len(own) > 0 {
+			return own
+		}
+	}
+	return nil
+}
+
+// relinquish releases an owner's holds of the locks.
+func (s *settings) relinquish(ctx context.Context, owner string, locks []string) error {
+	o := s.locker
+	o.User, o.Locks = owner, locks
+	l, err := client.New(o)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	return l.Relinquish(ctx)
+}
