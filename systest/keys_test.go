@@ -178,8 +178,7 @@ func awaitMembers(t *testing.T, f *farm.Farm, ok func(api.Member) bool) {
 	t.Helper()
 	for _, n := range f.Nodes {
 		await(t, 2*time.Minute, "the members at "+n.Name, func() error {
-			var list []api.Member
-			if err := fetch(n, "/v1/members", &list); err != nil || len(list) != len(f.Nodes) || slices.ContainsFunc(list, func(m api.Member) bool { return !ok(m) }) {
+			if list, err := n.API().Members(t.Context()); err != nil || len(list) != len(f.Nodes) || slices.ContainsFunc(list, func(m api.Member) bool { return !ok(m) }) {
 				return fmt.Errorf("got %+v, %v", list, err)
 			}
 			return nil

@@ -1,13 +1,8 @@
 package systest
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -15,30 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// post sends an operator's command to the HTTP API of a node.
-func post(n *farm.Node, path string, body map[string]any, reply any) error {
-	b, err := json.Marshal(body)
-	if err != nil {
-		return err
-	}
-	socket := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", n.Admin())
-	}}
-	resp, err := (&http.Client{Transport: socket}).Post("http://lockerd"+path, "application/json", bytes.NewReader(b))
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if b, err = io.ReadAll(resp.Body); err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%d: %s", resp.StatusCode, strings.TrimSpace(string(b)))
-	}
-	return json.Unmarshal(b, reply)
+// isConflict reports whether a node has refused a request with status 409 and this text.
+func isConflict(err error, text string) bool {
+	e, ok := errors.AsType[*admin.StatusError](err)
+	return ok && e.Code == http.StatusConflict && strings.Contains(e.Message, text)
 }
 
 // TestLeadershipTransfer: any node accepts an operator's command to transfer the leadership.
@@ -59,11 +39,15 @@ func TestLeadershipTransfer(t *testing.T) {
 	if _, _, err := waiter.waiting(1, grantTime); err != nil {
 		t.Fatal(err)
 	}
-	var got struct{ Leader string }
+	var got api.TransferAnswer
+	transfer := func(by *farm.Node, to string) (err error) {
+		got, err = by.AdminAPI().Transfer(t.Context(), api.TransferRequest{To: to})
+		return err
+	}
 	for _, by := range []*farm.Node{agent, old, others[0], others[1]} {
 		for _, to := range []string{others[0].Name, "", old.Name} {
 			was := leader(t, f)
-			must(t, post(by, "/v1/transfer", map[string]any{"to": to}, &got))
+			must(t, transfer(by, to))
 			if to != "" && got.Leader != to || to == "" && got.Leader == was.Name {
 				t.Fatalf("transfer by %s to %q while %s led: now %s leads", by.Name, to, was.Name, got.Leader)
 			}
@@ -77,41 +61,22 @@ func TestLeadershipTransfer(t *testing.T) {
 
 	others[0].Kill()
 	await(t, grantTime, "a dead server to be refused", func() error {
-		err := post(agent, "/v1/transfer", map[string]any{"to": others[0].Name}, &got)
-		if err == nil || !strings.Contains(err.Error(), "409") || !strings.Contains(err.Error(), "not connected") {
+		err := transfer(agent, others[0].Name)
+		if !isConflict(err, "not connected") {
 			return fmt.Errorf("%s leads, %v", got.Leader, err)
 		}
 		return nil
 	})
-	must(t, post(agent, "/v1/transfer", map[string]any{"to": ""}, &got))
+	must(t, transfer(agent, ""))
 	if got.Leader != others[1].Name {
 		t.Errorf("%s leads, want the only other live server", got.Leader)
 	}
 	for _, to := range []string{agent.Name, "nobody"} {
-		if err := post(old, "/v1/transfer", map[string]any{"to": to}, &got); err == nil || !strings.Contains(err.Error(), "409") {
+		if err := transfer(old, to); !isConflict(err, "") {
 			t.Errorf("transfer to %s: got %v, want status 409", to, err)
 		}
 	}
 	must(t, connect(t, old.Client()).lock("later", "two", grantTime))
-}
-
-// fetch reads the JSON at path from a node.
-func fetch(n *farm.Node, path string, reply any) error {
-	resp, err := http.Get("http://" + n.HTTP() + path)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return json.NewDecoder(resp.Body).Decode(reply)
-}
-
-// member is a server as the HTTP API shows it.
-type member struct {
-	Name  string
-	ID    string
-	Addr  string
-	Voter bool
-	Note  string
 }
 
 // awaitRemoved waits until a server has ended because it was removed. The server's log must
@@ -153,7 +118,11 @@ func TestServerRemoval(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var got member
+	var got api.RemovedServer
+	remove := func(by *farm.Node, node string) (err error) {
+		got, err = by.AdminAPI().Remove(t.Context(), api.RemoveRequest{Node: node})
+		return err
+	}
 	for _, n := range []*farm.Node{follower, lead} {
 		// Ask the leader to remove itself. It first transfers the leadership, and answers
 		// before it ends.
@@ -161,7 +130,7 @@ func TestServerRemoval(t *testing.T) {
 		if n == lead {
 			by = lead
 		}
-		must(t, post(by, "/v1/remove", map[string]any{"node": n.Name}, &got))
+		must(t, remove(by, n.Name))
 		if got.Name != n.Name || got.Addr != n.Peer() || got.ID == "" {
 			t.Errorf("the answer to the removal of %s is %+v, want its name, address and id", n.Name, got)
 		}
@@ -169,9 +138,9 @@ func TestServerRemoval(t *testing.T) {
 		must(t, n.Start())
 		awaitRemoved(t, n, 2)
 	}
-	var again member
-	if must(t, post(stays, "/v1/remove", map[string]any{"node": got.ID}, &again)); again != got {
-		t.Errorf("the answer to a repeated removal is %+v, want %+v", again, got)
+	first := got
+	if must(t, remove(stays, got.ID)); got != first {
+		t.Errorf("the answer to a repeated removal is %+v, want %+v", got, first)
 	}
 	// The removed nodes have disconnected their clients. The clients' holds and waiters stay.
 	if b, err := atFollower.status(grantTime); err == nil && b.fault != "stopping" {
@@ -184,7 +153,7 @@ func TestServerRemoval(t *testing.T) {
 	// This server is dead when it is removed. It learns of the removal when it starts again.
 	dead.Kill()
 	await(t, grantTime, "a dead server to be removed", func() error {
-		return post(agent, "/v1/remove", map[string]any{"node": dead.Name}, &got)
+		return remove(agent, dead.Name)
 	})
 	must(t, dead.Start())
 	awaitRemoved(t, dead, 1)
@@ -200,8 +169,8 @@ func TestServerRemoval(t *testing.T) {
 	var old string
 	for _, by := range []*farm.Node{stays, agent} {
 		await(t, time.Minute, "a note from "+by.Name+" about the server that has lost its data", func() error {
-			var list []member
-			if err := fetch(by, "/v1/members", &list); err != nil {
+			list, err := by.API().Members(t.Context())
+			if err != nil {
 				return err
 			}
 			for _, m := range list {
@@ -223,13 +192,13 @@ func TestServerRemoval(t *testing.T) {
 		}
 		return nil
 	})
-	if err := post(agent, "/v1/remove", map[string]any{"node": wiped.Name}, &got); err == nil || !strings.Contains(err.Error(), "409") || !strings.Contains(err.Error(), old) {
+	if err := remove(agent, wiped.Name); !isConflict(err, old) {
 		t.Errorf("removal by a name that two servers have: got %v, want status 409 and the id %s", err, old)
 	}
-	must(t, post(agent, "/v1/remove", map[string]any{"node": old}, &got))
+	must(t, remove(agent, old))
 	await(t, time.Minute, "both new servers to become voters", func() error {
-		var s struct{ Servers []member }
-		if err := fetch(stays, "/v1/status", &s); err != nil {
+		s, err := stays.Status(t.Context())
+		if err != nil {
 			return err
 		}
 		names := ""
@@ -245,7 +214,7 @@ func TestServerRemoval(t *testing.T) {
 		}
 		return nil
 	})
-	if err := post(agent, "/v1/remove", map[string]any{"node": agent.Name}, &got); err == nil || !strings.Contains(err.Error(), "is an agent") {
+	if err := remove(agent, agent.Name); err == nil || !strings.Contains(err.Error(), "is an agent") {
 		t.Errorf("removal of an agent: got %v, want an error", err)
 	}
 	must(t, connect(t, wiped.Client()).lock("new", "three", grantTime))

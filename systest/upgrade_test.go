@@ -230,11 +230,10 @@ func TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly(t *testing.T) {
 	// end the freeze early, but the process must never stay frozen without an order.
 	agree := func(n *farm.Node) (frozen bool) {
 		await(t, time.Minute, "the table and the kernel to agree", func() error {
-			var list api.OrderList
-			err := fetch(n, "/v1/orders", &list)
+			list, err := n.API().Orders(t.Context(), false)
 			frozen = strings.Contains(string(must1(os.ReadFile(fmt.Sprintf("/proc/%d/stat", victim)))(t)), ") T ")
-			if err != nil || frozen != (len(list.Orders) > 0) {
-				return fmt.Errorf("got frozen %v, and the orders %+v, %v", frozen, list.Orders, err)
+			if err != nil || frozen != (len(list) > 0) {
+				return fmt.Errorf("got frozen %v, and the orders %+v, %v", frozen, list, err)
 			}
 			return nil
 		})

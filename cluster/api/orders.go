@@ -45,6 +45,10 @@ type OrderInfo struct {
 	ReasonText string      `json:"reason_text,omitempty"` // the same as a sentence
 	Nodes      []OrderNode `json:"nodes"`
 
+	// TimedOutIn is preparing or freezing if the order has failed because some nodes stayed in that state
+	// for too long. For freezing, a larger OrderRequest.WithinMS helps.
+	TimedOutIn string `json:"timed_out_in,omitempty"`
+
 	OpenedMS  uint64 `json:"opened_ms"`
 	FrozenMS  uint64 `json:"frozen_ms,omitempty"`
 	EndedMS   uint64 `json:"ended_ms,omitempty"`
@@ -70,6 +74,9 @@ type OrderInfo struct {
 	ReleaseLock bool   `json:"release_lock,omitempty"`
 }
 
+// Ended reports whether the order is over. Its nodes may still be thawing.
+func (o OrderInfo) Ended() bool { return o.State == OrderThawing || o.State == OrderClosed }
+
 // OrderNode is one node's part of an order. State is "preparing", "ready", "frozen", "failed", "thawed"
 // or "unknown". It is "unknown" if the node is disconnected, and has reported neither a failure nor a
 // thaw. Cause says why the node thawed:
@@ -87,6 +94,8 @@ type OrderNode struct {
 	Text   string `json:"text,omitempty"`  // what is frozen, or why it failed
 	TookMS uint64 `json:"took_ms"`         // how long the node took to freeze
 	Cause  string `json:"cause,omitempty"` // why the node thawed; the values are listed above
+
+	Partial bool `json:"partial,omitempty"` // some processes did not stop, as FreezeSpec.Partial allows; Text names them
 }
 
 // OrderReasons are the values of OrderInfo.Reason.

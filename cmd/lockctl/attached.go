@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/job"
@@ -72,7 +72,7 @@ func (p *program) freezeFor(ctx context.Context, f *freezeOptions, req api.Order
 	if early == nil {
 		var last order
 		if last, err = p.thawAttached(ctx, s, o.ID); err == nil {
-			o, err = last, last.frozenUntilThaw()
+			o, err = last, admin.StayedFrozen(last.OrderInfo)
 		}
 		early = err
 	}
@@ -105,7 +105,7 @@ func (s *orderStream) awaitCommand(done <-chan struct{}, id uint64) error {
 			switch {
 			case !ok:
 				return fmt.Errorf("%w: order %d: lockctl has lost the connection to its node", errThawed, id)
-			case o.over():
+			case o.Ended():
 				return fmt.Errorf("%w: order %d: %s", errThawed, id, o.why())
 			}
 		}
@@ -198,7 +198,7 @@ func (s *orderStream) awaitFrozen(ctx context.Context, stop *interrupts) (o orde
 				if !ok {
 					return s.err
 				}
-				if o = next; o.over() {
+				if o = next; o.Ended() {
 					return fmt.Errorf("%w: %s", errRefused, o.why())
 				}
 				if o.State == api.OrderFrozen {
@@ -239,14 +239,14 @@ func (p *program) runOrder(ctx context.Context, req api.OrderRequest, end func(c
 	switch {
 	case err == nil:
 		err = end(ctx, s, o.ID)
-	case strings.HasPrefix(o.ReasonText, timeoutReason):
+	case o.TimedOutIn == api.OrderFreezing && req.WithinMS != 0:
 		err = fmt.Errorf("%w; try a longer --timeout (lockctl locks shows the state of the job's lock)", err)
 	}
 	if err != nil {
 		return err
 	}
 	if p.json {
-		return p.printJSON(o)
+		return p.printJSON(o.raw)
 	}
 	for _, n := range o.Nodes {
 		fmt.Fprintf(p.out, "%s: %s\n", plain(n.Node), plain(n.Text))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -29,7 +30,7 @@ this fence is broken, so that you cannot break a later hold by mistake.`,
 				body.Fence = fence
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			a, err := show(cmd, p, "/v1/break", nil, body, func(v api.BreakAnswer) {
+			a, err := show(cmd, p, with((*admin.Client).Break, body), func(v api.BreakAnswer) {
 				if len(v.Locks) > 0 {
 					fmt.Fprintf(p.out, "Broken: %s, held by %s\n", names(v.Locks), names(v.Owners))
 				}

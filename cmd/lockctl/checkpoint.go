@@ -126,9 +126,6 @@ needs CRIU.`,
 	return c
 }
 
-// timeoutReason is the start of the reason text of an order that took too long.
-const timeoutReason = "not done within "
-
 // runOnNode orders a checkpoint or a restart on one node, and returns when that is done.
 func (p *program) runOnNode(cmd *cobra.Command, node, action, file string, spec any, within *workTime) error {
 	switch {

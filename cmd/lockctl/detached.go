@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/signal"
 	"slices"
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -45,7 +46,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 	// would last until its timeout.
 	s, err := p.openOrder(ctx, req, &interrupts{})
 	if err != nil {
-		if errors.Is(err, errNoAnswer) && !errors.As(err, new(unsent)) {
+		if errors.Is(err, errNoAnswer) && !errors.Is(err, admin.ErrNotSent) {
 			fmt.Fprintln(p.errs, "lockctl:", errOrderMayExist)
 		}
 		return err
@@ -60,7 +61,7 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 			p.printFrozen(&o)
 		}
 		if p.json {
-			err = p.printJSON(o)
+			err = p.printJSON(o.raw)
 		} else {
 			_, err = fmt.Fprintln(p.out, o.ID)
 		}
@@ -79,16 +80,16 @@ func (p *program) freezeAndLeave(ctx context.Context, f *freezeOptions, req api.
 
 // stillFrozen returns an error if an order has ended.
 func (p *program) stillFrozen(ctx context.Context, id uint64) error {
-	all, err := p.orders(ctx, "/v1/orders", url.Values{"all": {"1"}}, nil)
+	all, err := ask(ctx, p, with((*admin.Client).Orders, true))
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(all, func(o order) bool { return o.ID == id })
+	i := slices.IndexFunc(all, func(o api.OrderInfo) bool { return o.ID == id })
 	switch {
 	case i < 0:
 		return fmt.Errorf("%w: order %d has ended", errThawed, id)
-	case all[i].over():
-		return fmt.Errorf("%w: order %d: %s", errThawed, id, all[i].why())
+	case all[i].Ended():
+		return fmt.Errorf("%w: order %d: %s", errThawed, id, explain.OrderEnd(all[i]))
 	}
 	return nil
 }
@@ -96,7 +97,7 @@ func (p *program) stillFrozen(ctx context.Context, id uint64) error {
 // thawAfterFailure ends the order o, unless it has already ended. If no state of the order has
 // arrived yet (o.ID is 0), it first reads the order's number from s.
 func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order) error {
-	if o.over() {
+	if o.Ended() {
 		return nil
 	}
 	if o.ID == 0 {
@@ -105,7 +106,7 @@ func (p *program) thawAfterFailure(ctx context.Context, s *orderStream, o order)
 			if !ok {
 				return errOrderMayExist
 			}
-			if first.over() {
+			if first.Ended() {
 				return nil
 			}
 			o = first

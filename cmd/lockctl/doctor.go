@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cmd/internal/hostcheck"
 )
 
@@ -63,12 +62,11 @@ Exit status: 0 if nothing is missing, 1 if something is, 64 for a wrong option o
 			if len(args) > 1 {
 				return wrong
 			}
-			var members []api.Member
-			_ = p.get(cmd.Context(), "/v1/members", &members) // without an answer, the list stays empty
+			members, _ := ask(cmd.Context(), p, (*admin.Client).Members) // without an answer, the list stays empty
 			if nodes := memberNames(members); !slices.Contains(nodes, args[0]) {
 				return fmt.Errorf("%q is neither a purpose nor a live node that %s knows%s", args[0], p.where(), suggest(args[0], append(nodes, purposes...)))
 			}
-			s, err := show(cmd, p, "/v1/status", url.Values{"node": args}, nil, p.printStatus)
+			s, err := show(cmd, p, with((*admin.Client).StatusOf, args[0]), p.printStatus)
 			if err == nil && !healthy(s) {
 				err = exitStatus(exitRefused)
 			}
@@ -138,8 +136,7 @@ func (p *program) checks() []check {
 }
 
 func (p *program) checkNode(ctx context.Context) hostcheck.Result {
-	var s api.Status
-	switch err := p.get(ctx, "/v1/status", &s); {
+	switch s, err := ask(ctx, p, (*admin.Client).Status); {
 	case err != nil:
 		return hostcheck.Missing("start lockerd", "%v", err)
 	case !s.Ready:
@@ -152,10 +149,7 @@ func (p *program) checkNode(ctx context.Context) hostcheck.Result {
 // checkAdmin checks that this host's node answers at its admin socket, to which lockctl sends
 // orders. It also checks that the node has executors.
 func (p *program) checkAdmin(ctx context.Context) hostcheck.Result {
-	admin := *p
-	admin.socket = p.admin
-	var s api.Status
-	switch err := admin.get(ctx, "/v1/status", &s); {
+	switch s, err := p.statusWithin(ctx, p.admin, p.timeout); {
 	case err != nil:
 		return hostcheck.Missing(adminAdvice(err, os.Geteuid()), "%v", err)
 	case !s.Executors:

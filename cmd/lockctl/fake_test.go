@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer"
 )
@@ -34,6 +34,10 @@ type fakeFreezer struct {
 	crashed bool // break the connection at the next request to thaw
 }
 
+type orderList struct {
+	Orders []order `json:"orders"`
+}
+
 type fakeOrder struct {
 	order
 	thaw chan string // gets the reason when the order has to end
@@ -47,7 +51,7 @@ func (o *fakeOrder) setNodes(state, cause string) {
 			r := freezer.Report{Processes: 2, Running: 1, Unstoppable: []freezer.Process{{PID: 18, Name: "dd", Why: "does not stop"}}}
 			o.Nodes[i].Text = r.String() + "; still running: " + r.StillRunning()
 		}
-		if cause == causeAsked && o.Nodes[i].Node == "lonely" {
+		if cause == "asked" && o.Nodes[i].Node == "lonely" {
 			o.Nodes[i].Cause = "quorum"
 		}
 	}
@@ -159,7 +163,7 @@ func (f *fakeFreezer) open(w http.ResponseWriter, r *http.Request) {
 	case reason := <-o.thaw:
 		send(api.OrderThawing, func() { o.Reason = reason })
 		send(api.OrderClosed, func() {
-			o.setNodes("thawed", map[string]string{"deadline": "deadline", reasonThawed: causeAsked}[reason])
+			o.setNodes("thawed", map[string]string{"deadline": "deadline", reasonThawed: "asked"}[reason])
 		})
 	case <-r.Context().Done():
 		send(api.OrderClosed, func() { o.Reason = "requester" })
@@ -185,7 +189,7 @@ func (f *fakeFreezer) end(w http.ResponseWriter, r *http.Request) {
 			o.thaw <- reasonThawed
 		default:
 			o.State, o.Reason = api.OrderClosed, reasonThawed
-			o.setNodes("thawed", causeAsked)
+			o.setNodes("thawed", "asked")
 		}
 		ended = append(ended, o.order)
 	}
@@ -206,18 +210,17 @@ func serveFreezer(path string, cleanup func(func())) error {
 
 // With --json, lockctl prints all fields that the node has sent, even those of newer versions.
 func TestUnknownOrderFieldsAreShown(t *testing.T) {
-	const sent = `{"id":3,"spec":{"mounts":["/a<b"]},"nodes":[{"node":"n1","state":"frozen","took_ms":0,"new":1}],"opened_ms":5,"timeout_ms":-1}`
-	var o order
-	if err := json.Unmarshal([]byte(sent), &o); err != nil || o.ID != 3 || o.TimeoutMS != -1 {
-		t.Fatalf("got %+v, %v; want order 3 with timeout -1", o, err)
-	}
-	b, err := json.Marshal(orderList{[]order{o}})
-	if err != nil || strings.ReplaceAll(string(b), `\u003c`, "<") != `{"orders":[`+sent+`]}` {
-		t.Errorf("got %s, %v; want the order as it was sent: %s", b, err, sent)
+	const sent = `{"id":3,"state":"frozen","nodes":[{"node":"n1","new":1}]}`
+	for args, body := range map[string]string{
+		"orders": `{"orders":[` + sent + `]}`, "thaw 3": `{"orders":[` + sent + `]}`, "restart --node n1 --file /f": sent,
+	} {
+		if _, out, errs := lockctl(t, serve(t, &fake{code: 200, body: body}), args+" --json"); !strings.Contains(out, `"new": 1`) {
+			t.Errorf("%s: got %s%s, want the order as it was sent: %s", args, out, errs, sent)
+		}
 	}
 }
 
-// lockctl can run a command while everything is frozen. frozenUntilThaw says whether the freeze
+// lockctl can run a command while everything is frozen. StayedFrozen says whether the freeze
 // lasted until that command ended.
 func TestEarlyThawIsAnError(t *testing.T) {
 	for _, c := range []struct {
@@ -234,7 +237,7 @@ func TestEarlyThawIsAnError(t *testing.T) {
 		{order{OrderInfo: api.OrderInfo{ID: 7, Reason: "thawed", Nodes: []api.OrderNode{{Node: "n2"}}}}, "n2 had thawed by itself: no reason was given"},
 	} {
 		got := ""
-		if err := c.o.frozenUntilThaw(); err != nil {
+		if err := admin.StayedFrozen(c.o.OrderInfo); err != nil {
 			got = err.Error()
 		}
 		if c.want == "" && got != "" || c.want != "" && (len(got) < len(c.want) || got[len(got)-len(c.want):] != c.want) {
@@ -275,19 +278,17 @@ func TestThawOfAnEndedOrderIsAnError(t *testing.T) {
 
 // Even if a node runs, a user other than root may be unable to reach its admin socket.
 func TestDoctorAdvisesUsersWithoutAccess(t *testing.T) {
-	p := &program{socket: "/run/lockerd/admin.sock"}
 	for _, c := range []struct {
 		err  error
 		uid  int
 		want string
 	}{
-		{syscall.EACCES, 7, "run lockctl doctor as root"},
-		{syscall.ENOENT, 7, "start lockerd here, or, if it runs as another user, run lockctl doctor as root"},
-		{syscall.ENOENT, 0, "start lockerd here"},
+		{errRefused, 7, "run lockctl doctor as root"},
+		{errNoAnswer, 7, "start lockerd here, or, if it runs as another user, run lockctl doctor as root"},
+		{errNoAnswer, 0, "start lockerd here"},
 	} {
-		err := p.noAnswer(t.Context(), &net.OpError{Op: "dial", Err: c.err})
-		if got := adminAdvice(err, c.uid); got != c.want {
-			t.Errorf("uid %d, error %v: got the advice %q, want %q", c.uid, err, got, c.want)
+		if got := adminAdvice(c.err, c.uid); got != c.want {
+			t.Errorf("uid %d, error %v: got the advice %q, want %q", c.uid, c.err, got, c.want)
 		}
 	}
 }

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"io"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
 )
 
@@ -20,7 +20,7 @@ func eachFlag(do func(*cobra.Command, *pflag.Flag)) {
 			walk(sub)
 		}
 	}
-	walk(newRoot(&getopt.Output{Writer: io.Discard}, io.Discard))
+	walk(newRoot(new(program)))
 }
 
 func TestIntegerOptionsAreDecimal(t *testing.T) {
@@ -39,7 +39,7 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 		if kind := f.Value.Type(); kind != "string" && kind != "stringSlice" {
 			return
 		}
-		root := newRoot(&getopt.Output{Writer: io.Discard}, io.Discard)
+		root := newRoot(new(program))
 		c, _, err := root.Find(strings.Fields(c.CommandPath())[1:])
 		if err != nil {
 			t.Fatal(err)
@@ -58,11 +58,11 @@ func TestEmptyOptionsAreRefused(t *testing.T) {
 }
 
 func TestQuotesAroundVariablesAreRemoved(t *testing.T) {
-	t.Setenv("LOCKERD_HTTP", `"127.0.0.1:9"`)
-	t.Setenv("LOCKERD_ADMIN", `'/x'`)
-	f := newRoot(&getopt.Output{Writer: io.Discard}, io.Discard).PersistentFlags()
-	if addr, admin := f.Lookup("addr").DefValue, f.Lookup("admin").DefValue; addr != "127.0.0.1:9" || admin != "/x" {
-		t.Errorf("the defaults are %s and %s, want them without quotes", addr, admin)
+	t.Setenv("LOCKERD_HTTP", `"lock1:1755"`)
+	t.Setenv("LOCKERD_ADMIN", "'/x' ")
+	p := new(program)
+	if newRoot(p); p.where() != "lock1:1755" || p.admin != "/x" {
+		t.Errorf("the defaults are %s and %s, want them without quotes", p.where(), p.admin)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestJSONHasNoControlCharacters(t *testing.T) {
 	var out strings.Builder
 	p := &program{out: &getopt.Output{Writer: &out}, json: true}
 	_ = p.printJSON(raw)
-	_ = p.printEvent([]byte(`{"owner":"` + raw + `"}`))
+	_ = p.printEvent(api.Event{}, []byte(`{"owner":"`+raw+`"}`))
 	if all := shown + out.String(); strings.Count(all, escaped) != 3 {
 		t.Errorf("got %q, want %s three times", all, escaped)
 	}

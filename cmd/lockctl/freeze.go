@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -87,14 +86,18 @@ same on each node.
 					return fmt.Errorf("--cgroup %s: the directory is on the nodes: give its absolute path", dir)
 				}
 			}
-			spec := processSpec{freezing.Targets(machine, pids, trees, sessions, cgroups), partial}
-			if len(spec.Targets) == 0 {
+			targets := freezing.Targets(machine, pids, trees, sessions, cgroups)
+			if len(targets) == 0 {
 				return errors.New("give at least one target: --pid, --tree, --session, --cgroup or --machine")
 			}
-			if err := (&freezer.Order{Targets: spec.Targets}).Validate(); err != nil {
+			if err := (&freezer.Order{Targets: targets}).Validate(); err != nil {
 				return err
 			}
-			return p.runFreeze(cmd, &f, "freeze", spec, command)
+			spec := api.FreezeSpec{Partial: partial}
+			for _, t := range targets {
+				spec.Targets = append(spec.Targets, api.FreezeTarget{Kind: string(t.Kind), PIDs: t.PIDs, Path: t.Path})
+			}
+			return p.runFreeze(cmd, &f, spec.On(f.nodes...), command)
 		},
 	}
 	f.flags(c)
@@ -136,27 +139,16 @@ are frozen at the same time, so copies of their devices are consistent with each
 					return fmt.Errorf("%s: the directory is on the nodes: give its absolute path (and write -- before a command)", m)
 				}
 			}
-			return p.runFreeze(cmd, &f, "fsfreeze", mountSpec{mounts}, command)
+			return p.runFreeze(cmd, &f, api.FSFreezeSpec{Mounts: mounts}.On(f.nodes...), command)
 		},
 	}
 	f.flags(c)
 	return c
 }
 
-// processSpec and mountSpec are the values of [api.OrderRequest].Spec for freeze and fsfreeze. The
-// nodes' executors decode them.
-type processSpec struct {
-	Targets []freezer.Target `json:"targets"`
-	Partial bool             `json:"partial,omitempty"`
-}
-
-type mountSpec struct {
-	Mounts []string `json:"mounts"`
-}
-
 // runFreeze checks the options that freeze and fsfreeze share, and sends the order. With a command,
 // the freeze lasts until the command has ended.
-func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, action string, spec any, command []string) error {
+func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, req api.OrderRequest, command []string) error {
 	switch {
 	case f.all == (len(f.nodes) > 0):
 		return errors.New("give either --node or --all-nodes")
@@ -171,13 +163,7 @@ func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, action string,
 	case f.dryRun && f.lock != "":
 		return errors.New("--dry-run takes no lock")
 	}
-	text, err := json.Marshal(spec)
-	if err != nil {
-		return err
-	}
-	req := api.OrderRequest{
-		Action: action, Spec: text, Nodes: f.nodes, All: f.all, TimeoutMS: f.timeout.milliseconds(), Attached: len(command) > 0,
-	}
+	req.All, req.TimeoutMS, req.Attached = f.all, f.timeout.milliseconds(), len(command) > 0
 	if err := p.useAdminSocket(cmd); err != nil {
 		return err
 	}

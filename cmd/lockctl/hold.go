@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -79,12 +79,15 @@ func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if os.Getenv("IPCLOCKER_HOST") != "" {
 		return nil, nil
 	}
-	var self api.Status
-	var all []api.Member
-	if err := p.get(ctx, "/v1/status", &self); err != nil {
+	if o, err := p.options(); err != nil || len(o.Hosts) > 0 && p.addr == "" && p.socket == "" && os.Getenv("LOCKERD_HTTP") == "" {
+		return nil, err // client.toml has chosen the cluster
+	}
+	self, err := ask(ctx, p, (*admin.Client).Status)
+	if err != nil {
 		return nil, err
 	}
-	if err := p.get(ctx, "/v1/members", &all); err != nil {
+	all, err := ask(ctx, p, (*admin.Client).Members)
+	if err != nil {
 		return nil, err
 	}
 	for _, m := range all {

@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -35,17 +35,12 @@ func (p *program) locksCommand() *cobra.Command {
 				}
 				lock = args[0]
 			}
-			q := url.Values{}
+			q := admin.LockQuery{Lock: lock, Stale: stale}
 			if prefix, ok := strings.CutSuffix(lock, "*"); ok && len(args) == 1 {
-				q.Set("prefix", transport.ToUTF8(prefix))
-			} else if lock != "" {
-				q.Set("lock", lock)
-			}
-			if stale {
-				q.Set("stale", "1")
+				q.Lock, q.Prefix = "", transport.ToUTF8(prefix)
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
-			t, err := show(cmd, p, "/v1/locks", q, nil, func(t api.Locks) {
+			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) {
 				p.printTable(t)
 				if t.Paused != nil {
 					fmt.Fprintln(p.out)
@@ -65,11 +60,10 @@ func (p *program) locksCommand() *cobra.Command {
 
 // suggestLock prints a hint if a held lock has a name similar to typed. See maxCompared.
 func (p *program) suggestLock(ctx context.Context, typed string) {
-	var s api.Status
-	var all api.Locks
-	if p.get(ctx, "/v1/status", &s) != nil || s.Counts == nil || s.Counts.Holds+s.Counts.Waits > maxCompared || p.get(ctx, "/v1/locks", &all) != nil {
+	if s, err := ask(ctx, p, (*admin.Client).Status); err != nil || s.Counts == nil || s.Counts.Holds+s.Counts.Waits > maxCompared {
 		return
 	}
+	all, _ := ask(ctx, p, with((*admin.Client).Locks, admin.LockQuery{})) // without an answer, there is no hint
 	var held []string
 	for _, h := range all.Holds {
 		held = append(held, h.Locks...)

@@ -6,16 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/signal"
 	"os/user"
-	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/local"
@@ -31,17 +31,12 @@ const (
 	exitThawed   = 76
 )
 
+// These errors decide the exit status. lockctl's own errors wrap them too: errRefused also means that
+// there was nothing to do.
 var (
-	// errRefused is wrapped by errors that mean that the request was refused, or that there
-	// was nothing to do.
-	errRefused = errors.New("refused")
-
-	// errNoAnswer is wrapped by errors that mean that no usable answer came from the node or
-	// from the cluster. The request may have taken effect.
-	errNoAnswer = errors.New("no answer")
-
-	// errThawed is wrapped by errors of freezes that ended before their commands did.
-	errThawed = errors.New("thawed too early")
+	errRefused  = admin.ErrRefused
+	errNoAnswer = admin.ErrNoAnswer
+	errThawed   = admin.ErrThawed
 )
 
 // exitStatus is an error that makes lockctl exit with this status and print no message. For example,
@@ -72,7 +67,8 @@ func main() {
 // run is the program. It returns its exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	out := &getopt.Output{Writer: stdout}
-	root := newRoot(out, stderr)
+	p := &program{out: out, errs: stderr}
+	root := newRoot(p)
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(stderr)
@@ -93,6 +89,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			job.Interrupt()
 		}
 		return 128 + int(stopped.Signal)
+	}
+	if errors.Is(err, admin.ErrNotSent) && errors.Is(err, errNoAnswer) && p.socket == "" {
+		err = fmt.Errorf("%w (give another node's HTTP port with --addr; lockerd --http opens it to other hosts)", err)
 	}
 	fmt.Fprintf(stderr, "lockctl: %s\n", getopt.Printable(err.Error()))
 	var start startError
@@ -115,10 +114,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 type program struct {
 	out     *getopt.Output
 	errs    io.Writer // standard error, for warnings and notes
-	addr    string
-	https   bool   // the user wrote addr with https://, so lockctl must not use plain HTTP
-	admin   string // value of --admin; a command that uses it copies it to socket
-	socket  string // if set, used instead of addr
+	addr    string    // value of --addr
+	clients sync.Map  // *admin.Client by socket: see clientAt
+	admin   string    // value of --admin; a command that uses it copies it to socket
+	socket  string    // if set, used instead of addr
 	timeout time.Duration
 	json    bool
 	wide    bool
@@ -126,34 +125,13 @@ type program struct {
 	credentials
 }
 
-// The default address is the HTTP port of a node on this host.
-const (
-	defaultPort = "1755"
-	defaultAddr = "127.0.0.1:" + defaultPort
-)
-
-// withDefaultPort adds defaultPort to an address without a port. It also accepts a URL such as
-// http://host:1755/, which users may copy from the web console.
-func withDefaultPort(addr string) string {
-	addr = strings.TrimSpace(addr)
-	for _, scheme := range []string{"http://", "https://"} {
-		if rest, ok := strings.CutPrefix(addr, scheme); ok {
-			addr = strings.TrimSuffix(rest, "/")
-		}
-	}
-	host := strings.Trim(addr, "[]")
-	if net.ParseIP(host) != nil || strings.Trim(host, "0123456789") != "" && !strings.ContainsAny(host, ":/ ") {
-		return net.JoinHostPort(host, defaultPort)
-	}
-	return addr
-}
-
-func newRoot(stdout *getopt.Output, stderr io.Writer) *cobra.Command {
-	p := &program{out: stdout, errs: stderr}
+func newRoot(p *program) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockctl",
 		Short: "Show and administer a lock cluster",
-		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any node.
+		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any live node.
+The addresses come from --addr, $LOCKERD_HTTP, or http in client.toml. Without these, lockctl asks
+this host's node at 127.0.0.1:1755, and then port 1755 of the servers that lockersh uses.
 
 Only administrators can change the cluster, pause, save a backup, freeze, checkpoint and restart.
 On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
@@ -186,7 +164,7 @@ signal n ended the command. Otherwise:
   lockctl checkpoint --node n1 --lock render --suspend --file /shared/render.ckpt
   lockctl restart --node n2 --file /shared/render.ckpt
   lockctl orders
-  lockctl --addr node2:1755 members
+  lockctl --addr lock1,lock2,lock3 members
   lockctl keygen >server.key
   lockctl doctor`,
 		Version:           product.Version,
@@ -200,23 +178,17 @@ signal n ended the command. Otherwise:
 	}
 	root.SetFlagErrorFunc(flagError)
 	root.SetVersionTemplate("Version: {{.Version}}\n")
-	addr := getopt.Unquote(os.Getenv("LOCKERD_HTTP"))
-	if addr == "" || addr == "off" {
-		addr = defaultAddr
-	}
 	f := root.PersistentFlags()
-	f.StringVar(&p.addr, "addr", addr, "HTTP `address` of a node, HOST or HOST:PORT; $LOCKERD_HTTP sets the default")
+	f.StringVar(&p.addr, "addr", "", "HTTP `addresses` of nodes, HOST or HOST:PORT, with commas between them")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
 	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed; no effect if IPCLOCKER_HOST is set")
 	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
-	f.DurationVar(&p.timeout, "timeout", 20*time.Second, "longest `time` to wait for an answer")
+	f.DurationVar(&p.timeout, "timeout", admin.DefaultTimeout, "longest `time` to wait for an answer")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
 	f.BoolVar(&p.wide, "wide", false, "do not shorten names to make tables fit the terminal")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		given := cmd.Flags().Changed
-		p.https = strings.HasPrefix(strings.TrimSpace(p.addr), "https://")
-		p.addr = withDefaultPort(p.addr)
 		if given("admin") {
 			p.socket = p.admin
 		}

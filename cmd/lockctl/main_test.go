@@ -294,20 +294,6 @@ func TestWatchEndsByInterruptOrError(t *testing.T) {
 	}
 }
 
-func TestAddressesAsPeopleTypeThem(t *testing.T) {
-	for typed, want := range map[string]string{
-		"lock1": "lock1:1755", " lock1.example ": "lock1.example:1755", "192.0.2.1": "192.0.2.1:1755", "::1": "[::1]:1755", "[::1]": "[::1]:1755",
-		"lock1:80": "lock1:80", "[::1]:80": "[::1]:80", "http://lock1:80/": "lock1:80", "https://lock1": "lock1:1755",
-	} {
-		if got := withDefaultPort(typed); got != want {
-			t.Errorf("%q: got %q, want %q", typed, got, want)
-		}
-	}
-	if hint := (&program{addr: "lock1:1751"}).portHint(); !strings.Contains(hint, "1751 is for clients") {
-		t.Errorf("the hint for the client port is %q", hint)
-	}
-}
-
 func TestOnlySimilarWordsAreSuggested(t *testing.T) {
 	for typed, want := range map[string]string{"biuld": "build", "Build": "build", "buil": "build", "deplyo-": "deploy", "ab": "", "test": "", "": ""} {
 		got := strings.TrimSuffix(strings.TrimPrefix(suggest(typed, []string{"xy", "deploy", "build"}), "; did you mean "), "?")

@@ -1,89 +1,43 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/explain"
 )
 
-// A reason says why a whole order has ended: see [api.OrderReasons]. A cause says why one of its nodes
-// has thawed: see [api.OrderNode]. reasonThawed means that a user has asked for the thaw.
-const (
-	causeAsked   = "asked"
-	causeGuard   = "guard"
-	causeGone    = "gone"
-	reasonThawed = "thawed"
-)
+// reasonThawed is the reason of an order that a user has ended: see [api.OrderReasons].
+const reasonThawed = "thawed"
 
 // order is an order as a node reports it.
 type order struct {
 	api.OrderInfo
-	raw json.RawMessage
-}
-
-// UnmarshalJSON also keeps the original JSON, so that --json also prints fields that this version of
-// lockctl does not know.
-func (o *order) UnmarshalJSON(b []byte) error {
-	type fields order
-	if err := json.Unmarshal(b, (*fields)(o)); err != nil {
-		return err
-	}
-	o.raw = bytes.Clone(b)
-	return nil
-}
-
-// MarshalJSON returns the JSON that the node sent, if there is any.
-func (o order) MarshalJSON() ([]byte, error) {
-	if o.raw != nil {
-		return o.raw, nil
-	}
-	return json.Marshal(o.OrderInfo)
-}
-
-type orderList struct {
-	Orders []order `json:"orders"`
-}
-
-// orders sends a request that is answered with orders.
-func (p *program) orders(ctx context.Context, path string, query url.Values, body any) ([]order, error) {
-	b, err := p.ask(ctx, path, query, body)
-	var l orderList
-	if err == nil {
-		err = p.decode(b, &l)
-	}
-	return l.Orders, err
+	raw json.RawMessage // for --json, which also prints the fields that this lockctl does not know
 }
 
 // endOrder ends an order. It ignores a refusal, since the order may be over already.
 func (p *program) endOrder(ctx context.Context, id uint64) error {
-	_, err := p.ask(ctx, "/v1/orders/thaw", nil, api.ThawRequest{ID: id})
+	_, err := ask(ctx, p, with((*admin.Client).Thaw, api.ThawRequest{ID: id}))
 	if errors.Is(err, errRefused) {
 		return nil
 	}
 	return err
 }
 
-func (o *order) over() bool { return o.State == api.OrderThawing || o.State == api.OrderClosed }
-
 // partial reports whether some node has left processes unfrozen, as --partial allows.
 func (o *order) partial() bool {
-	return slices.ContainsFunc(o.Nodes, func(n api.OrderNode) bool { return strings.Contains(n.Text, freezer.PartialText) })
+	return slices.ContainsFunc(o.Nodes, func(n api.OrderNode) bool { return n.Partial })
 }
 
-func (o *order) why() string { return plain(cmp.Or(o.ReasonText, o.Reason, "no reason was given")) }
+func (o *order) why() string { return explain.OrderEnd(o.OrderInfo) }
 
 func (o *order) nodes() string {
 	var all []string
@@ -91,28 +45,6 @@ func (o *order) nodes() string {
 		all = append(all, n.Node)
 	}
 	return names(all)
-}
-
-// frozenUntilThaw returns nil if everything was frozen until a thaw was requested. Otherwise
-// the error says what ended the freeze earlier. The order's reason alone is not enough: a
-// disconnected node may have thawed by itself before the other nodes noticed. So each node's
-// cause is checked too.
-func (o *order) frozenUntilThaw() error {
-	if o.Reason != reasonThawed {
-		return fmt.Errorf("%w: order %d: %s", errThawed, o.ID, o.why())
-	}
-	for _, n := range o.Nodes {
-		switch n.Cause {
-		case causeAsked:
-		case causeGuard:
-			return fmt.Errorf("order %d may have %w: the guard on %s was lost or has failed", o.ID, errThawed, plain(n.Node))
-		case causeGone:
-			return fmt.Errorf("order %d may have %w: %s was restarted or disconnected before it reported its thaw", o.ID, errThawed, plain(n.Node))
-		default:
-			return fmt.Errorf("%w: order %d: %s had thawed by itself: %s", errThawed, o.ID, plain(n.Node), plain(cmp.Or(n.Cause, "no reason was given")))
-		}
-	}
-	return nil
 }
 
 // frozenUntilRequest checks an order after a request to thaw it. It returns nil if everything
@@ -127,10 +59,8 @@ func (o *order) frozenUntilRequest(before string, byID bool) error {
 		return fmt.Errorf("%w: order %d had already ended: %s", errThawed, o.ID, o.why())
 	case before != api.OrderFrozen:
 		return fmt.Errorf("%w: order %d was not frozen yet", errThawed, o.ID)
-	case o.State != api.OrderClosed:
-		return fmt.Errorf("order %d may have %w: some nodes have not reported yet whether they stayed frozen until this request", o.ID, errThawed)
 	}
-	return o.frozenUntilThaw()
+	return admin.StayedFrozen(o.OrderInfo)
 }
 
 // adminSocket returns the default path of lockerd's admin socket. The first rule that fits decides:
@@ -163,40 +93,31 @@ type orderStream struct {
 func (p *program) openOrder(ctx context.Context, req api.OrderRequest, stop *interrupts) (*orderStream, error) {
 	s := &orderStream{orders: make(chan order)}
 	ctx, s.cancel = context.WithCancelCause(ctx)
-	// The node sends the first line once the order is in the table. That needs a leader, so
-	// the wait has a timeout.
-	timer := time.AfterFunc(p.timeout, func() { s.cancel(fmt.Errorf("timeout after %v", p.timeout)) })
-	defer timer.Stop()
-	var resp *http.Response
+	var states *admin.Stream[api.OrderInfo]
 	err := stop.do(ctx, func(wait context.Context) (err error) {
 		// The context "wait" ends when stop.do returns, but the stream must stay open after that. So
-		// the request uses ctx, and AfterFunc cancels ctx only if an interrupt comes during p.open.
+		// the request uses ctx, and AfterFunc cancels ctx only if an interrupt comes before the first answer.
 		defer context.AfterFunc(wait, func() { s.cancel(context.Cause(wait)) })()
-		resp, err = p.open(ctx, "/v1/orders", nil, req)
+		states, err = ask(ctx, p, with((*admin.Client).Order, req))
 		return err
 	})
 	if err != nil {
 		s.cancel(nil)
-		if resp != nil {
-			resp.Body.Close()
+		if states != nil {
+			states.Close()
 		}
 		return nil, err
 	}
 	go func() {
 		defer close(s.orders)
-		defer resp.Body.Close()
-		s.err = p.readLines(ctx, s.cancel, resp.Body, func(line []byte) error {
-			var o order
-			if err := p.decode(line, &o); err != nil {
-				return err
+		defer states.Close()
+		for {
+			var o api.OrderInfo
+			if o, s.err = states.Next(); s.err != nil {
+				return
 			}
-			select {
-			case s.orders <- o:
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		})
+			s.orders <- order{o, states.JSON()}
+		}
 	}()
 	return s, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -61,7 +62,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 				return err
 			}
 		}
-		got, err := show(cmd, p, "/v1/pause", nil, req, func(v api.Pause) {
+		got, err := show(cmd, p, with((*admin.Client).Pause, req), func(v api.Pause) {
 			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
 			if v.Ago > 0 {
 				fmt.Fprintf(p.out, "This pause already exists: %s began it %s ago. Its reason was not changed.\n", plain(v.By), duration(v.Ago))
@@ -103,8 +104,8 @@ func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
 // checkLive returns an error unless a live node has this name, or runs on a host of this name.
 // Without this check, a mistyped name would drain nothing, and look like success.
 func (p *program) checkLive(ctx context.Context, name string) error {
-	var members []api.Member
-	if err := p.get(ctx, "/v1/members", &members); err != nil {
+	members, err := ask(ctx, p, (*admin.Client).Members)
+	if err != nil {
 		return err
 	}
 	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
@@ -129,8 +130,8 @@ func memberNames(members []api.Member) (list []string) {
 // awaitHolds waits until all holds that the pause covers have ended.
 func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 	for {
-		var all api.Pauses
-		if err := p.get(ctx, "/v1/pauses", &all); err != nil {
+		all, err := ask(ctx, p, (*admin.Client).Pauses)
+		if err != nil {
 			return err
 		}
 		i := slices.IndexFunc(all.Pauses, func(v api.Pause) bool { return v.Scope == pause.Scope && v.Name == pause.Name })
@@ -170,7 +171,7 @@ func (p *program) resumeCommand() *cobra.Command {
 				return err
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			_, err = show(cmd, p, "/v1/resume", nil, req, func(v api.Pause) { fmt.Fprintf(p.out, "Resumed: %s.\n", pauseText(v)) })
+			_, err = show(cmd, p, with((*admin.Client).Resume, req), func(v api.Pause) { fmt.Fprintf(p.out, "Resumed: %s.\n", pauseText(v)) })
 			return err
 		},
 	}
@@ -185,7 +186,7 @@ func (p *program) pausesCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
-			_, err := show(cmd, p, "/v1/pauses", nil, nil, p.printPauses)
+			_, err := show(cmd, p, (*admin.Client).Pauses, p.printPauses)
 			return err
 		},
 	}

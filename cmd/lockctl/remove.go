@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/spf13/cobra"
 )
@@ -30,7 +31,7 @@ of them, no lock is granted or released.`,
 				return errors.New("the name of the server is empty")
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			_, err := show(cmd, p, "/v1/remove", nil, api.RemoveRequest{Node: args[0], Force: force}, func(v api.RemovedServer) {
+			_, err := show(cmd, p, with((*admin.Client).Remove, api.RemoveRequest{Node: args[0], Force: force}), func(v api.RemovedServer) {
 				fmt.Fprintf(p.out, "Removed: %s (%s), id %s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), plain(v.ID))
 			})
 			return err

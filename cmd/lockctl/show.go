@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/url"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/internal/explain"
@@ -24,11 +26,14 @@ func (p *program) statusCommand() *cobra.Command {
 		Short: "Say whether the cluster is healthy, and what to do; exit status 1 if the node is not ready",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			q := url.Values{}
+			q := (*admin.Client).Status
 			if digest {
-				q.Set("digest", "1")
+				q = (*admin.Client).StatusWithDigest
 			}
-			s, err := show(cmd, p, "/v1/status", q, nil, p.printStatus)
+			s, err := show(cmd, p, q, p.printStatus)
+			if err == nil {
+				err = p.checkOwnServer(s)
+			}
 			if err == nil && !s.Ready {
 				err = exitStatus(exitRefused)
 			}
@@ -37,6 +42,23 @@ func (p *program) statusCommand() *cobra.Command {
 	}
 	c.Flags().BoolVar(&digest, "digest", false, "also hash the whole table, to compare replicas")
 	return c
+}
+
+// checkOwnServer returns an error if another node has answered in the place of this host's server. On a
+// server's host, scripts use the exit status of lockctl status to wait for that server.
+func (p *program) checkOwnServer(s api.Status) error {
+	if o, err := p.options(); err != nil || len(o.Addrs) > 0 || p.socket != "" || p.where() == admin.DefaultAddr {
+		return err
+	}
+	own, _ := net.InterfaceAddrs() // without them, only the name can match
+	for _, v := range s.Servers {
+		host, _, _ := net.SplitHostPort(v.Addr)
+		here := host == client.FQDN() || slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") })
+		if here && !v.Reachable {
+			return fmt.Errorf("%w from this host's server %s: the status is that of %s", errNoAnswer, plain(v.Addr), plain(s.Name))
+		}
+	}
+	return nil
 }
 
 func healthy(s api.Status) bool {
@@ -108,7 +130,7 @@ func (p *program) membersCommand() *cobra.Command {
 		Short: "List the live nodes of the cluster",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := show(cmd, p, "/v1/members", nil, nil, p.printMembers)
+			_, err := show(cmd, p, (*admin.Client).Members, p.printMembers)
 			return err
 		},
 	}

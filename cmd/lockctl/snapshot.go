@@ -1,15 +1,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/fsm"
@@ -77,33 +78,17 @@ func oneFile(cmd *cobra.Command, args []string) error {
 
 // download gets a backup from the node. --timeout limits each wait for data, not the whole download.
 func (p *program) download(ctx context.Context, stale bool) (backup.Header, *fsm.Machine, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silence := time.AfterFunc(p.timeout, func() { cancel(fmt.Errorf("timeout after %v", p.timeout)) })
-	defer silence.Stop()
-	q := url.Values{}
-	if stale {
-		q.Set("stale", "1")
-	}
-	resp, err := p.open(ctx, "/v1/snapshot", q, nil)
+	body, err := ask(ctx, p, with((*admin.Client).Snapshot, stale))
 	if err != nil {
 		return backup.Header{}, nil, err
 	}
-	defer resp.Body.Close()
-	h, table, err := backup.Read(readerFunc(func(b []byte) (int, error) {
-		silence.Reset(p.timeout)
-		defer silence.Stop()
-		return resp.Body.Read(b)
-	}))
-	if err != nil {
-		err = p.noAnswer(ctx, err)
+	defer body.Close()
+	h, table, err := backup.Read(body)
+	if err != nil && !errors.Is(err, errNoAnswer) {
+		err = fmt.Errorf("%w from %s: %w", errNoAnswer, p.where(), cmp.Or(context.Cause(ctx), err))
 	}
 	return h, table, err
 }
-
-type readerFunc func([]byte) (int, error)
-
-func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // load reads a backup from a file, or from the standard input.
 func load(path string) (h backup.Header, table *fsm.Machine, err error) {

@@ -3,13 +3,14 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/spf13/cobra"
 )
@@ -75,20 +76,26 @@ had already ended, even on just one node, and 1 if there is no such order.
 	return c
 }
 
+// sentOrders is an [api.OrderList] that keeps the fields which this lockctl does not know.
+type sentOrders struct {
+	Orders []json.RawMessage `json:"orders"`
+}
+
 // thaw ends the given orders. If one of them cannot be ended, thaw continues with the others. It
 // succeeds only if every order stayed frozen until now. For a user who copies data between freeze and
 // thaw, this result is the only evidence that the copy is consistent.
 func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 	before, statesErr := p.openStates(cmd.Context())
-	ended := []order{}
+	ended := []json.RawMessage{}
 	var errs []error
 	for _, r := range requests {
-		some, err := p.orders(cmd.Context(), "/v1/orders/thaw", nil, r)
+		var answer json.RawMessage
+		some, err := ask(admin.KeepJSON(cmd.Context(), &answer), p, with((*admin.Client).Thaw, r))
 		if err != nil {
 			errs = append(errs, err)
 		}
 		for i := range some {
-			o := &some[i]
+			o := order{OrderInfo: some[i]}
 			err := statesErr
 			if err == nil {
 				err = o.frozenUntilRequest(before[o.ID], r.ID != 0)
@@ -100,10 +107,12 @@ func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 				fmt.Fprintf(p.out, "Thawed: order %d on %s\n", o.ID, o.nodes())
 			}
 		}
-		ended = append(ended, some...)
+		var sent sentOrders
+		_ = json.Unmarshal(answer, &sent) // ask has reported a missing or wrong answer
+		ended = append(ended, sent.Orders...)
 	}
 	if p.json {
-		if err := p.printJSON(orderList{ended}); err != nil {
+		if err := p.printJSON(sentOrders{ended}); err != nil {
 			return err
 		}
 	}
@@ -124,7 +133,7 @@ func (p *program) thaw(cmd *cobra.Command, requests []api.ThawRequest) error {
 
 // openStates returns the states of the orders that are not closed.
 func (p *program) openStates(ctx context.Context) (map[uint64]string, error) {
-	all, err := p.orders(ctx, "/v1/orders", nil, nil)
+	all, err := ask(ctx, p, with((*admin.Client).Orders, false))
 	if err != nil {
 		return nil, err
 	}
@@ -151,11 +160,7 @@ So a node that froze early may thaw a little before the others.`,
   lockctl orders --all --json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			q := url.Values{}
-			if all {
-				q.Set("all", "1")
-			}
-			_, err := show(cmd, p, "/v1/orders", q, nil, p.printOrders)
+			_, err := show(cmd, p, with((*admin.Client).Orders, all), p.printOrders)
 			return err
 		},
 	}
@@ -163,8 +168,7 @@ So a node that froze early may thaw a little before the others.`,
 	return c
 }
 
-func (p *program) printOrders(l orderList) {
-	all := l.Orders
+func (p *program) printOrders(all []api.OrderInfo) {
 	if len(all) == 0 {
 		fmt.Fprintln(p.out, "There are no orders.")
 		return

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -8,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/timespan"
 )
@@ -56,14 +57,16 @@ The bearer gives the token to lockctl with --token-file or $LOCKERD_TOKEN, and n
   lockctl token revoke 5f3a9c0e7b21d486`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			path := p.files().Keys
+			o, err := p.options()
 			switch {
+			case err != nil:
+				return err
 			case role == "":
 				return errors.New("--role is missing: give admin, operator or reader")
-			case path == "":
+			case o.KeyFile == "":
 				return errors.New("a token is signed with the server key: give its file with --key-file")
 			}
-			list, err := keys.ReadFile(path)
+			list, err := keys.ReadFile(o.KeyFile)
 			if err != nil {
 				return err
 			}
@@ -106,8 +109,10 @@ token.`,
 				id = t.ID
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			_, err = show(cmd, p, "/v1/tokens/revoke", nil, api.RevokeRequest{ID: id.String()},
-				func(v api.RevokeRequest) { fmt.Fprintf(p.out, "Revoked: token %s\n", plain(v.ID)) })
+			revoke := func(c *admin.Client, ctx context.Context) (keys.TokenID, error) {
+				return id, c.RevokeToken(ctx, id.String())
+			}
+			_, err = show(cmd, p, revoke, func(id keys.TokenID) { fmt.Fprintf(p.out, "Revoked: token %v\n", id) })
 			return err
 		},
 	}

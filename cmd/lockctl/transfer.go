@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/spf13/cobra"
 )
@@ -26,7 +27,7 @@ longest log. transfer returns when the new leader serves. Clients notice only a 
 				}
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			_, err := show(cmd, p, "/v1/transfer", nil, api.TransferRequest{To: to},
+			_, err := show(cmd, p, with((*admin.Client).Transfer, api.TransferRequest{To: to}),
 				func(v api.TransferAnswer) { fmt.Fprintf(p.out, "Leader: %s\n", plain(v.Leader)) })
 			return err
 		},

@@ -1,16 +1,17 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"net/url"
-	"os"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/explain"
 )
 
@@ -22,6 +23,10 @@ func oneLock(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
+func whyOf(lock, user string) question[api.Why] {
+	return func(c *admin.Client, ctx context.Context) (api.Why, error) { return c.Why(ctx, lock, user) }
+}
+
 func (p *program) whyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "why LOCK",
@@ -29,8 +34,8 @@ func (p *program) whyCommand() *cobra.Command {
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
-			user := "_" + os.Getenv("USER")  // a default owner name ends in _$USER: see client.DefaultUser
-			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args, "user": {user}}, nil, func(why api.Why) {
+			user := "_" + account.Word()     // a default owner name ends like this: see client.DefaultUser
+			_, err := show(cmd, p, whyOf(args[0], user), func(why api.Why) {
 				for _, line := range explain.Lines(why, func(owner string) bool { return strings.HasSuffix(owner, user) }) {
 					fmt.Fprintln(p.out, line)
 				}
@@ -69,7 +74,7 @@ func (p *program) runsCommand() *cobra.Command {
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
-			_, err := show(cmd, p, "/v1/why", url.Values{"lock": args}, nil, p.printRuns)
+			_, err := show(cmd, p, whyOf(args[0], ""), p.printRuns)
 			return err
 		},
 	}

@@ -2,61 +2,44 @@ package farm
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 )
 
-// Limits of one request.
-const (
-	answerTime = 3 * time.Second
-	maxAnswer  = 64 << 20
-)
+// answerTime limits a request for a node's status.
+const answerTime = 3 * time.Second
 
-// Each request has a new connection, because an old one may lead to a node that has ended.
-var web = &http.Client{Timeout: answerTime, Transport: &http.Transport{DisableKeepAlives: true}}
+// API returns a client of the node's HTTP port. It has no key.
+func (n *Node) API() *admin.Client { return newClient(admin.Options{Addrs: []string{n.HTTP()}}) }
 
-// get requests path from the node. A status other than 200 is an error.
-func (n *Node) get(ctx context.Context, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTP()+path, nil)
+// AdminAPI returns a client of the node's admin socket.
+func (n *Node) AdminAPI() *admin.Client { return newClient(admin.Options{Socket: n.Admin()}) }
+
+func newClient(o admin.Options) *admin.Client {
+	c, err := admin.New(o)
 	if err != nil {
-		return nil, err
+		panic(err) // the farm has made the address itself
 	}
-	resp, err := web.Do(req)
-	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", n.Name, err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", n.Name, err)
-	}
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s: %s", n.Name, resp.Status, strings.TrimSpace(string(body)))
-	}
-	return body, nil
+	return c
 }
 
 // Status asks the node for its status.
 func (n *Node) Status(ctx context.Context) (api.Status, error) {
-	var s api.Status
-	b, err := n.get(ctx, "/v1/status")
-	if err == nil {
-		err = json.Unmarshal(b, &s)
-	}
-	return s, err
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	return n.API().Status(ctx)
 }
 
-// Ready asks /readyz: nil if the node can serve.
+// Ready returns nil if the node can serve.
 func (n *Node) Ready(ctx context.Context) error {
-	_, err := n.get(ctx, "/readyz")
-	return err
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	return n.API().Ready(ctx)
 }
 
 // AwaitReady waits until the node can serve. It returns an error if the node exits first.

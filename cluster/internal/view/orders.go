@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -69,8 +70,13 @@ func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.Orde
 	if o.IsOver() {
 		i.Reason, i.ReasonText = o.Reason.String(), Reason(o)
 	}
+	if o.Reason == fsm.OrderFailed && o.Who == "" { // no node has failed, but some were too slow
+		if i.TimedOutIn = api.OrderFreezing; o.Went == 0 {
+			i.TimedOutIn = api.OrderPreparing
+		}
+	}
 	for _, p := range o.Parts {
-		n := api.OrderNode{Node: p.Name, State: p.State.String(), Text: p.Text, TookMS: uint64(p.Took)}
+		n := api.OrderNode{Node: p.Name, State: p.State.String(), Text: p.Text, TookMS: uint64(p.Took), Partial: explain.PartialFreeze(p.Text)}
 		if away[p.Node] && p.State < fsm.PartFailed {
 			n.State = unknown
 		}

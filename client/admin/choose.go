@@ -1,0 +1,141 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/seek"
+)
+
+const (
+	// betterTime is how long the search for a better node goes on when one node has answered.
+	betterTime = 3 * seek.Stagger
+
+	// verdictTime is how long the client keeps its decision for or against this host's node.
+	verdictTime = 10 * time.Second
+)
+
+// choose returns the node for the next request. It sends only requests for the status.
+func (c *Client) choose(ctx context.Context) (node seek.Server, err error) {
+	switch {
+	case c.options.Socket != "":
+		node.Name = c.options.Socket
+	case c.local.Name != "":
+		node, err = c.preferLocal(ctx)
+	case c.nodes.Single():
+		node.Name = c.nodes.Names()[0]
+	default:
+		node, _, err = c.race(ctx)
+	}
+	if err != nil {
+		return node, notSent{err}
+	}
+	c.last.Store(&node.Name)
+	return node, nil
+}
+
+func (c *Client) probe(ctx context.Context, node seek.Server, limit time.Duration) (api.Status, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, timeout(limit))
+	defer cancel()
+	text, err := c.fetchAt(ctx, node, get(statusPath))
+	if err != nil {
+		return api.Status{}, err
+	}
+	return decode[api.Status](node, text)
+}
+
+// race returns the first node that is ready, and the id of its cluster. If no node is ready, it returns
+// the first one that has answered: that node can say what is wrong, and may soon have a leader.
+func (c *Client) race(ctx context.Context) (node seek.Server, cluster string, err error) {
+	type answer struct {
+		node    seek.Server
+		cluster string
+		giveUp  *time.Timer
+	}
+	var unready atomic.Pointer[answer]
+	search, cancel := context.WithCancel(ctx)
+	defer cancel()
+	cluster, node, err = seek.Race[string]{
+		List:    c.nodes,
+		Discard: func(string) {},
+		Open: func(ctx context.Context, node seek.Server) (string, error) {
+			s, err := c.probe(ctx, node, c.options.Timeout)
+			if err != nil || s.Ready {
+				return s.Cluster, err
+			}
+			if a := (&answer{node: node, cluster: s.Cluster}); unready.CompareAndSwap(nil, a) {
+				a.giveUp = time.AfterFunc(betterTime, cancel)
+			}
+			return "", errors.New(s.Reason)
+		},
+	}.Run(search)
+	if a := unready.Load(); a != nil {
+		a.giveUp.Stop()
+		if err != nil {
+			return a.node, a.cluster, nil
+		}
+	}
+	if err != nil && !errors.Is(err, ErrNoAnswer) && !errors.Is(err, ErrRefused) { // a lookup has failed, or ctx has ended
+		err = fmt.Errorf("%w from %s: %w", ErrNoAnswer, strings.Join(c.nodes.Names(), " or "), err)
+	}
+	return node, cluster, err
+}
+
+// preferLocal chooses between this host's node and the servers of Options.Hosts. This host's node comes
+// first, because by default a node opens its HTTP port only to its own host.
+func (c *Client) preferLocal(ctx context.Context) (seek.Server, error) {
+	var localErr error = timeout(c.localTime)
+	if !c.foreign.Load() && !recent(&c.localHung) {
+		var here api.Status
+		switch here, localErr = c.probe(ctx, c.local, c.localTime); {
+		case localErr == nil && c.sameCluster(ctx, here):
+			return c.local, nil
+		case localErr == nil:
+			c.foreign.Store(true)
+		case errors.Is(localErr, context.DeadlineExceeded):
+			c.localHung.Store(new(time.Now()))
+		}
+	}
+	node, _, err := c.race(ctx)
+	switch {
+	case err == nil || c.foreign.Load():
+		return node, err
+	case errors.Is(localErr, context.DeadlineExceeded): // it may only be slow
+		c.localHung.Store(nil)
+		return c.local, nil
+	}
+	return node, seek.Errors{localErr, err}
+}
+
+// sameCluster reports whether this host's node belongs to the cluster of Options.Hosts. If the names
+// do not show it, and no server answers, it assumes so.
+func (c *Client) sameCluster(ctx context.Context, here api.Status) bool {
+	listed := func(host string) bool { return slices.Contains(c.options.Hosts, host) }
+	if recent(&c.localSame) || listed(here.Host) || slices.ContainsFunc(here.Servers, func(s api.ServerStatus) bool {
+		host, _, _ := net.SplitHostPort(s.Addr)
+		return listed(host)
+	}) {
+		return true
+	}
+	search, cancel := context.WithTimeout(ctx, betterTime)
+	defer cancel()
+	if _, there, _ := c.race(search); there != "" && here.Cluster != "" && there != here.Cluster {
+		return false
+	}
+	if ctx.Err() == nil {
+		c.localSame.Store(new(time.Now()))
+	}
+	return true
+}
+
+func recent(at *atomic.Pointer[time.Time]) bool {
+	t := at.Load()
+	return t != nil && time.Since(*t) < verdictTime
+}

@@ -1,0 +1,98 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/seek"
+)
+
+// The errors of this package wrap these. Use errors.Is.
+var (
+	// ErrRefused means that the request has changed nothing, and that a retry does not help.
+	ErrRefused = errors.New("refused")
+
+	// ErrNoAnswer means that no usable answer came from the node or from its cluster. The request may
+	// have taken effect, unless the error also wraps [ErrNotSent].
+	ErrNoAnswer = errors.New("no answer")
+
+	// ErrNotSent means that no node has received the request, so it is safe to send it again.
+	ErrNotSent = errors.New("the request was not sent")
+
+	// ErrThawed means that a freeze has ended, or may have ended, before the request to thaw. A copy
+	// that was made during this freeze may be inconsistent.
+	ErrThawed = errors.New("thawed too early")
+
+	// ErrNoTLS means that an address asks for TLS, but the client has no means to verify the node.
+	ErrNoTLS = errors.New("https:// needs a key, a token or a CA to verify the node")
+)
+
+// StatusError is an error that a node has answered with. It wraps [ErrNoAnswer] if the node got no
+// answer from its cluster, and [ErrRefused] otherwise.
+type StatusError struct {
+	Node    string // address or socket
+	Code    int    // HTTP status
+	Message string
+}
+
+func (e *StatusError) Error() string {
+	if e.Code == http.StatusServiceUnavailable {
+		return fmt.Sprintf("%v from the cluster: %s says: %s", ErrNoAnswer, e.Node, e.Message)
+	}
+	return fmt.Sprintf("%v: %s", ErrRefused, e.Message)
+}
+
+func (e *StatusError) Unwrap() error {
+	if e.Code == http.StatusServiceUnavailable {
+		return ErrNoAnswer
+	}
+	return ErrRefused
+}
+
+// notSent adds ErrNotSent to an error, and keeps its text.
+type notSent struct{ error }
+
+func (e notSent) Unwrap() []error { return []error{e.error, ErrNotSent} }
+
+type timeout time.Duration
+
+func (t timeout) Error() string { return fmt.Sprintf("timeout after %v", time.Duration(t)) }
+func (timeout) Unwrap() error   { return context.DeadlineExceeded }
+
+// failed explains the error of a connection.
+func (c *Client) failed(ctx context.Context, node seek.Server, err error) error {
+	err = cmp.Or(context.Cause(ctx), err)
+	if keys.Refused(err) {
+		return fmt.Errorf("%w: TLS with %s: %w; check the key or the token, or set IPCLOCKER_TLS_CA if the nodes have certificates of your own authority", ErrRefused, node, err)
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err
+	}
+	switch {
+	case c.options.Socket == "":
+		return fmt.Errorf("%w from %s: %w%s", ErrNoAnswer, node, err, portHint(node.Name))
+	case errors.Is(err, os.ErrPermission):
+		return fmt.Errorf("%w: %s is for root and for the user that lockerd runs as", ErrRefused, node)
+	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+		err = errors.New("no lockerd listens on this socket (use the path that lockerd has for --admin)")
+	}
+	return fmt.Errorf("%w from %s: %w", ErrNoAnswer, node, err)
+}
+
+// portHint returns the end of an error message, if addr has one of lockerd's other default ports.
+func portHint(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	use := map[string]string{"1751": "clients", "1752": "pidstat", "1753": "other nodes", "1754": "gossip"}[port]
+	if use == "" {
+		return ""
+	}
+	return fmt.Sprintf("; port %s is for %s, and the HTTP port is usually %s", port, use, defaultPort)
+}
