@@ -70,6 +70,11 @@ func fullCommands() []Command {
 			Priority: -300, Record: true, Once: 600_000, Retry: true, Age: 300, Inside: []Outer{{300, id}, {Fence: 1}}, NoDeadlock: true,
 		}},
 		Release{Owner: "ann", Fence: 300, Exit: Exited(255)},
+		Acquire{Locks: []string{"a"}, Extras: Extras{Record: true, Notice: 15_000}},
+		Break{Locks: []string{"a"}, By: "root", Now: true},
+		ProcessGone{Process: fullProcess(), Fences: []Fence{300}, Unwatched: true},
+		Move{Owner: "ann", Fence: 300, Process: fullProcess()},
+		KeptBy{Owner: "ann", Fence: 300, Text: "cc1 (4711)"},
 	}
 }
 
@@ -116,6 +121,9 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("snapshot of format 4", encode(t, recoveredTableWithPauses(t)))
 	line("entry with a Unix time", AppendEntry(nil, Entry{Now: 1000, Unix: 1_800_000_000_000, Proposals: []Proposal{{Command: Tick{}}}}))
 	line("snapshot of format 5", encode(t, tableWithRuns(t)))
+	line("result of an ending hold", AppendResult(nil, Result{Fence: 300, Ending: &Ending{Cause: CauseBroken, By: "root", At: 5}}))
+	line("event of an ending hold", AppendEvent(nil, Event{Kind: EventEnding, Fence: 300, Cause: CauseLimit}))
+	line("snapshot of format 6", encode(t, tableWithNotices(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -196,6 +204,8 @@ func TestDecodeRefuses(t *testing.T) {
 		{"negative priority", encoded(Acquire{Extras: Extras{Priority: -MaxPriority - 1}}), ErrCorrupt, "priority"},
 		{"many inherited holds", encoded(Acquire{Extras: Extras{Inside: make([]Outer, MaxInside+1)}}), ErrCorrupt, "inherited holds"},
 		{"exit status", encoded(Release{Exit: Exited(255) + 1}), ErrCorrupt, "exit status"},
+		{"long notice", encoded(Acquire{Extras: Extras{Notice: MaxNotice + 1}}), ErrCorrupt, "notice"},
+		{"long list of processes", encoded(KeptBy{Text: long}), ErrCorrupt, "list of processes"},
 		{"Unix time 0", []byte{2, 0, 0, 0}, ErrCorrupt, "Unix time"},
 		{"too many fences", encoded(ProcessGone{Fences: make([]Fence, MaxNamed+1)}), ErrCorrupt, "list: 4097"},
 	} {
@@ -248,7 +258,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 			t.Errorf("%s: got %+v, %v; want %v", name, v, err, ErrCorrupt)
 		}
 	}
-	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventSuspended + 1})); !errors.Is(err, ErrNewer) {
+	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventEnding + 1})); !errors.Is(err, ErrNewer) {
 		t.Errorf("later event kind: got %v, want %v", err, ErrNewer)
 	}
 	if _, _, err := DecodeResult([]byte{2, 0}); !errors.Is(err, ErrNewer) {

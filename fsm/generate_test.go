@@ -61,9 +61,43 @@ func (s *script) proposal() Proposal {
 	return p
 }
 
-// command makes a command. It may add fields that need FormatRuns: rarely by default, and often
-// if s.extras is set.
+// command makes a command. If the table uses FormatNotice, many commands need that format.
 func (s *script) command() Command {
+	c := s.commandWithRuns()
+	if (s.table == nil || s.table.format < FormatNotice) && len(s.b)%32 != 1 {
+		return c
+	}
+	switch c := c.(type) {
+	case Acquire:
+		c.Notice = Millis(s.next(3) * 40)
+		return c
+	case Break:
+		c.Now = s.next(4) == 0
+		return c
+	case ProcessGone, Unpause, NodesBack, OrderEnd:
+		h := s.hold()
+		if h == nil {
+			break
+		}
+		switch p := h.Process; s.next(6) {
+		case 0:
+			return Move{Owner: s.owner(), Fence: h.Fence, Process: s.process()}
+		case 1:
+			p.PID = int32(s.next(3))
+			return Move{Owner: h.Owner, Fence: h.Fence, Process: p}
+		case 2:
+			return KeptBy{Owner: s.owner(), Fence: h.Fence, Text: s.owner()}
+		case 3, 4:
+			s.now += Millis(s.next(2)) * MoveTime
+			return ProcessGone{Process: p, Fences: []Fence{h.Fence}, Unwatched: true}
+		}
+	}
+	return c
+}
+
+// commandWithRuns makes a command. It may add fields that need FormatRuns: rarely by default, and often
+// if s.extras is set.
+func (s *script) commandWithRuns() Command {
 	c := s.plainCommand()
 	if !s.extras && len(s.b)%16 != 0 {
 		return c

@@ -15,11 +15,13 @@ import (
 //
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
-//	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock]
+//	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS]
 //	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
 //	withdraw NODE/SEQ
-//	break [LOCK,...] [by=O] [fence=N]
-//	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...]
+//	break [LOCK,...] [by=O] [fence=N] [atonce]
+//	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...] [unwatched]
+//	move owner=O fence=N host=H pid=N [boot=B]
+//	keptby [TEXT] [owner=O] fence=N
 //	renew owner=O fence=N [attach]
 //	suspend FENCE by=B [context=C] [file=ID] [ended]
 //	resume FENCE owner=O [by=B] [file=ID] [id=N] [limit=MS] [lease=MS] [host=H pid=N] [auto]
@@ -209,7 +211,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
 			Priority: int32(priority), Record: a.has("record"), Once: Millis(a.number("once")), Retry: a.has("retry"),
-			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"),
+			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"), Notice: Millis(a.number("notice")),
 		}
 		for _, f := range numbers[Fence](a, "inside") {
 			c.Inside = append(c.Inside, Outer{Fence: f})
@@ -234,11 +236,15 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	case "withdraw":
 		p.Command = Withdraw{Ask: a.ask(a.word(0))}
 	case "break":
-		p.Command = Break{Locks: a.locks(), By: a.values["by"], Fence: fence}
+		p.Command = Break{Locks: a.locks(), By: a.values["by"], Fence: fence, Now: a.has("atonce")}
 	case "gone":
 		p.Command = ProcessGone{
-			Process: a.process(), Fences: numbers[Fence](a, "fences"), Tickets: numbers[Ticket](a, "tickets"),
+			Process: a.process(), Fences: numbers[Fence](a, "fences"), Tickets: numbers[Ticket](a, "tickets"), Unwatched: a.has("unwatched"),
 		}
+	case "move":
+		p.Command = Move{Owner: owner, Fence: fence, Process: a.process()}
+	case "keptby":
+		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":
 		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach")}
 	case "suspend":
@@ -326,6 +332,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 				if !s.Ended {
 					b.WriteString(" ending")
 				}
+			}
+			if h.KeptBy != "" {
+				fmt.Fprintf(&b, " keptby=%s", h.KeptBy)
 			}
 			if s := h.Resumed; s != nil {
 				fmt.Fprintf(&b, " resumed job=%d", s.Job)
@@ -459,6 +468,9 @@ func printResult(b *strings.Builder, r Result) {
 	}
 	if r.Order != 0 {
 		fmt.Fprintf(b, " order=%d", r.Order)
+	}
+	if r.Ending != nil {
+		fmt.Fprintf(b, " ending=%v", r.Ending.Cause)
 	}
 	if r.Reason != "" {
 		fmt.Fprintf(b, ": %s", r.Reason)

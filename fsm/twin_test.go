@@ -41,24 +41,7 @@ func newTwin() *twin {
 
 func (t *twin) apply(e Entry) Outcome {
 	t.now, t.unix, t.events = max(t.now, e.Now), e.Unix, nil
-	var due []Hold
-	for _, h := range t.holds {
-		if at, ok := h.Deadline(); ok && at <= t.now {
-			due = append(due, h)
-		}
-	}
-	slices.SortStableFunc(due, func(a, b Hold) int {
-		x, _ := a.Deadline()
-		y, _ := b.Deadline()
-		return cmp.Compare(x, y)
-	})
-	for _, h := range due {
-		cause := CauseLease
-		if at, _ := h.Deadline(); h.Limit != 0 && h.Granted+h.Limit+1 == at {
-			cause = CauseLimit
-		}
-		t.drop(h, cause, "")
-	}
+	t.dueHolds()
 	t.dueOrders()
 	t.settle()
 	out := Outcome{Results: []Result{}}
@@ -106,7 +89,14 @@ func (t *twin) run(ask Ask, c Command) Result {
 			}
 			c.Extras = Extras{}
 		}
+		if t.format < 6 {
+			c.Notice = 0
+		}
 		return t.acquire(ask, c)
+	case Move:
+		return t.move(c)
+	case KeptBy:
+		return t.keptBy(c)
 	case Release:
 		if c.Fence != 0 {
 			for _, h := range t.holds {
@@ -154,7 +144,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		}
 		for _, h := range slices.Clone(t.holds) {
 			if h.Ask == c.Ask && c.Ask.Node != 0 && !h.Attached {
-				t.drop(h, CauseUndelivered, "")
+				t.dropRun(h, CauseUndelivered, "", ExitNotRun)
 			}
 		}
 		t.settle()
@@ -172,7 +162,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 					continue
 				}
 				hit = true
-				t.drop(h, CauseBroken, c.By)
+				if c.Now || h.Notice == 0 {
+					t.drop(h, CauseBroken, c.By)
+				} else {
+					t.giveNotice(h, CauseBroken, c.By)
+					r.Fence = max(r.Fence, h.Fence)
+				}
 				r.Locks, r.Broken = union(r.Locks, h.Locks), union(r.Broken, []string{h.Owner})
 			}
 		}
@@ -198,8 +193,10 @@ func (t *twin) run(ask Ask, c Command) Result {
 			for _, h := range slices.Clone(t.holds) {
 				switch {
 				case h.Fence != fence || !dead(h.Autounlock, h.Process, c.Process):
-				case h.Resumed != nil:
+				case h.Resumed != nil && h.Ending == nil:
 					t.suspend(slices.IndexFunc(t.holds, func(o Hold) bool { return o.Fence == fence }), *h.Resumed, CauseProcessGone)
+				case c.Unwatched && h.Notice != 0:
+					t.hold(fence).Orphaned = cmp.Or(h.Orphaned, new(t.now))
 				default:
 					t.drop(h, CauseProcessGone, "")
 				}
@@ -220,13 +217,13 @@ func (t *twin) run(ask Ask, c Command) Result {
 					t.skip()
 					t.settle()
 				}
-				return Result{Fence: h.Fence, Locks: h.Locks}
+				return Result{Fence: h.Fence, Locks: h.Locks, Ending: h.Ending}
 			}
 		}
 		return Result{Code: NotHeld, Fence: c.Fence}
 	case Suspend:
 		for i, h := range t.holds {
-			if h.Fence != c.Fence {
+			if h.Fence != c.Fence || h.Ending != nil {
 				continue
 			}
 			if s := h.Suspended; s != nil {
@@ -325,6 +322,7 @@ func (t *twin) suspend(i int, s Suspension, cause Cause) {
 	t.follow(h.Ask, Result{})
 	h.Ask, h.Attached, h.Autounlock, h.Lease = Ask{}, false, false, 0
 	h.Suspended, h.Resumed = &s, nil
+	h.Notice, h.Orphaned, h.KeptBy = 0, nil, ""
 	t.holds[i] = h
 }
 
@@ -464,7 +462,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if h.Owner != a.Owner || h.ID != a.ID || !slices.Contains(h.Locks, name) {
 				continue
 			}
-			if h.Suspended != nil {
+			if h.Suspended != nil || h.Ending != nil {
 				return Result{Code: Refused}
 			}
 			if a.Choice == All && len(union(h.Locks, a.Locks)) > len(h.Locks) || h.Mode != a.Mode || h.Slots != a.Slots {
@@ -475,6 +473,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			}
 			h.Ask, h.Limit, h.Lease, h.Granted, h.Renewed = ask, a.Limit, a.Lease, t.now, t.now
 			h.Process, h.Autounlock, h.Attached = a.Process, a.Autounlock, false
+			h.Notice, h.Orphaned, h.KeptBy = a.Notice, nil, ""
 			t.holds[i] = h
 			t.event(EventRenewed, holdEvent(h))
 			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks)}
@@ -613,7 +612,7 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 	a := w.Request
 	h := Hold{
 		Fence: t.fence, Ask: w.Ask, Owner: a.Owner, ID: a.ID, Locks: locks, Mode: a.Mode, Slots: a.Slots,
-		Limit: a.Limit, Lease: a.Lease, Granted: t.now, Renewed: t.now, Process: a.Process, Autounlock: a.Autounlock,
+		Limit: a.Limit, Lease: a.Lease, Granted: t.now, Renewed: t.now, Process: a.Process, Autounlock: a.Autounlock, Notice: a.Notice,
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: Moment{t.now, t.unix}, Once: a.Once != 0}
@@ -631,6 +630,9 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 func (t *twin) drop(h Hold, cause Cause, by string) { t.dropRun(h, cause, by, ExitUnknown) }
 
 func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
+	if h.Ending != nil {
+		cause, by = h.Ending.Cause, h.Ending.By
+	}
 	t.holds = slices.DeleteFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence })
 	e := holdEvent(h)
 	e.Cause, e.By = cause, by
@@ -743,7 +745,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(280) {
+	for seed := range int64(320) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -751,6 +753,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		if seed >= 220 {
 			s.extras = true
 			m.format, simple.format = FormatRuns, FormatRuns
+		}
+		if seed >= 280 {
+			m.format, simple.format = FormatNotice, FormatNotice
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -766,6 +771,14 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				if want.Results[j].Reason == twinCycle && got.Results[j].Reason != "" {
 					want.Results[j].Reason, want.Results[j].Locks = got.Results[j].Reason, got.Results[j].Locks
 					extras["cycle, "+got.Results[j].Code.String()]++
+				}
+				switch c := e.Proposals[j].Command.(type) {
+				case Move:
+					extras["move, "+got.Results[j].Code.String()]++
+				case ProcessGone:
+					if c.Unwatched && m.Hold(c.Fences[0]) != nil && m.Hold(c.Fences[0]).Orphaned != nil {
+						extras["orphaned"]++
+					}
 				}
 				if got.Results[j].Code == Skipped {
 					extras["skipped at once"]++
@@ -789,6 +802,8 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					if v.Cause == CauseSkipped {
 						extras["skipped after a wait"]++
 					}
+				case EventEnding:
+					extras["ending, "+v.Cause.String()]++
 				case EventBack:
 					reconnected++
 				case EventSuspended:
@@ -817,7 +832,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

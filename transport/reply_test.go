@@ -137,6 +137,7 @@ func TestInvalidReplyIsAnError(t *testing.T) {
 
 func FuzzReplyReader(f *testing.F) {
 	f.Add([]byte("print_obtained\nowner a\nlocked 1\nlockname a\nfence 3\nerror w t\n\n\nlock a b\n\n\n"))
+	f.Add([]byte("probe\nending 1 broken e\nwatcher i unix /a b\nwatcher\n"))
 	f.Add([]byte("autounlock_check a h 9 2\nprint_waiting b\nplace 3\nlost 1 broken e\nmoved a b\nanchored 3\nversion 1 2\n\npong\nhold {}\nwaiter {}\n\ndeadlock a\nfeatures why\nwhy {}\n"))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		whole, err := replies(strings.NewReader(string(in)))

@@ -210,3 +210,35 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 		})
 	}
 }
+
+// A hold moves while the report of its former process, and a read of the table, are under way.
+func TestMovedHoldKeepsItsWatchAndItsAnchor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reports := make(chan fsm.ProcessGone)
+		w := New(Config{
+			Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
+			Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
+			Report:     func(_ context.Context, gone fsm.ProcessGone) error { reports <- gone; return nil },
+		}, "here")
+		if err := w.Start(nil, func(func(pidprobe.Process), func(error)) (Processes, error) { return noWatcher{}, nil }); err != nil {
+			t.Fatal(err)
+		}
+		from, to := fsm.Process{Host: "here", PID: 7, Start: 3}, fsm.Process{Host: "here", PID: 8, Start: 3}
+		w.Note([]fsm.Event{{Kind: fsm.EventGranted, Fence: 1, Process: from, Autounlock: true}})
+		w.died(Probed(from))
+		synctest.Wait()
+		fences, tickets := w.Known()
+		w.Note([]fsm.Event{{Kind: fsm.EventRenewed, Fence: 1, Process: to, Autounlock: true}})
+		lift := w.Anchor(1, func() { t.Error("the anchor was closed") })
+		w.Adopt([]Hold{{Process: from, Fence: 1}}, fences, tickets)
+		<-reports
+		synctest.Wait()
+		lift()
+		w.died(Probed(to))
+		select {
+		case <-reports:
+		case <-time.After(time.Minute):
+			t.Error("the death of the new process is not reported")
+		}
+	})
+}

@@ -517,3 +517,29 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 		t.Errorf("%d of %d commands are answered, the floor is %d", answered, all, pt.pending.floor)
 	}
 }
+
+// A node may learn that a hold is ending from an event, an answer or the table.
+func TestHolderGetsOneNoticeWhicheverMessageIsLost(t *testing.T) {
+	ending := &fsm.Ending{Cause: fsm.CauseBroken, By: "bob"}
+	event := func(pt *pendingTest) { pt.event(fsm.Event{Kind: fsm.EventEnding, Fence: 5}, 7, 1) }
+	table := func(pt *pendingTest) {
+		list := pt.pending.ClaimStates()
+		list[0].Fence, list[0].Ending = 5, ending
+		pt.pending.Reconcile(list)
+	}
+	for name, learn := range map[string]func(*pendingTest){
+		"event":       func(pt *pendingTest) { pt.answer(7, 1, resGranted); event(pt) },
+		"early event": func(pt *pendingTest) { event(pt); pt.answer(7, 1, resGranted) },
+		"answer":      func(pt *pendingTest) { pt.answer(7, 1, fsm.Result{Code: fsm.Granted, Fence: 5, Ending: ending}) },
+		"table":       func(pt *pendingTest) { pt.answer(7, 1, resGranted); table(pt) },
+	} {
+		pt := newPendingTest(t)
+		pt.acquire()
+		learn(pt)
+		pt.wantTold(name, "answer granted 5", "ending 5")
+		event(pt)
+		table(pt)
+		pt.event(evLimit, 7, 1)
+		pt.wantTold(name+", later", "released 5")
+	}
+}

@@ -1,0 +1,84 @@
+package fsm
+
+// hold returns the hold with a fence, or nil.
+func (t *twin) hold(f Fence) *Hold {
+	for i := range t.holds {
+		if t.holds[i].Fence == f {
+			return &t.holds[i]
+		}
+	}
+	return nil
+}
+
+// dueHolds handles the deadlines that have come, the earliest first.
+func (t *twin) dueHolds() {
+	for {
+		first, at, cause := Hold{}, t.now+1, CauseNone
+		for _, h := range t.holds {
+			due := func(from, span Millis, c Cause) {
+				if span != 0 && from+span+1 < at {
+					first, at, cause = h, from+span+1, c
+				}
+			}
+			if h.Ending == nil {
+				due(h.Granted, h.Limit, CauseLimit)
+			} else {
+				due(h.Ending.At, h.Notice, CauseNone)
+			}
+			due(h.Renewed, h.Lease, CauseLease)
+			if h.Orphaned != nil {
+				due(*h.Orphaned, 2000, CauseProcessGone)
+			}
+		}
+		switch {
+		case first.Fence == 0:
+			return
+		case cause == CauseLimit && first.Notice != 0:
+			t.giveNotice(first, cause, "")
+		default:
+			t.drop(first, cause, "")
+		}
+	}
+}
+
+func (t *twin) giveNotice(h Hold, cause Cause, by string) {
+	if h.Ending != nil {
+		return
+	}
+	ending := &Ending{cause, by, t.now}
+	t.hold(h.Fence).Ending = ending
+	e := holdEvent(h)
+	e.Cause, e.By = cause, by
+	t.event(EventEnding, e)
+	if r, ok := t.answers[h.Ask]; ok {
+		r.Ending = ending
+		t.answers[h.Ask] = r
+	}
+}
+
+func (t *twin) move(c Move) Result {
+	h := t.hold(c.Fence)
+	switch {
+	case t.format < 6:
+		return Result{Code: Refused}
+	case h == nil || h.Suspended != nil || h.Owner != c.Owner:
+		return Result{Code: NotHeld, Fence: c.Fence}
+	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
+		return Result{Code: Refused}
+	}
+	h.Process, h.Orphaned, h.KeptBy = c.Process, nil, ""
+	t.event(EventRenewed, holdEvent(*h))
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+func (t *twin) keptBy(c KeptBy) Result {
+	h := t.hold(c.Fence)
+	switch {
+	case t.format < 6:
+		return Result{Code: Refused}
+	case h == nil || h.Suspended != nil || c.Owner != "" && h.Owner != c.Owner:
+		return Result{Code: NotHeld, Fence: c.Fence}
+	}
+	h.KeptBy = c.Text
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
