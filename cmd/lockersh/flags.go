@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -91,7 +92,13 @@ cr_checkpoint --self). If the command catches the signals that ask for a
 checkpoint, lockersh passes them on to it. If the command was saved and ended,
 the status is 169, and the lock is free.
 
+The files /etc/lockerd/client.toml and ~/.config/lockerd/client.toml can name
+the servers and the key file. Their table [lockersh] has defaults for options,
+such as timeout = "2h". Variables and options win.
+
 Environment:
+  LOCKERD_CLIENT_CONFIG
+                  one file to read instead of these two, or off for none
   IPCLOCKER_HOST  servers: host, host:port or [v6]:port, with colons between
                   them (default localhost)
   IPCLOCKER_PORT  port number, name of a service, or path of a UNIX socket
@@ -104,9 +111,8 @@ Environment:
 Exit status: that of the command, 128+n if signal n ended it, or
     1  the lock is busy, with -n or -w
    64  wrong usage
-   69  no server answered in any of the --connect-tries, which take one to two
-       minutes by default; or the cluster refused the request; or this host
-       cannot make checkpoints
+   69  no server answered (see --connect-tries); or the cluster refused the
+       request; or this host cannot make checkpoints
    70  lockersh itself failed; its message says why
    71  the command's checkpoint cannot be restored on this host; or, with
        --checkpoint, another job with checkpoints on this host has a lock of
@@ -136,6 +142,7 @@ const (
 type settings struct {
 	getopt.Standard
 	list, json, verbose, quiet bool
+	ignoreDefaults             bool
 
 	locker  client.Options
 	job     job.Options
@@ -209,6 +216,7 @@ type raw struct {
 	every, wait, once      getopt.Seconds
 	local, quiet           bool
 	onceRetry, reentrant   bool
+	ignoreDefaults         bool
 	failOnDeadlock         bool
 	priority, busyStatus   int
 	onLostRun, command     string
@@ -219,7 +227,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.SortFlags = false
 	fs.Var(lockFlag{names: &r.locks}, "lock", "`NAME` of the lock. To get any one of several locks, repeat the option, or put colons between the names")
 	fs.Var(lockFlag{names: &r.locks, literal: true}, "name", "like --lock, but colons are part of the `NAME`")
-	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if IPCLOCKER_HOST is set")
+	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if client.toml or IPCLOCKER_HOST names servers")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
 	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
 	fs.Uint32Var(&r.slots, "slots", 0, "share the lock among at most `N` holders; all of them must give the same N")
@@ -256,9 +264,9 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.hosts, "dhost", "", "`HOST` of the server, or several hosts as in IPCLOCKER_HOST")
 	fs.StringVar(&r.port, "port", "", "`PORT` of the server, as in IPCLOCKER_PORT")
 	fs.StringVar(&r.path, "path", "", "UNIX `SOCKET` of the server, instead of host and port")
-	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up (default 3; 1 with --try or --locklist; 4 with --local)")
-	r.connectDelay = getopt.Seconds(client.DefaultConnectDelay)
-	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long")
+	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up. By default, lockersh retries quickly for 90 s; with --try but no --once, for 10 s, or not at all on a terminal")
+	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long. If you give only one of the two options, the other is 3 tries, or 30 s")
+	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
 	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Also print who holds the lock, and your place in the queue")
@@ -272,15 +280,31 @@ func flags(r *raw) *pflag.FlagSet {
 // changed reports whether one of the options was given.
 func changed(fs *pflag.FlagSet, names ...string) bool { return slices.ContainsFunc(names, fs.Changed) }
 
-// parseArgs turns a command line into settings.
+// parseArgs turns a command line and client.toml into settings.
 func parseArgs(args []string) (*settings, error) {
+	config, configErr := clientconfig.Load()
+	at := site{config, runtime.GOOS}
+	switch s, err := at.parse(args); {
+	case err != nil || s.Asked():
+		return s, err
+	case configErr != nil:
+		return nil, configErr
+	case s.ignoreDefaults:
+		return s, nil
+	default:
+		return at.addDefaults(s, args)
+	}
+}
+
+// parse turns a command line into settings. It runs several times, so it must have no side effects.
+func (at site) parse(args []string) (*settings, error) {
 	var r raw
 	fs := flags(&r)
 	words, literal, err := getopt.ParseCommand(fs, args)
 	if err != nil {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
-	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, fenceFD: -1}
+	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
 	if s.Asked() {
 		return s, nil
 	}
@@ -296,18 +320,16 @@ func parseArgs(args []string) (*settings, error) {
 		return nil, err
 	}
 	s.locker = client.Options{
-		Port:         r.port,
-		ConnectTries: r.connectTries,
-		ConnectDelay: max(time.Duration(r.connectDelay), 1), // 0 would mean the default of 30 s
-		All:          r.all,
-		Shared:       r.shared,
-		Slots:        r.slots,
-		Autounlock:   true,
-		KeepOnClose:  true,
-		HoldLimit:    client.NoLimit,
-		Lease:        time.Duration(r.lease),
-		WaitLimit:    time.Duration(r.timeout),
-		Try:          r.try,
+		Port:        r.port,
+		All:         r.all,
+		Shared:      r.shared,
+		Slots:       r.slots,
+		Autounlock:  true,
+		KeepOnClose: true,
+		HoldLimit:   client.NoLimit,
+		Lease:       time.Duration(r.lease),
+		WaitLimit:   time.Duration(r.timeout),
+		Try:         r.try,
 	}
 	if r.hosts != "" {
 		s.locker.Hosts = client.SplitHosts(r.hosts)
@@ -321,10 +343,8 @@ func parseArgs(args []string) (*settings, error) {
 	if r.hold > 0 {
 		s.locker.HoldLimit = time.Duration(r.hold)
 	}
-	if (r.try || r.list) && r.connectTries == 0 {
-		s.locker.ConnectTries = 1
-	}
-	if err := s.readLocal(&r, fs); err != nil {
+	s.readRetries(&r, fs)
+	if err := s.readLocal(&r, fs, at); err != nil {
 		return nil, err
 	}
 	if r.list && (fs.Changed("for") || r.release) {
@@ -338,10 +358,10 @@ func parseArgs(args []string) (*settings, error) {
 		return nil, errors.New("--lock not specified; see --help")
 	}
 	s.warnOfNames(&r)
-	if err := checkSystem(runtime.GOOS, &r, fs.Changed("for")); err != nil {
+	if err := checkSystem(at.goos, &r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
-	if err := s.readTerms(&r, fs); err != nil {
+	if err := s.readTerms(&r, fs, at); err != nil {
 		return nil, err
 	}
 	if fs.Changed("for") || r.release {

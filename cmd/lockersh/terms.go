@@ -1,19 +1,16 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -29,17 +26,20 @@ const (
 var thisHost = regexp.MustCompile(`^(/|localhost(:|$)|127\.|\[::1\])`)
 
 // readLocal reads --local.
-func (s *settings) readLocal(r *raw, fs *pflag.FlagSet) error {
-	hosts := client.SplitHosts(cmp.Or(r.hosts, os.Getenv("IPCLOCKER_HOST")))
+func (s *settings) readLocal(r *raw, fs *pflag.FlagSet, at site) error {
+	hosts := at.Servers
+	if r.hosts != "" {
+		hosts = s.locker.Hosts
+	}
 	s.mayBeLocal = !r.local && !slices.ContainsFunc(hosts, func(h string) bool { return !thisHost.MatchString(h) })
 	switch {
 	case !r.local:
 		return nil
 	case r.hosts != "" || r.port != "" || r.path != "":
 		return errors.New("--local starts its own server, so it cannot be used with --dhost, --port or --path")
-	case local.Overridden():
+	case len(at.Servers) > 0:
 		return nil
-	case runtime.GOOS != "linux":
+	case at.goos != "linux":
 		return errors.New("--local needs lockerd, which runs only on Linux: set IPCLOCKER_HOST")
 	}
 	s.local, s.locker.Dial = true, local.Dial
@@ -63,7 +63,7 @@ func (s *settings) localHint() string {
 }
 
 // readTerms reads the options that say when the command runs, and what happens if it cannot.
-func (s *settings) readTerms(r *raw, fs *pflag.FlagSet) error {
+func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 	noCommand := fs.Changed("for") || r.release
 	switch {
 	case r.busyStatus < 0 || r.busyStatus > 255:
@@ -78,7 +78,7 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet) error {
 		return errors.New("--once: the time must be more than 0")
 	case r.onceRetry && r.once == 0:
 		return errors.New("--once-retry needs --once")
-	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "":
+	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "" && !at.hasDefault("on-lost-run"):
 		return errors.New("--on-lost-run: the command is empty")
 	case noCommand && (r.once > 0 || r.reentrant || r.onLostRun != ""):
 		return errors.New("--once, --reentrant and --on-lost-run need a command, but --for and --release run no command")

@@ -27,8 +27,11 @@ func (s *settings) setHooks() {
 	case s.verbose:
 		s.locker.Verbose = os.Stdout
 	case !s.quiet && !s.local:
+		report := s.retryFilter(isUsableTerminal(syscall.Stderr))
 		s.locker.Hooks.Retry = func(delay time.Duration, err error) {
-			fmt.Fprintf(os.Stderr, "lockersh: no lock server yet: %v; trying again in %v s%s\n", err, delay.Round(time.Millisecond).Seconds(), s.localHint())
+			if report(time.Now()) {
+				s.notice("no lock server yet: %v; trying again in %v s%s", err, delay.Round(time.Millisecond).Seconds(), s.localHint())
+			}
 		}
 	}
 }

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/suggest"
+)
+
+// defaultRule describes an option that can have a default in client.toml.
+type defaultRule struct {
+	needs       string // an option without which this one is invalid
+	commandOnly bool   // valid with --for, but it would surprise the script
+}
+
+// defaultRules has no option that selects a lock, its mode or the command. A command line thus asks
+// for the same lock on every host.
+var defaultRules = map[string]defaultRule{
+	"local": {}, "connect-tries": {}, "connect-delay": {},
+	"timeout": {}, "busy-status": {}, "priority": {}, "fail-on-deadlock": {}, "quiet": {},
+	"lease": {}, "on-lost": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {},
+
+	"hold":             {commandOnly: true}, // the process would lose its lock without notice
+	"verbose":          {commandOnly: true}, // its lines would mix with the output of --fence-fd 1
+	"once-retry":       {needs: "--once=1"},
+	"checkpoint-every": {needs: "--checkpoint=/"},
+	"checkpoint-wait":  {needs: "--checkpoint=/"},
+	"checkpoint-zstd":  {needs: "--checkpoint=/"},
+}
+
+// site is what lockersh knows besides its command line.
+type site struct {
+	clientconfig.Config
+	goos string
+}
+
+func (at site) hasDefault(name string) bool {
+	return slices.ContainsFunc(at.Lockersh, func(d clientconfig.Default) bool { return d.Name == name })
+}
+
+// addDefaults returns the settings s of the command line args, with the defaults of client.toml.
+//
+// A default acts like an option at the start of the command line, so later options win. It is left
+// out if the command line would be invalid with it. Of two defaults that conflict, the later one wins.
+func (at site) addDefaults(s *settings, args []string) (*settings, error) {
+	for _, d := range slices.Backward(at.Lockersh) {
+		option := "--" + d.Name + "=" + d.Value
+		if err := checkDefault(d.Name, option); err != nil {
+			return nil, fmt.Errorf("%s: %w", d.Where, err)
+		}
+		if defaultRules[d.Name].commandOnly && len(s.job.Argv) == 0 {
+			continue
+		}
+		longer := append([]string{option}, args...)
+		if with, err := at.parse(longer); err == nil {
+			s, args = with, longer
+		}
+	}
+	return s, nil
+}
+
+// checkDefault tries a default on a command line to which it applies. So a wrong value is an error in
+// every mode, and is never just left out.
+func checkDefault(name, option string) error {
+	rule, ok := defaultRules[name]
+	if !ok {
+		names := slices.Sorted(maps.Keys(defaultRules))
+		err := fmt.Errorf("%s cannot have a default%s", getopt.Quote(name), suggest.Hint(name, names))
+		return suggest.Or(err, "; these options can: "+strings.Join(names, ", "))
+	}
+	s, err := site{goos: "linux"}.parse(append(strings.Fields(rule.needs), option, "--lock=x", "true"))
+	if err != nil {
+		return err
+	}
+	// The client checks some values. With a user and a Dial, it looks nothing up. It does not connect.
+	s.locker.User, s.locker.Dial = "check", local.Dial
+	_, err = client.New(s.locker)
+	return err
+}
