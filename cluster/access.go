@@ -9,7 +9,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
 )
@@ -24,14 +23,14 @@ type Rule = access.Rule
 var ErrAccess = access.ErrConfig
 
 func (n *Node) openAccess() (err error) {
-	id := keys.Identity{Role: keys.Server, Name: n.cfg.Name, Hosts: append([]string{n.host, n.cfg.Host}, n.cfg.HTTPNames...)}
+	id := keys.Identity{Role: keys.Server, Name: n.cfg.Name, Hosts: append([]string{n.self.host, n.cfg.Host}, n.cfg.HTTPNames...)}
 	if n.cfg.Agent {
 		id.Role = keys.Agent
 	}
-	n.access, err = access.New(n.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.holds, Token: n.token}, n.log)
+	n.access, err = access.New(n.life.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.role.holds, Token: n.role.token}, n.log)
 	if err == nil {
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
-		n.run(func() { n.access.KeepLookingUp(n.ctx) })
+		n.life.run(func() { n.access.KeepLookingUp(n.life.ctx) })
 	}
 	return err
 }
@@ -40,10 +39,10 @@ func (n *Node) openAccess() (err error) {
 // steps are independent: wrong files leave the old keys in use, and wrong rules the old rules.
 func (n *Node) Reload(rules []Rule) error {
 	err := n.access.Reload()
-	if n.gossip != nil {
-		n.gossip.Rekey()
+	if n.roster.gossip != nil {
+		n.roster.gossip.Rekey()
 	}
-	return errors.Join(err, n.access.SetRules(n.ctx, rules))
+	return errors.Join(err, n.access.SetRules(n.life.ctx, rules))
 }
 
 // SecureHTTP returns a listener for the HTTP port that also speaks TLS, if the node has keys or
@@ -57,8 +56,10 @@ func (n *Node) accessControl() *access.Control { return n.access }
 // secureGossip adds the keys to the configuration of gossip.
 func (n *Node) secureGossip(c *gossip.Config) {
 	if n.access.Strict() {
-		dial := func(ctx context.Context, addr string) (net.Conn, error) { return n.dialPeer(ctx, addr, headerProof) }
-		c.Prove = func(id, addr string) error { return n.access.Prove(n.ctx, dial, id, addr) }
+		dial := func(ctx context.Context, addr string) (net.Conn, error) {
+			return n.cfg.dialPeer(ctx, addr, headerProof)
+		}
+		c.Prove = func(id, addr string) error { return n.access.Prove(n.life.ctx, dial, id, addr) }
 	}
 	if len(n.access.Keys()) == 0 {
 		return
@@ -73,26 +74,20 @@ func (n *Node) secureGossip(c *gossip.Config) {
 	}
 }
 
-func (n *Node) holds(ctx context.Context, q access.HoldQuery) (list []access.Hold, err error) {
-	if n.replica == nil {
-		return decoded[[]access.Hold](n.askServer(ctx, peerwire.AskHolds, mustJSON(q)))
-	}
-	err = n.view(ctx, func(m *fsm.Machine) { list = q.Answer(m) })
+func (srv *server) holds(ctx context.Context, q access.HoldQuery) (list []access.Hold, err error) {
+	err = srv.view(ctx, func(m *fsm.Machine) { list = q.Answer(m) })
 	return list, err
 }
 
-func (n *Node) token(ctx context.Context, q access.TokenQuery) (revoked bool, err error) {
-	if n.replica == nil {
-		return decoded[bool](n.askServer(ctx, peerwire.AskToken, mustJSON(q)))
-	}
-	if err := n.view(ctx, func(m *fsm.Machine) { revoked = m.Revoked(q.ID) }); err != nil || revoked || !q.Revoke {
+func (srv *server) token(ctx context.Context, q access.TokenQuery) (revoked bool, err error) {
+	if err := srv.view(ctx, func(m *fsm.Machine) { revoked = m.Revoked(q.ID) }); err != nil || revoked || !q.Revoke {
 		return revoked, err
 	}
-	if n.format() < fsm.FormatTokens {
-		_, behind := n.sharedFormat()
+	if srv.format() < fsm.FormatTokens {
+		_, behind := srv.sharedFormat()
 		return false, Refusal(fmt.Sprintf("tokens can be revoked once all nodes are upgraded and connected (missing: %s): try again then, or rotate the key", strings.Join(behind, ", ")))
 	}
-	res, err := n.Submit(ctx, fsm.RevokeToken{ID: q.ID})
+	res, err := srv.submit(ctx, fsm.RevokeToken{ID: q.ID})
 	if err == nil && res.Code == fsm.Refused {
 		err = Refusal(res.Reason)
 	}

@@ -123,13 +123,13 @@ func listenLocal(t *testing.T) net.Listener {
 // greetAs opens a link, and asks the question that method names. It returns an error if the
 // server refuses the link or the question.
 func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error {
-	conn, err := dial(k.t.Context(), k.addr)
+	conn, err := dial(k.t.Context(), k.self.addr)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	out := transport.AppendFrame([]byte{HeaderPeer}, peerwire.FrameHello, mustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
-	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, mustJSON(peerwire.Invitation{Cluster: k.clusterID(), Expect: 1})...))
+	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, mustJSON(peerwire.Invitation{Cluster: k.self.clusterID(), Expect: 1})...))
 	if _, err := conn.Write(out); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error
 func TestPeerPortRefusesStrangers(t *testing.T) {
 	t.Parallel()
 	k := newKeyedNode(t)
-	id, addr, term := raft.ServerID(k.id), raft.ServerAddress(k.addr), k.raft.CurrentTerm()
+	id, addr, term := raft.ServerID(k.self.id), raft.ServerAddress(k.self.addr), k.server.raft.CurrentTerm()
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("stranger"), Addr: []byte("127.0.0.1:1")}
 	vote := func(dial access.DialFunc) func() error {
 		return func() error {
@@ -175,7 +175,7 @@ func TestPeerPortRefusesStrangers(t *testing.T) {
 	})
 	k.wantRefusal("a server's link with an agent key", access.WrongRole, "connect as a server", func() error { return k.greetAs(agent, false, peerwire.AskHealth) })
 	k.wantRefusal("an invitation with an agent key", access.WrongRole, "create a cluster", func() error { return k.greetAs(agent, true, peerwire.AskInvite) })
-	if now := k.raft.CurrentTerm(); now != term {
+	if now := k.server.raft.CurrentTerm(); now != term {
 		t.Errorf("the term has changed from %d to %d", term, now)
 	}
 }
@@ -201,7 +201,7 @@ func TestNodeDoesNotFallBackToPlaintext(t *testing.T) {
 		}
 	}()
 	k.wantRefusal("a server without TLS", access.Handshake, "refuses TLS", func() error {
-		conn, err := k.dialPeer(t.Context(), ln.Addr().String(), HeaderPeer)
+		conn, err := k.cfg.dialPeer(t.Context(), ln.Addr().String(), HeaderPeer)
 		if err == nil {
 			_ = conn.Close()
 		}
@@ -292,8 +292,8 @@ func TestGossipNeedsTheKeyAndProvesNoRole(t *testing.T) {
 		}
 	}
 	k.wantRefusal("a server with an agent key", access.Handshake, "needs the role server", announce("own", ln.Addr().String()))
-	k.wantRefusal("a server at another one's address", access.Gossip, "another id or address", announce("borrowed", k.addr))
-	if members, _ := k.Members(t.Context()); len(members) != 1 || len(k.servers()) != 1 || len(k.raftServers()) != 1 {
-		t.Errorf("got the members %+v and the servers %v, want only the real server", members, k.servers())
+	k.wantRefusal("a server at another one's address", access.Gossip, "another id or address", announce("borrowed", k.self.addr))
+	if members, _ := k.Members(t.Context()); len(members) != 1 || len(k.role.servers()) != 1 || len(k.server.raftServers()) != 1 {
+		t.Errorf("got the members %+v and the servers %v, want only the real server", members, k.role.servers())
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
@@ -36,11 +35,11 @@ type adminReply struct {
 // admin passes an operator's command to the leader, which may be this node, and returns its answer.
 // If the leader changes, admin asks the new one, so the command must be safe to repeat. If this
 // node leads, admin calls local to carry out the command. Otherwise it sends query to the leader.
-func (n *Node) admin(ctx context.Context, method byte, query any, local func() adminReply) (adminReply, error) {
+func (rt *router) admin(ctx context.Context, method byte, query any, local func(*leaderTerm) adminReply) (adminReply, error) {
 	var reply adminReply
-	err := n.callLeader(ctx, func(leading *leaderTerm, other *link) (err error) {
+	err := rt.callLeader(ctx, func(leading *leaderTerm, other *link) (err error) {
 		if leading != nil {
-			reply = local()
+			reply = leading.server.asLeader(ctx, local)
 		} else {
 			reply, err = decoded[adminReply](other.ask(ctx, method, mustJSON(query)))
 		}
@@ -54,7 +53,7 @@ func (n *Node) admin(ctx context.Context, method byte, query any, local func() a
 func (r adminReply) err() error {
 	switch {
 	case r.Refused != "":
-		return finalError{adminhttp.Refusal(r.Refused)}
+		return finalError{Refusal(r.Refused)}
 	case r.Failed != "":
 		return finalError{errors.New(r.Failed)}
 	case r.AskNext != "":
@@ -63,15 +62,30 @@ func (r adminReply) err() error {
 	return nil
 }
 
+// asLeader runs an operator's command when no other one runs. The command gets the term in which this
+// server leads after that wait.
+func (srv *server) asLeader(ctx context.Context, command func(*leaderTerm) adminReply) adminReply {
+	done, err := srv.serialize(ctx)
+	if err != nil {
+		return adminReply{Failed: err.Error()}
+	}
+	defer done()
+	lead := srv.router.leading.Load()
+	if lead == nil {
+		return adminReply{AskNext: errNotLeading.Error()}
+	}
+	return command(lead)
+}
+
 // serialize waits until no other command about membership or leadership runs on this node. The
 // caller must call done at the end of its own command.
-func (n *Node) serialize(ctx context.Context) (done func(), err error) {
+func (srv *server) serialize(ctx context.Context) (done func(), err error) {
 	select {
-	case n.adminBusy <- struct{}{}:
-		return func() { <-n.adminBusy }, nil
+	case srv.adminBusy <- struct{}{}:
+		return func() { <-srv.adminBusy }, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
-	case <-n.ctx.Done():
+	case <-srv.life.ctx.Done():
 		return nil, clientport.ErrClosed
 	}
 }
@@ -84,32 +98,26 @@ type logState struct {
 	Applied uint64 `json:"applied"`
 }
 
-func (n *Node) logState() logState {
-	h := logState{LowDisk: n.space.IsLow()}
-	if n.raft != nil {
-		h.Last, h.Applied = n.raft.LastIndex(), n.raft.AppliedIndex()
-	}
-	return h
+func (srv *server) logState() logState {
+	return logState{LowDisk: srv.space.IsLow(), Last: srv.raft.LastIndex(), Applied: srv.raft.AppliedIndex()}
 }
 
 // survey asks each server for its logState. Servers that do not answer within surveyTime are missing
 // from the result.
-func (n *Node) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
+func (lead *leaderTerm) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	var mu sync.Mutex
 	got := make(map[raft.ServerID]logState)
 	var asked sync.WaitGroup
 	for _, s := range servers {
-		if string(s.ID) == n.id {
+		if string(s.ID) == lead.self.id {
 			mu.Lock()
-			got[s.ID] = n.logState()
+			got[s.ID] = lead.server.logState()
 			mu.Unlock()
 			continue
 		}
-		n.mu.Lock()
-		l := n.links[string(s.ID)]
-		n.mu.Unlock()
+		l := lead.server.router.link(string(s.ID))
 		if l == nil {
 			continue
 		}
@@ -148,18 +156,18 @@ func (s namedServer) hasName(what string) bool {
 }
 
 // namedServers lists the servers in Raft's configuration, and the other live servers in gossip.
-func (n *Node) namedServers() []namedServer {
-	names := n.names()
+func (lead *leaderTerm) namedServers() []namedServer {
+	names := lead.server.roster.names()
 	var list []namedServer
 	has := make(map[string]bool)
-	for _, s := range n.raftServers() {
+	for _, s := range lead.server.raftServers() {
 		has[string(s.ID)] = true
-		list = append(list, namedServer{Server: s, Name: names[string(s.ID)], Member: true, Up: n.isConnected(string(s.ID))})
+		list = append(list, namedServer{Server: s, Name: names[string(s.ID)], Member: true, Up: lead.server.router.isConnected(string(s.ID))})
 	}
-	for _, m := range n.liveServers() {
+	for _, m := range lead.server.roster.liveServers() {
 		if !has[m.ID] {
 			s := raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Addr)}
-			list = append(list, namedServer{Server: s, Name: m.Name, Up: n.isConnected(m.ID)})
+			list = append(list, namedServer{Server: s, Name: m.Name, Up: lead.server.router.isConnected(m.ID)})
 		}
 	}
 	return list
@@ -178,7 +186,7 @@ func findServer(list []namedServer, what string) (namedServer, error) {
 	}
 	switch len(matches) {
 	case 0:
-		return namedServer{}, adminhttp.Refusal(fmt.Sprintf("no server is called %s: lockctl status lists the servers", what))
+		return namedServer{}, Refusal(fmt.Sprintf("no server is called %s: lockctl status lists the servers", what))
 	case 1:
 		return matches[0], nil
 	}
@@ -193,5 +201,5 @@ func findServer(list []namedServer, what string) (namedServer, error) {
 		}
 		ids = append(ids, fmt.Sprintf("%s (%s)", s.ID, state))
 	}
-	return namedServer{}, adminhttp.Refusal(fmt.Sprintf("%d servers are called %s: give the id instead, %s", len(matches), what, strings.Join(ids, " or ")))
+	return namedServer{}, Refusal(fmt.Sprintf("%d servers are called %s: give the id instead, %s", len(matches), what, strings.Join(ids, " or ")))
 }

@@ -37,7 +37,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 		return nil, errOtherHost
 	}
 	lift = l.Anchor(fence, over)
-	if n.replica != nil && n.replica.HasEnded(fence) {
+	if n.server != nil && n.server.replica.HasEnded(fence) {
 		l.Over(fence)
 	}
 	return lift, nil
@@ -45,8 +45,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 
 // unanchored returns the fences that have no anchor at any node of this host. If several nodes run on
 // one host, each may notice that a process has ended, but the anchor is connected to only one of them.
-// This node therefore asks the others. Agents are not connected to each other, so an agent asks them
-// through the leader.
+// This node therefore asks the others.
 func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	if len(fences) == 0 {
 		return fences, nil
@@ -55,30 +54,29 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 	for _, l := range n.neighbours() {
 		anchored = append(anchored, l.askAnchored(ctx, fences)...)
 	}
-	if n.replica == nil {
-		list, err := decoded[[]fsm.Fence](n.askServer(ctx, peerwire.AskAnchors, mustJSON(fences)))
-		if err != nil {
-			return nil, fmt.Errorf("cannot learn which holds have an anchor at another node of this host: %w", err)
-		}
-		anchored = append(anchored, list...)
+	list, err := n.role.anchoredAtAgents(ctx, fences)
+	if err != nil {
+		return nil, fmt.Errorf("cannot learn which holds have an anchor at another node of this host: %w", err)
 	}
-	for _, p := range n.peers.agents(liveness.KeyOf(fsm.Process{Boot: n.liveness.Place().Boot})) {
+	anchored = append(anchored, list...)
+	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
+}
+
+func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) (anchored []fsm.Fence, _ error) {
+	for _, p := range srv.peers.agents(liveness.KeyOf(fsm.Process{Boot: srv.liveness.Place().Boot})) {
 		anchored = append(anchored, p.askAnchored(ctx, fences)...)
 	}
-	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
+	return anchored, nil
 }
 
 // anchored answers another node's question: which of the fences have an anchor? The result includes the
 // fences with an anchor at this node. If several agents watch a hold's process, a server also asks
 // those agents. If only one agent watches the process, its anchors are already known to the sender:
 // the sender is that agent, or a server on the same host, which asks the agent itself (see unanchored).
-func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
-	anchored := n.liveness.Anchored(fences)
-	if n.replica == nil {
-		return anchored, nil
-	}
+func (srv *server) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
+	anchored := srv.liveness.Anchored(fences)
 	keys := make(map[string]bool)
-	n.replica.View(func(m *fsm.Machine) {
+	srv.replica.View(func(m *fsm.Machine) {
 		for _, f := range fences {
 			if h := m.Hold(f); h != nil {
 				keys[liveness.KeyOf(h.Process)] = true
@@ -86,7 +84,7 @@ func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, e
 		}
 	})
 	for key := range keys {
-		if list := n.peers.agents(key); len(list) > 1 {
+		if list := srv.peers.agents(key); len(list) > 1 {
 			for _, p := range list {
 				anchored = append(anchored, p.askAnchored(ctx, fences)...)
 			}
@@ -99,11 +97,9 @@ func (n *Node) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, e
 // host has only one node, there are none.
 func (n *Node) neighbours() (list []*link) {
 	own, _, _ := strings.Cut(n.liveness.Place().Boot, "/")
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, l := range n.links {
+	for _, l := range n.router.allLinks() {
 		if boot, _, _ := strings.Cut(l.watchedBoot(), "/"); own != "" && boot == own && l.up() {
-			list = append(list, l.link)
+			list = append(list, l)
 		}
 	}
 	return list
@@ -114,7 +110,7 @@ func (n *Node) neighbours() (list []*link) {
 // counts as dead, and its anchors as closed.
 //
 // No release answers this question with an error, so the only other error is errLinkDown.
-// Node.anchored must never fail either: the asking node would free holds whose anchors are open.
+// server.anchored must never fail either: the asking node would free holds whose anchors are open.
 func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
 	defer cancel()

@@ -279,7 +279,7 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a renewal")
 		}
-		n.reloadOwned(n.ctx)
+		n.resync.reloadOwned(n.life.ctx)
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a comparison with the table")
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"net"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
@@ -40,22 +41,18 @@ func inJSON[Q, A any](f func(context.Context, Q) (A, error)) answerer {
 }
 
 // answerers returns the functions that answer the questions of other nodes, by method.
-func (n *Node) answerers() map[byte]answerer {
-	server := func(f answerer) answerer {
-		return func(ctx context.Context, payload []byte) ([]byte, error) {
-			if n.replica == nil {
-				return nil, fmt.Errorf("%s is an agent, and only servers answer this request", n.cfg.Name)
-			}
-			return f(ctx, payload)
-		}
-	}
+func answerers(n *Node, srv *server) map[byte]answerer {
 	return map[byte]answerer{
 		peerwire.AskIndex: func(ctx context.Context, _ []byte) ([]byte, error) {
-			r, err := n.ownReadIndex(ctx)
+			lead := srv.router.leading.Load()
+			if lead == nil {
+				return nil, errNotLeading
+			}
+			r, err := lead.readIndex(ctx)
 			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
 		},
 		peerwire.AskTable: func(ctx context.Context, payload []byte) (b []byte, err error) {
-			_, snap, err := n.capture(ctx, len(payload) == 1 && payload[0] == 1)
+			_, snap, err := srv.capture(ctx, len(payload) == 1 && payload[0] == 1)
 			if err != nil {
 				return nil, err
 			}
@@ -72,65 +69,76 @@ func (n *Node) answerers() map[byte]answerer {
 		},
 		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
-			err := n.readClaimStates(ctx, list)
+			err := srv.readClaimStates(ctx, list)
 			return recoded(list, transport.ListToUTF8), err
 		}),
-		peerwire.AskEnded:   server(inJSON(n.Ended)),
-		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return n.voterIDs(ctx), nil }),
-		peerwire.AskOwned:   inJSON(n.owned),
+		peerwire.AskEnded:   inJSON(n.Ended),
+		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return srv.voterIDs(ctx), nil }),
+		peerwire.AskOwned:   inJSON(srv.owned),
 		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
-		peerwire.AskAnchors: inJSON(n.anchored),
-		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, n.invited(i) }),
-		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return n.logState(), nil }),
+		peerwire.AskAnchors: inJSON(srv.anchored),
+		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),
+		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return srv.logState(), nil }),
 
 		peerwire.AskReport:   inJSON(n.ReportOf),
 		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
-		peerwire.AskHolds:    inJSON(n.holds),
-		peerwire.AskToken:    inJSON(n.token),
-		peerwire.AskFormat:   server(inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return n.usedFormat(ctx) })),
+		peerwire.AskHolds:    inJSON(srv.holds),
+		peerwire.AskToken:    inJSON(srv.token),
+		peerwire.AskFormat:   inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return srv.usedFormat(ctx) }),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
 			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
 		}),
 
-		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) { return n.transferTo(ctx, q), nil }),
-		peerwire.AskRemove:   inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) { return n.removeServer(ctx, q), nil }),
-		peerwire.AskMembers:  inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
+		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) {
+			return srv.asLeader(ctx, func(lead *leaderTerm) adminReply { return lead.transferTo(ctx, q) }), nil
+		}),
+		peerwire.AskRemove: inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) {
+			return srv.asLeader(ctx, func(lead *leaderTerm) adminReply { return lead.removeServer(ctx, q) }), nil
+		}),
+		peerwire.AskMembers: inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
 
 		peerwire.AskOrders: inJSON(func(ctx context.Context, list []orders.Word) ([]orders.Word, error) {
-			if n.leading.Load() == nil {
+			lead := srv.router.leading.Load()
+			if lead == nil {
 				return nil, errNotLeading
 			}
-			return list, n.orderStates(ctx, list)
+			return list, lead.orderStates(ctx, list)
 		}),
 		peerwire.AskAbsent: inJSON(func(context.Context, nothing) ([]string, error) {
-			if n.leading.Load() == nil {
+			lead := srv.router.leading.Load()
+			if lead == nil {
 				return nil, errNotLeading
 			}
-			return n.absent(), nil
+			return lead.absent(), nil
 		}),
 		peerwire.AskOrderList: inJSON(n.Orders),
-		peerwire.AskFollow:    server(inJSON(n.follow)),
+		peerwire.AskFollow:    inJSON(srv.follow),
 	}
 }
 
 // mayAsk returns an error if the other node's role does not allow it to call this method.
-func (p *peer) mayAsk(method byte) error {
+func (srv *server) mayAsk(conn net.Conn, method byte) error {
 	if method == peerwire.AskInvite {
-		return p.node.access.MustBeServer(p.conn, "create a cluster")
+		return srv.access.MustBeServer(conn, "create a cluster")
 	}
 	return nil
 }
 
-func (p *peer) answer(id uint64, method byte, payload []byte) {
-	ctx, cancel := context.WithTimeout(p.node.ctx, p.node.cfg.NoLeaderGrace)
+// asked answers in a new goroutine: the answer may wait for the log, and must not delay later frames.
+func (srv *server) asked(p *peer, id uint64, method byte, payload []byte) {
+	srv.life.run(func() { srv.answer(p, id, method, payload) })
+}
+
+func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
+	ctx, cancel := context.WithTimeout(srv.life.ctx, srv.cfg.NoLeaderGrace)
 	defer cancel()
-	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", p.node.cfg.Name, method)
-	if f := p.node.answers[method]; f != nil {
-		if err = p.mayAsk(method); err == nil {
+	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", srv.cfg.Name, method)
+	if f := srv.answers[method]; f != nil {
+		if err = srv.mayAsk(p.conn, method); err == nil {
 			b, err = f(ctx, payload)
 		}
 	}
-	if p.node.ctx.Err() != nil {
+	if srv.life.ctx.Err() != nil {
 		// This node is stopping, so send nothing. The asking node would treat an error as final,
 		// instead of retrying with the next leader.
 		return

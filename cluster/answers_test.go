@@ -16,18 +16,16 @@ import (
 // tries the next leader when the connection ends.
 func TestStoppingNodeDoesNotAnswer(t *testing.T) {
 	for _, stops := range []bool{false, true} {
-		ctx, cancel := context.WithCancelCause(t.Context())
-		defer cancel(nil)
-		n := &Node{ctx: ctx, cfg: Config{NoLeaderGrace: time.Minute}}
-		n.answers = map[byte]answerer{'x': func(context.Context, []byte) ([]byte, error) {
+		srv := unopened(t, Config{NoLeaderGrace: time.Minute}).server
+		srv.answers = map[byte]answerer{'x': func(context.Context, []byte) ([]byte, error) {
 			if stops {
-				cancel(clientport.ErrClosed)
+				srv.life.stop()
 			}
 			return nil, clientport.ErrClosed
 		}}
 		here, there := net.Pipe()
-		p := newPeer(n, here)
-		p.answer(1, 'x', nil)
+		p := newPeer(srv, srv.peers, here)
+		srv.answer(p, 1, 'x', nil)
 		p.out.Close()
 		go func() { p.out.Run(); here.Close() }()
 		if b, err := io.ReadAll(there); err != nil || len(b) > 0 == stops {

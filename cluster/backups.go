@@ -16,8 +16,8 @@ type Backups = autobackup.Config
 // Backup returns a copy of the table, for [backup.Write]. Normally the read is linearizable. If
 // stale is true, a server returns its own copy, which may be older.
 func (n *Node) Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error) {
-	_, table, err := n.capture(ctx, stale)
-	h := backup.Header{Cluster: n.clusterID(), Node: n.cfg.Name, Version: n.cfg.Version, Time: time.Now().UTC(), Stale: stale}
+	_, table, err := n.role.capture(ctx, stale)
+	h := backup.Header{Cluster: n.self.clusterID(), Node: n.cfg.Name, Version: n.cfg.Version, Time: time.Now().UTC(), Stale: stale}
 	if err == nil && h.Cluster == "" {
 		err = errors.New("this node does not belong to a cluster yet")
 	}

@@ -18,11 +18,11 @@ import (
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
 // error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause.
 // If there has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
-func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
+func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
-		changed := n.leaderChanged()
+		changed := rt.leaderChanged()
 		var err error = ErrNoLeader
-		if own, other := n.leading.Load(), n.leaderLink(); own != nil || other != nil {
+		if own, other := rt.leading.Load(), rt.leaderLink(); own != nil || other != nil {
 			err = call(own, other)
 		}
 		var final finalError
@@ -32,7 +32,7 @@ func (n *Node) callLeader(ctx context.Context, call func(own *leaderTerm, other 
 		case err == nil, errors.Is(err, peerwire.ErrGarbage):
 			return err
 		}
-		if err := n.awaitLeader(ctx, changed, err); err != nil {
+		if err := rt.awaitLeader(ctx, changed, err); err != nil {
 			return err
 		}
 	}
@@ -51,25 +51,17 @@ func finalIfAnswered(err error) error {
 	return err
 }
 
-// leaderChanged returns a channel that is closed when this node's route to the leader changes: there is
-// another leader, or the connection to it has opened or ended.
-func (n *Node) leaderChanged() <-chan struct{} {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.routeChanged
-}
-
 // awaitLeader waits until another try may succeed. err is the error of the last try.
-func (n *Node) awaitLeader(ctx context.Context, changed <-chan struct{}, err error) error {
-	if n.pending.Leaderless() > n.cfg.NoLeaderGrace {
-		return n.noLeader()
+func (rt *router) awaitLeader(ctx context.Context, changed <-chan struct{}, err error) error {
+	if rt.pending.Leaderless() > rt.cfg.NoLeaderGrace {
+		return rt.noLeader()
 	}
 	t := time.NewTimer(pending.ResendPause)
 	defer t.Stop()
 	select {
 	case <-changed:
 	case <-t.C:
-	case <-n.ctx.Done():
+	case <-rt.life.ctx.Done():
 		return clientport.ErrClosed
 	case <-ctx.Done():
 		return fmt.Errorf("%w (%w)", context.Cause(ctx), err)
@@ -78,8 +70,8 @@ func (n *Node) awaitLeader(ctx context.Context, changed <-chan struct{}, err err
 }
 
 // askServer sends an agent's question to the leader's node and returns the answer.
-func (n *Node) askServer(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
-	err = n.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
+func (rt *router) askServer(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
+	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
 		answer, err = leader.ask(ctx, method, payload)
 		return finalIfAnswered(err)
 	})

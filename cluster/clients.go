@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
@@ -30,18 +29,10 @@ func (n *Node) openClients() {
 func (n *Node) clientAddr() string {
 	for _, ln := range n.cfg.Clients {
 		if a, ok := ln.Addr().(*net.TCPAddr); ok {
-			return gossip.ClientAddr(n.ctx, a, n.cfg.Advertise)
+			return gossip.ClientAddr(n.life.ctx, a, n.cfg.Advertise)
 		}
 	}
 	return ""
-}
-
-// otherNodes returns the client addresses of the other live nodes, the servers first.
-func (n *Node) otherNodes() []string {
-	if n.gossip == nil {
-		return nil
-	}
-	return gossip.ClientAddrs(slices.DeleteFunc(n.gossip.All(), func(m gossip.Member) bool { return m.ID == n.id }))
 }
 
 // nodeForSessions makes Node implement clientport.Node. The wrapper is needed because that
@@ -70,13 +61,11 @@ func (n nodeForSessions) Stopped(p fsm.Process) bool {
 // the name that a node there has announced in gossip. Without such a node, it returns ip as text.
 func (n nodeForSessions) HostAt(ip net.IP) string {
 	if ip == nil {
-		return n.host
+		return n.self.host
 	}
-	if n.gossip != nil {
-		for _, m := range n.gossip.All() {
-			if m.Host != "" && m.IP.Equal(ip) {
-				return m.Host
-			}
+	for _, m := range n.roster.all() {
+		if m.Host != "" && m.IP.Equal(ip) {
+			return m.Host
 		}
 	}
 	return ip.String()

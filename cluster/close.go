@@ -7,7 +7,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 )
 
@@ -29,36 +28,29 @@ const (
 func (n *Node) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	n.mu.Lock()
-	if closed := n.closed; closed != nil {
-		n.mu.Unlock()
+	if n.closing.Swap(true) {
 		select { // another call of Close is already running
-		case <-closed:
+		case <-n.closed:
 		case <-ctx.Done():
 		}
 		return nil
 	}
-	n.closed = make(chan struct{})
-	n.mu.Unlock()
 	defer close(n.closed)
 
 	n.thawAll(ctx)
 	if n.clients != nil {
-		n.clients.Move(ctx, n.otherNodes())
+		n.clients.Move(ctx, n.roster.otherNodes())
 	}
 	n.handOver(ctx)
 	if n.clients != nil {
 		n.clients.Close()
 	}
-	if n.gossip != nil {
-		n.gossip.Close()
+	if n.roster.gossip != nil {
+		n.roster.gossip.Close()
 	}
 
-	n.mu.Lock()
-	n.stopped = true
-	failed, retired := n.err != nil, errors.Is(n.err, ErrRemoved)
-	n.mu.Unlock()
-	n.cancel(clientport.ErrClosed)
+	n.life.stop()
+	failed, retired := n.Err() != nil, errors.Is(n.Err(), ErrRemoved)
 
 	if failed && !retired {
 		// A failed disk may block Raft for ever, and with it everything that waits for Raft.
@@ -67,11 +59,9 @@ func (n *Node) Close(ctx context.Context) error {
 		defer short()
 	}
 	var errs []error
-	n.peers.close()
-	if n.raft != nil {
-		errs = append(errs, waitFor(ctx, func() error { <-n.termsOver; return nil }))
-		errs = append(errs, waitFor(ctx, func() error { n.verifying.Wait(); return nil }))
-		errs = append(errs, waitFor(ctx, n.raft.Shutdown().Error), n.trans.Close())
+	var closers []func() error
+	if n.server != nil {
+		errs, closers = append(errs, n.server.stop(ctx)), n.server.closers
 	}
 	switch {
 	case n.mux != nil:
@@ -79,10 +69,10 @@ func (n *Node) Close(ctx context.Context) error {
 	case n.cfg.PeerListener != nil:
 		errs = append(errs, ignoreClosed(n.cfg.PeerListener.Close()))
 	}
-	if err := waitFor(ctx, func() error { n.wg.Wait(); return nil }); err != nil {
+	if err := waitFor(ctx, func() error { n.life.wg.Wait(); return nil }); err != nil {
 		errs = append(errs, err)
 	} else {
-		for _, c := range n.closers {
+		for _, c := range closers {
 			errs = append(errs, c())
 		}
 		if n.cfg.Executor != nil {
@@ -94,7 +84,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if failed {
 		return nil // Err has the cause; the errors collected here only follow from it
 	}
-	close(n.done)
+	close(n.life.done)
 	return errors.Join(errs...)
 }
 
@@ -108,7 +98,7 @@ func (n *Node) thawAll(ctx context.Context) {
 // handOver gives leadership to another server. That server starts an election at once, which is faster
 // than waiting for the heartbeat timeout.
 func (n *Node) handOver(ctx context.Context) {
-	if n.raft == nil || n.leading.Load() == nil || len(n.raftServers()) < 2 {
+	if lead := n.router.leading.Load(); lead == nil || len(lead.server.raftServers()) < 2 {
 		return
 	}
 	if errors.Is(n.Err(), raftstore.ErrDisk) {

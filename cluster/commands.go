@@ -12,7 +12,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // commandWait bounds the wait for command lines from another node. Older releases never send them.
@@ -23,15 +22,23 @@ const commandWait = 300 * time.Millisecond
 // command lines of its own host.
 func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 	lines := n.ownCommands(list)
+	if n.server != nil {
+		n.server.peers.askCommands(ctx, list, lines)
+	}
+	return lines
+}
+
+// askCommands fills in the empty lines. It asks a connected node on the host of each process in list.
+func (ps *peers) askCommands(ctx context.Context, list []fsm.Process, lines []string) {
 	hosts := make(map[*peer][]int)
-	n.peers.mu.Lock()
+	ps.mu.Lock()
 	for i, q := range list {
-		watchers := n.peers.byPlace[liveness.KeyOf(q)]
+		watchers := ps.byPlace[liveness.KeyOf(q)]
 		if at := slices.IndexFunc(watchers, func(p *peer) bool { return p.hello.Place.Counts(q) }); at >= 0 && lines[i] == "" {
 			hosts[watchers[at]] = append(hosts[watchers[at]], i)
 		}
 	}
-	n.peers.mu.Unlock()
+	ps.mu.Unlock()
 	var asked sync.WaitGroup
 	for p, indexes := range hosts {
 		asked.Go(func() {
@@ -48,7 +55,6 @@ func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 		})
 	}
 	asked.Wait()
-	return lines
 }
 
 // ownCommands returns the command lines of the processes on this host.
@@ -60,15 +66,15 @@ func (n *Node) ownCommands(list []fsm.Process) []string {
 // the queue is long, Why lists only the first waiters, and later ones whose owner ends with the
 // string asker.
 func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
-	if n.replica == nil {
-		q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}
-		return decoded[api.Why](n.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
-	}
-	r, err := n.catchUp(ctx)
+	return n.role.why(ctx, lock, asker)
+}
+
+func (srv *server) why(ctx context.Context, lock, asker string) (api.Why, error) {
+	r, err := srv.catchUp(ctx)
 	if err != nil {
 		return api.Why{}, err
 	}
 	var l *view.Lock
-	n.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.now, lock, asker) })
-	return l.Why(time.Now(), func(list []fsm.Process) []string { return n.Commands(ctx, list) }), nil
+	srv.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.now, lock, asker) })
+	return l.Why(time.Now(), func(list []fsm.Process) []string { return srv.commands(ctx, list) }), nil
 }

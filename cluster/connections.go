@@ -17,15 +17,15 @@ import (
 // connects. syncConnected runs before this term's first command, and returns the newest incarnation in
 // the table.
 //
-// The log entries that it writes are stamped with base, which is the table's present time. With a
+// The log entries that it writes are stamped with lead.base, which is the table's present time. With a
 // later timestamp, holds could expire and locks could be granted before the table knows which nodes
 // are connected.
-func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
-	for _, c := range n.connectionChanges(math.MaxUint64, n.nodesInOrders()) {
-		n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
+func (lead *leaderTerm) syncConnected() fsm.Incarnation {
+	for _, c := range lead.connectionChanges(math.MaxUint64, lead.nodesInOrders()) {
+		lead.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: lead.base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
 	}
 	var last fsm.Incarnation
-	n.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			last = node.Incarnation
 		}
@@ -46,50 +46,50 @@ func (n *Node) syncConnected(base fsm.Millis) fsm.Incarnation {
 // Marking a node disconnected ends the orders that need it, and all nodes of those orders thaw.
 // A new leader therefore gives the nodes of open orders time to reconnect. That time is
 // Config.OrderGrace, which is also how long a node stays frozen without a leader.
-func (n *Node) trackConnections(ctx context.Context, lead *leaderTerm, before fsm.Incarnation) {
+func (lead *leaderTerm) trackConnections(ctx context.Context, before fsm.Incarnation) {
 	t := time.NewTicker(nodeCheckEvery)
 	defer t.Stop()
-	graceTimer := time.NewTimer(n.cfg.OrderGrace)
+	graceTimer := time.NewTimer(lead.cfg.OrderGrace)
 	defer graceTimer.Stop()
-	awaited := n.nodesInOrders()
+	awaited := lead.nodesInOrders()
 	for {
-		n.resendOrders()
-		n.endSilentOrders(ctx, lead)
+		lead.resendOrders()
+		lead.endSilentOrders(ctx)
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.peers.changed:
+		case <-lead.peers.changed:
 		case <-t.C:
 		case <-graceTimer.C:
 			awaited = nil
 		}
-		for _, c := range n.connectionChanges(before, awaited) {
+		for _, c := range lead.connectionChanges(before, awaited) {
 			if _, err := lead.do(ctx, c); err != nil {
 				break // the term is ending
 			}
 		}
-		n.tellGivenUp()
+		lead.tellGivenUp()
 	}
 }
 
 // tellGivenUp notifies each connected node whose incarnation has ended. That happens if a node
 // reconnects just as giveUpNodes gives it up. This leader has applied every entry that created an
 // incarnation, so an incarnation that is missing from the table must have ended.
-func (n *Node) tellGivenUp() {
+func (lead *leaderTerm) tellGivenUp() {
 	// Copy the map before reading the table. Otherwise a node that joins in between would seem to have
 	// ended.
-	n.peers.mu.Lock()
-	by := maps.Clone(n.peers.byIncarnation)
-	n.peers.mu.Unlock()
-	own := n.pending.Incarnation()
+	lead.peers.mu.Lock()
+	by := maps.Clone(lead.peers.byIncarnation)
+	lead.peers.mu.Unlock()
+	own := lead.server.pending.Incarnation()
 	known := make(map[fsm.Incarnation]bool)
-	n.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			known[node.Incarnation] = true
 		}
 	})
 	if !known[own] {
-		n.pending.GivenUp(own)
+		lead.server.pending.GivenUp(own)
 	}
 	for inc, p := range by {
 		if !known[inc] {
@@ -108,20 +108,20 @@ func (n *Node) tellGivenUp() {
 //
 // The parameter "awaited" contains the nodes that are given time to reconnect. Such a node is marked
 // disconnected only if its process is known to have ended.
-func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
+func (lead *leaderTerm) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarnation]bool) []fsm.Command {
 	var nodes []fsm.Node
-	n.replica.View(func(m *fsm.Machine) { nodes = m.Nodes() })
-	own := n.pending.Incarnation()
+	lead.replica.View(func(m *fsm.Machine) { nodes = m.Nodes() })
+	own := lead.server.pending.Incarnation()
 	var dead map[string]bool
 	if len(awaited) > 0 {
-		dead = n.deadServers()
+		dead = lead.server.router.deadServers()
 	}
 	var away, back []fsm.Incarnation
-	n.peers.mu.Lock()
+	lead.peers.mu.Lock()
 	for _, node := range nodes {
 		inc := node.Incarnation
-		_, met := n.peers.lastContact[inc]
-		switch here := inc == own || n.peers.byIncarnation[inc] != nil; {
+		_, met := lead.peers.lastContact[inc]
+		switch here := inc == own || lead.peers.byIncarnation[inc] != nil; {
 		case node.Away && here:
 			back = append(back, inc)
 		case here:
@@ -131,7 +131,7 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 			away = append(away, inc)
 		}
 	}
-	n.peers.mu.Unlock()
+	lead.peers.mu.Unlock()
 	// Reconnected nodes come first. Otherwise their waiters would still be passed over when
 	// NodesAway is applied, and a lock could go to a later waiter.
 	var list []fsm.Command
@@ -146,9 +146,9 @@ func (n *Node) connectionChanges(before fsm.Incarnation, awaited map[fsm.Incarna
 
 // nodesInOrders returns the nodes that open orders need. An order needs the nodes that have a
 // part in it. An attached order ends when its requester's node is disconnected, so it needs that node too.
-func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
+func (lead *leaderTerm) nodesInOrders() map[fsm.Incarnation]bool {
 	var open []*fsm.Order
-	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
+	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	need := make(map[fsm.Incarnation]bool)
 	for _, o := range open {
 		if o.IsOver() {
@@ -162,18 +162,4 @@ func (n *Node) nodesInOrders() map[fsm.Incarnation]bool {
 		}
 	}
 	return need
-}
-
-// deadServers returns the names of the servers whose process is known to have ended, and has not been
-// restarted yet as far as this node can tell.
-func (n *Node) deadServers() map[string]bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	dead := make(map[string]bool)
-	for _, l := range n.links {
-		if name := l.nameIfDead(); name != "" {
-			dead[name] = true
-		}
-	}
-	return dead
 }

@@ -23,25 +23,25 @@ import (
 // is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
 // the agent reports the death by itself.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
-	own := polls.SameHost(n.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
+	own := polls.SameHost(n.self.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {
 		boot, _, _ := strings.Cut(p.Boot, "/")
 		if pidprobe.Check(pidprobe.Process{PID: p.PID, Start: p.Start, Boot: boot}) != pidprobe.Dead {
 			return nil
 		}
-	} else if n.gossip != nil {
-		for _, m := range n.gossip.All() {
-			if m.ID != n.id && polls.SameHost(m.Host, p.Host) {
-				return n.forwardDeath(ctx, m, p)
+	} else {
+		for _, m := range n.roster.all() {
+			if m.ID != n.self.id && polls.SameHost(m.Host, p.Host) {
+				return n.router.forwardDeath(ctx, m, p)
 			}
 		}
 	}
-	if n.replica == nil {
-		_, err := n.askServer(ctx, peerwire.AskDead, mustJSON(p))
+	if n.server == nil {
+		_, err := n.router.askServer(ctx, peerwire.AskDead, mustJSON(p))
 		return err
 	}
 	var list []liveness.Hold
-	err := n.view(ctx, func(m *fsm.Machine) {
+	err := n.server.view(ctx, func(m *fsm.Machine) {
 		holds, waits := m.ByProcess(p.Host, p.PID)
 		for _, h := range holds {
 			list = append(list, liveness.Hold{Process: h.Process, Fence: h.Fence})
@@ -67,19 +67,19 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 		return err
 	}
 	if _, err = n.Submit(ctx, gone); err == nil && gone.Unwatched {
-		n.awaitOrphans(ctx, gone.Fences)
+		n.server.awaitOrphans(ctx, gone.Fences)
 	}
 	return err
 }
 
 // awaitOrphans waits until each orphaned hold among the fences has ended or moved. A client that has
 // reported a death expects to find the lock free afterwards.
-func (n *Node) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
+func (srv *server) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Duration(fsm.MoveTime)*time.Millisecond)
 	defer cancel()
 	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
 		orphans := false
-		err := n.view(ctx, func(m *fsm.Machine) {
+		err := srv.view(ctx, func(m *fsm.Machine) {
 			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned != nil })
 		})
 		if err != nil || !orphans {
@@ -91,10 +91,8 @@ func (n *Node) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
 // forwardDeath passes a client's report to m, the node on the process's host. If that node is
 // disconnected, or is an agent (links go only to servers), forwardDeath returns an error and the
 // lock stays held.
-func (n *Node) forwardDeath(ctx context.Context, m gossip.Member, p fsm.Process) error {
-	n.mu.Lock()
-	l := n.links[m.ID]
-	n.mu.Unlock()
+func (rt *router) forwardDeath(ctx context.Context, m gossip.Member, p fsm.Process) error {
+	l := rt.link(m.ID)
 	if l == nil {
 		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is an agent, or disconnected", p.PID, m.Name)
 	}

@@ -1,6 +1,26 @@
 // Package cluster runs one node of the lock cluster: a server, which has a replica of the lock
 // table and a vote, or an agent, which has neither. Both serve clients alike.
 //
+// # The parts of a node
+//
+// Node has the exported methods, and newNode connects its parts. Every node has these:
+//
+//	lifetime    the goroutines, and the reason why the node stops
+//	identity    the ids of the node and of its cluster
+//	router      the links to the servers, the known leader, and the route to it
+//	roster      the other nodes, as gossip knows them
+//	resync      catching up after missed events
+//
+// It also has one of two roles. The interface role lists what they do in different ways.
+//
+//	agent       asks the leader for all that it has to read
+//	server      Raft, the replica, the disk, and the connections of other nodes (peers)
+//
+// A server that leads has two more parts, which it makes anew for each term:
+//
+//	leaderTerm  the work that only a leader does
+//	proposer    the term's queue of commands, and its clock
+//
 // # The path of a LOCK
 //
 // A client on this node asks for a lock. Its request goes to the leader and into the log, and
@@ -16,19 +36,19 @@
 //     the command over the present route to the leader (the interface Route).
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
 //     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
-//  5. leaderterm.go: leaderTerm.enqueueEncoded adds the command to the leader's queue.
-//     leaderTerm.run batches the queued commands into one log entry, and gives that to Raft.
+//  5. proposer.go: proposer.enqueueEncoded adds the command to the leader's queue.
+//     proposer.run batches the queued commands into one log entry, and gives that to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
 //     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
-//  7. leaderterm.go: inFlight.answer passes the result to the command's callback. If this node
+//  7. proposer.go: inFlight.answer passes the result to the command's callback. If this node
 //     leads, that is the callback in ownTerm.Send. Otherwise it is the callback in peer.submit,
-//     which sends the result back to link.handle. Both ways end in pending.Requests.Answer, and
+//     which sends the result back to nodeForLinks.handle. Both ways end in pending.Requests.Answer, and
 //     Node.submit returns the result to session.lockUntil.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
 // Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one
-// with a release. The replica's hook Applied calls Node.entryApplied (raftnode.go) with the event
+// with a release. The replica's hook Applied calls server.entryApplied (raftnode.go) with the event
 // of that grant. On the leader, peers.push sends the event to the client's node. There
 // pending.Requests.Deliver finds the Claim, and calls session.notify (session.go). That
 // wakes session.await (lock.go), which writes the grant to the client. If the client's node is a
@@ -48,7 +68,8 @@
 // Each node opens one connection to every server, and keeps it open. The two ends of this
 // connection have different types. The node that opened it has a link (link.go), and the server
 // has a peer (peer.go). Requests go from the link to the peer. Answers and events come back.
-// Two servers have two connections, one in each direction.
+// Two servers have two connections, one in each direction. A link sees its node through the
+// interface linkOwner, and a peer sees its server through peerOwner.
 //
 // # When a holder dies
 //
@@ -67,7 +88,7 @@
 //  1. internal/liveness: when a process has ended, Watch.died and Watch.report make
 //     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes.
-//  2. processes.go: the callback Report in Node.openLiveness submits the report like a client's
+//  2. processes.go: the callback Report in Node.newLiveness submits the report like a client's
 //     command, and also spreads it by gossip. Gossip may reach the leader when this node cannot, and
 //     after an election it may be faster than the command. The leader's node then proposes the report
 //     (the callback Heard in Node.openGossip, gossip.go).
@@ -77,25 +98,29 @@
 // # Where things are
 //
 //	node.go, config.go, close.go       a node's start and end
+//	lifetime.go, identity.go           its goroutines, and its ids
+//	role.go, server.go, agent*.go      what servers and agents do in different ways
 //	submit.go, route.go                requests of clients, on their way to the leader
 //	internal/pending                   unanswered commands, and the claims of clients
 //	resync.go                          catching up with the table after missed events
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
+//	linkowner.go                       what the node does with the frames that a link receives
 //	internal/peerwire                  their protocol
 //	peers.go                           the nodes that are connected to this server, and their events
-//	leadership.go, leaderterm.go       the leader's terms, log entries and periodic tasks
+//	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
 //	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
 //	failover.go                        starting an election as soon as the leader's process has ended
 //	raftnode.go, read.go               Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
-//	bootstrap.go, gossip.go            forming a new cluster, and finding live nodes
+//	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go                           code that remove.go and transfer.go share
 //	retire.go                          how a removed server learns of its removal, and stops
 //	format.go                          switching to a newer format after all nodes are upgraded
 //	space.go                           a disk that hangs or is nearly full
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
+//	watchers.go                        the nodes at which a client can open an anchor
 //	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
@@ -157,10 +182,16 @@
 // A new leader gives nodes Config.OrderGrace to reconnect before it ends their orders. It does not wait
 // for a server whose process has certainly ended.
 //
-// # Goroutines
+// # Goroutines and mutexes
 //
-// Node.run starts a node's goroutines. Some of these start others. Each ends when the node's
-// context does, and Close waits for all of them. Do not call anything that blocks while a
-// mutex is locked. A few rare steps still do so: for example, Node.adopt and Node.retire write
-// the node's identity to disk while Node.mu is locked.
+// lifetime.run starts a node's goroutines. Some of these start others. Each ends when the node's
+// context does, and Close waits for all of them.
+//
+// Each part guards its own state. router.mu makes a change of the route atomic, including the
+// resending of commands. So the order of locking is: router.mu; the mutex of pending.Requests; then that
+// of a link, the proposer or the replica. Code that holds the mutex of lifetime, identity or resync
+// locks no other part.
+//
+// Do not call anything that blocks while a mutex is locked. A few rare steps still do so: for
+// example, identity.adopt and identity.markRemoved write to disk while identity.mu is locked.
 package cluster

@@ -17,9 +17,9 @@ type (
 
 func (n *Node) newOrders() *orders.Duties {
 	return orders.New(orders.Config{
-		Name: n.cfg.Name, Log: n.log, Context: n.ctx, Run: n.run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
+		Name: n.cfg.Name, Log: n.log, Context: n.life.ctx, Run: n.life.run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
 		Locks:       func(by string) *TaskLocks { return &TaskLocks{Table: tableForTasks{n}, By: by} },
-		Incarnation: n.pending.Incarnation, LeaderChanged: n.leaderChanged, Ask: n.askOrders, Submit: n.Submit,
+		Incarnation: n.pending.Incarnation, LeaderChanged: n.router.leaderChanged, Ask: n.router.askOrders, Submit: n.Submit,
 	})
 }
 
@@ -28,4 +28,4 @@ type tableForTasks struct{ *Node }
 
 func (t tableForTasks) Host() string          { return t.cfg.Host }
 func (t tableForTasks) Place() liveness.Place { return t.liveness.Place() }
-func (t tableForTasks) Closed() bool          { return t.ctx.Err() != nil }
+func (t tableForTasks) Closed() bool          { return t.life.ctx.Err() != nil }

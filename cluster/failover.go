@@ -18,60 +18,62 @@ const candidateGap = 150 * time.Millisecond
 //
 // To start an election, a voter sends itself TimeoutNow, the message with which a leader hands
 // over. If the leader is alive after all, this costs only an election.
-func (n *Node) serverDied(id string) {
+func (srv *server) serverDied(id string) {
+	srv.peers.signalChange() // a leader that waits for this server to reconnect can stop waiting
+
 	// Raft may already have forgotten the leader, because another voter noticed the death first and
 	// asked for votes. That voter may lose, so this node must still become a candidate.
-	lead := n.leader().ID
-	wasLeader := lead == id || lead == "" && n.elections.LostWithin(id, candidateGap)
-	if n.raft == nil || !wasLeader {
+	lead := srv.router.leader().ID
+	wasLeader := lead == id || lead == "" && srv.elections.LostWithin(id, candidateGap)
+	if !wasLeader {
 		return
 	}
 	var voters []string
-	for _, s := range n.raftServers() {
+	for _, s := range srv.raftServers() {
 		if s.Suffrage == raft.Voter && string(s.ID) != id {
 			voters = append(voters, string(s.ID))
 		}
 	}
 	slices.Sort(voters)
-	rank := slices.Index(voters, n.id)
+	rank := slices.Index(voters, srv.self.id)
 	if rank < 0 {
 		return
 	}
-	n.run(func() { n.standForElection(id, time.Duration(rank)*candidateGap) })
+	srv.life.run(func() { srv.standForElection(id, time.Duration(rank)*candidateGap) })
 }
 
 // standForElection waits, and then makes this node a candidate if there is no new leader.
-func (n *Node) standForElection(dead string, delay time.Duration) {
-	pause(n.ctx, delay)
-	if n.ctx.Err() != nil {
+func (srv *server) standForElection(dead string, delay time.Duration) {
+	pause(srv.life.ctx, delay)
+	if srv.life.ctx.Err() != nil {
 		return
 	}
-	if _, id := n.raft.LeaderWithID(); id != "" && string(id) != dead || n.raft.State() != raft.Follower || !n.elections.Allow() {
+	if _, id := srv.raft.LeaderWithID(); id != "" && string(id) != dead || srv.raft.State() != raft.Follower || !srv.elections.Allow() {
 		return
 	}
-	n.log.Info("the leader's process has ended: starting an election", "leader", dead)
-	n.campaign()
+	srv.log.Info("the leader's process has ended: starting an election", "leader", dead)
+	srv.campaign()
 }
 
 // leadAlone makes this node the leader at once if it is the only server in Raft's
 // configuration, learners included. Without this call, Raft would first wait for the heartbeat
 // of another leader.
-func (n *Node) leadAlone() {
-	if s := n.raftServers(); len(s) == 1 && string(s[0].ID) == n.id {
-		n.campaign()
+func (srv *server) leadAlone() {
+	if s := srv.raftServers(); len(s) == 1 && string(s[0].ID) == srv.self.id {
+		srv.campaign()
 	}
 }
 
 // campaign makes this server start an election now.
-func (n *Node) campaign() {
+func (srv *server) campaign() {
 	var resp raft.TimeoutNowResponse
-	self := raft.ServerID(n.id)
+	self := raft.ServerID(srv.self.id)
 	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax,
 		ID:              []byte(self),
-		Addr:            n.trans.EncodePeer(self, raft.ServerAddress(n.addr)),
+		Addr:            srv.trans.EncodePeer(self, raft.ServerAddress(srv.self.addr)),
 	}}
-	if err := n.trans.TimeoutNow(self, raft.ServerAddress(n.addr), req, &resp); err != nil {
-		n.log.Warn("cannot start an election now; Raft starts one after the heartbeat timeout", "error", err)
+	if err := srv.trans.TimeoutNow(self, raft.ServerAddress(srv.self.addr), req, &resp); err != nil {
+		srv.log.Warn("cannot start an election now; Raft starts one after the heartbeat timeout", "error", err)
 	}
 }

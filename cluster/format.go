@@ -8,18 +8,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
 // useLatestFormat moves the cluster to a later format of its log and messages, once all nodes know
 // that format: see [fsm.UseFormat]. From then on, nodes that do not know it are refused.
-func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
-	now := n.format()
+func (lead *leaderTerm) useLatestFormat(ctx context.Context) {
+	now := lead.server.format()
 	if now == fsm.LatestFormat {
 		return
 	}
-	shared, _ := n.sharedFormat()
+	shared, _ := lead.server.sharedFormat()
 	if shared == now {
 		return
 	}
@@ -27,15 +26,13 @@ func (n *Node) useLatestFormat(ctx context.Context, lead *leaderTerm) {
 	// follower may apply UseFormat first, and send commands of the new format before lead.do returns.
 	lead.writeUnixTime.Store(shared >= fsm.FormatRuns)
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
-		n.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
+		lead.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
 	} // after an error, the next round tries again
 }
 
-// format returns the format that the cluster uses. An agent does not know it, and returns 0.
-func (n *Node) format() (f uint64) {
-	if n.replica != nil {
-		n.replica.View(func(m *fsm.Machine) { f = m.Format() })
-	}
+// format returns the format that the cluster uses, as far as this replica knows.
+func (srv *server) format() (f uint64) {
+	srv.replica.View(func(m *fsm.Machine) { f = m.Format() })
 	return f
 }
 
@@ -47,11 +44,11 @@ const formatWait = 3 * time.Second
 // something else in that format, fitFormat waits for the cluster to switch formats, and returns a
 // refusal after formatWait.
 func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, refusal, err error) {
-	if max(n.format(), n.heardFormat.Load()) >= fsm.FormatOf(c) {
+	if n.role.format() >= fsm.FormatOf(c) {
 		return c, nil, nil
 	}
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
-		format, err := n.usedFormat(ctx)
+		format, err := n.role.usedFormat(ctx)
 		switch fitted, refusal := fsm.ForFormat(c, format); {
 		case refusal == nil:
 			return fitted, nil, nil
@@ -61,27 +58,16 @@ func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, ref
 	}
 }
 
-// usedFormat returns the format that the cluster uses. Unlike format, it asks the leader, so it also
-// works on an agent. Once the format is fsm.LatestFormat, it stops asking, because a cluster never
-// returns to an earlier format.
-func (n *Node) usedFormat(ctx context.Context) (uint64, error) {
-	if f := max(n.format(), n.heardFormat.Load()); f == fsm.LatestFormat {
+func (srv *server) usedFormat(ctx context.Context) (uint64, error) {
+	if f := srv.format(); f == fsm.LatestFormat {
 		return f, nil
 	}
-	if n.replica != nil {
-		_, err := n.catchUp(ctx)
-		return n.format(), err
-	}
-	f, err := decoded[uint64](n.askServer(ctx, peerwire.AskFormat, nil))
-	n.heardFormat.Store(f)
-	if errors.As(err, new(remoteError)) {
-		return 1, nil // the leader runs a release from before AskFormat
-	}
-	return f, err
+	_, err := srv.catchUp(ctx)
+	return srv.format(), err
 }
 
 // closeOutdated closes the connections of nodes that do not know the format that the cluster uses. Such
-// a node may have connected just before the format changed. When it reconnects, peer.handshake refuses
+// a node may have connected just before the format changed. When it reconnects, server.admit refuses
 // it and gives the reason.
 func (ps *peers) closeOutdated(format uint64) {
 	ps.mu.Lock()
@@ -97,15 +83,15 @@ func (ps *peers) closeOutdated(format uint64) {
 // that are not known to support fsm.LatestFormat. A disconnected node may come back with any release,
 // so it is assumed to support only the present format. That lasts until the node reconnects, is
 // removed, or its incarnation ends.
-func (n *Node) sharedFormat() (format uint64, behind []string) {
+func (srv *server) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
-	n.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
-	present, servers, names, own := format, n.raftServers(), n.names(), n.pending.Incarnation()
+	srv.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
+	present, servers, names, own := format, srv.raftServers(), srv.roster.names(), srv.pending.Incarnation()
 	format = fsm.LatestFormat
-	n.peers.mu.Lock()
-	defer n.peers.mu.Unlock()
+	srv.peers.mu.Lock()
+	defer srv.peers.mu.Unlock()
 	connected := make(map[string]bool)
-	for p := range n.peers.all {
+	for p := range srv.peers.all {
 		connected[p.hello.ID] = true
 		if known := max(p.hello.Format, 1); known < fsm.LatestFormat {
 			format = min(format, known)
@@ -117,12 +103,12 @@ func (n *Node) sharedFormat() (format uint64, behind []string) {
 		behind = append(behind, name+" (not connected)")
 	}
 	for _, s := range servers {
-		if id := string(s.ID); id != n.id && !connected[id] {
+		if id := string(s.ID); id != srv.self.id && !connected[id] {
 			missing(cmp.Or(names[id], id))
 		}
 	}
 	for _, node := range nodes {
-		if node.Incarnation != own && n.peers.byIncarnation[node.Incarnation] == nil {
+		if node.Incarnation != own && srv.peers.byIncarnation[node.Incarnation] == nil {
 			missing(node.Name)
 		}
 	}

@@ -13,38 +13,38 @@ import (
 func (n *Node) openGossip() (err error) {
 	client := n.clientAddr() // only once, because it may look up a name
 	c := gossip.Config{
-		Log: n.log, Context: n.ctx, ID: n.id, Agent: n.cfg.Agent,
+		Log: n.log, Context: n.life.ctx, ID: n.self.id, Agent: n.cfg.Agent,
 		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join,
-		Cluster:   n.clusterID,
+		Cluster:   n.self.clusterID,
 		Related:   datadir.Related,
 		Self:      func() gossip.Member { return n.selfForGossip(client) },
-		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.servers())) },
+		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.role.servers())) },
 		Deaths:    n.liveness.Pending,
 		Heard: func(gone fsm.ProcessGone) {
-			if lead := n.leading.Load(); lead != nil {
+			if lead := n.router.leading.Load(); lead != nil {
 				lead.enqueue(fsm.Proposal{Command: gone}, func(fsm.Result, error) {})
 			}
 		},
 	}
-	if n.storesNames() {
+	if n.cfg.storesNames() {
 		if c.Names, err = datadir.LoadNames(n.cfg.DataDir); err != nil {
 			n.log.Warn("cannot read the stored names of servers: servers that are down are shown by id until they return", "error", err)
 		}
 	}
 	n.secureGossip(&c)
-	n.gossip, err = gossip.Open(c)
+	n.roster.gossip, err = gossip.Open(c)
 	return err
 }
 
 func (n *Node) selfForGossip(client string) gossip.Member {
 	m := gossip.Member{
-		ID: n.id, Name: n.cfg.Name, Cluster: n.clusterID(), Host: n.host,
+		ID: n.self.id, Name: n.cfg.Name, Cluster: n.self.clusterID(), Host: n.self.host,
 		Agent: n.cfg.Agent, Version: n.cfg.Version, Client: client,
 		Keys: strings.Join(n.access.KeyIDs(), " "),
 	}
 	m.Insecure = m.Keys != "" && n.cfg.Access.Insecure
 	if !n.cfg.Agent {
-		m.Addr, m.Expect = n.addr, n.cfg.BootstrapExpect
+		m.Addr, m.Expect = n.self.addr, n.cfg.BootstrapExpect
 	}
 	return m
 }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -9,7 +8,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -18,10 +16,10 @@ import (
 // nearly full, and that clients can connect. On a server, it also checks that a linearizable
 // read works.
 func (n *Node) Ready(ctx context.Context) error {
-	if err := n.localFacts().Ready(); err != nil || n.replica == nil {
+	if err := n.localFacts().Ready(); err != nil || n.server == nil {
 		return err
 	}
-	_, err := n.catchUp(ctx)
+	_, err := n.server.catchUp(ctx)
 	return err
 }
 
@@ -32,15 +30,16 @@ func (n *Node) ReportOf(ctx context.Context, name string) (api.Status, error) {
 	case <-ctx.Done():
 		return api.Status{}, context.Cause(ctx)
 	}
-	switch {
-	case name == n.cfg.Name:
+	if name == n.cfg.Name {
 		return n.Report(ctx, false)
-	case n.cfg.Agent:
-		return decoded[api.Status](n.askServer(ctx, peerwire.AskReport, mustJSON(name)))
 	}
-	p := n.peers.find(func(h *peerwire.Hello) bool { return h.Name == name })
+	return n.role.reportOf(ctx, name)
+}
+
+func (srv *server) reportOf(ctx context.Context, name string) (api.Status, error) {
+	p := srv.peers.find(func(h *peerwire.Hello) bool { return h.Name == name })
 	if p == nil {
-		return api.Status{}, fmt.Errorf("node %s has no connection to %s: run lockctl status on its host", transport.Excerpt(name), n.cfg.Name)
+		return api.Status{}, fmt.Errorf("node %s has no connection to %s: run lockctl status on its host", transport.Excerpt(name), srv.cfg.Name)
 	}
 	s, err := decoded[api.Status](p.query(ctx, peerwire.FrameReportQuery, nothing{}, pingTimeout))
 	if err != nil {
@@ -50,56 +49,49 @@ func (n *Node) ReportOf(ctx context.Context, name string) (api.Status, error) {
 }
 
 func (n *Node) localFacts() health.Local {
-	l := health.Local{Stopped: n.Err(), ClosedPort: n.clients.ClosedPort(), DataDir: n.cfg.DataDir, DiskLow: n.space.IsLow(), DiskFree: n.space.Left()}
-	if l.Stopped == nil && n.ctx.Err() != nil {
+	l := health.Local{Stopped: n.Err(), ClosedPort: n.clients.ClosedPort(), DataDir: n.cfg.DataDir}
+	l.DiskLow, l.DiskFree = n.role.diskSpace()
+	if l.Stopped == nil && n.life.ctx.Err() != nil {
 		l.Stopped = clientport.ErrClosed
 	}
-	if n.leading.Load() == nil && n.leaderLink() == nil {
-		l.NoLeader = n.noLeader()
+	if n.router.leading.Load() == nil && n.router.leaderLink() == nil {
+		l.NoLeader = n.router.noLeader()
 	}
 	return l
 }
 
 // ownReport returns the health report that this node sends to others.
-func (n *Node) ownReport() health.Report {
-	return health.Report{DiskLow: n.space.IsLow(), DiskWrite: n.diskWrites.Value()}
+func (srv *server) ownReport() health.Report {
+	return health.Report{DiskLow: srv.space.IsLow(), DiskWrite: srv.diskWrites.Value()}
 }
 
-// addHealth runs the health checks, and adds their results to a status. It asks no other node.
-func (n *Node) addHealth(s *api.Status) {
+// facts returns the input of the health checks that every node has. It asks no other node.
+func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 	f := health.Facts{
-		Local: n.localFacts(), ID: n.id, Name: n.cfg.Name, Join: n.cfg.Join, Servers: s.Servers, Outdated: s.Outdated,
-		Reports: map[string]health.Report{n.id: n.ownReport()}, LongWait: n.cfg.LongWait,
+		Local: n.localFacts(), ID: n.self.id, Name: n.cfg.Name, Join: n.cfg.Join, Servers: servers,
+		Reports: map[string]health.Report{n.self.id: {}}, LongWait: n.cfg.LongWait,
 	}
-	n.mu.Lock()
-	for id, l := range n.links {
+	for _, l := range n.router.allLinks() {
 		if l.up() {
-			f.Reports[id] = l.reports.Report()
+			f.Reports[l.id] = l.reports.Report()
 		}
 	}
-	waiting := n.bootstrapWait
-	n.mu.Unlock()
-	if n.gossip != nil {
-		f.Members = n.gossipMembers(nil)
-		for _, m := range n.gossip.Foreign() {
+	if n.roster.gossip != nil {
+		f.Members = n.roster.members(nil)
+		for _, m := range n.roster.gossip.Foreign() {
 			f.Foreign = append(f.Foreign, m.Name)
 		}
 	}
-	if n.raft != nil {
-		if n.raft.LastIndex() == 0 {
-			f.Bootstrap = cmp.Or(waiting, "no leader has added this server yet")
-		}
-		now := n.replica.Now()
-		n.replica.View(func(m *fsm.Machine) { f.Table = health.TableOf(m, now) })
-	}
+	return f
+}
+
+// addHealth runs the health checks, and adds their results to a status.
+func (n *Node) addHealth(s *api.Status, f health.Facts) {
 	s.LastBackup, f.Backup = n.backups.State()
 	s.DiskFree, s.DiskLow, s.Problems = f.DiskFree, f.DiskLow, f.Problems()
 	if err := f.Ready(); err != nil {
 		s.Reason = err.Error()
 	}
 	s.Ready = s.Reason == ""
-	s.LongestWaitMS, s.DiskWriteMS = f.Table.LongestWait().Milliseconds(), n.diskWrites.Value().Seconds()*1000
-	if lead := n.leading.Load(); lead != nil {
-		s.CommitMS = lead.commits.Value().Seconds() * 1000
-	}
+	s.LongestWaitMS = f.Table.LongestWait().Milliseconds()
 }

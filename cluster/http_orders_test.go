@@ -75,7 +75,7 @@ func newOrderFarm(t *testing.T) *orderFarm {
 	server := f.nodes[0]
 	f.leader()
 	agent, err := Open(t.Context(), Config{
-		Name: "agent", Version: "test", Agent: true, Servers: []Server{{ID: server.id, Addr: server.addr}},
+		Name: "agent", Version: "test", Agent: true, Servers: []Server{{ID: server.self.id, Addr: server.self.addr}},
 		PidstatPort: -1, Logger: testLogger("agent"), Executor: s.exec("agent"),
 	})
 	if err != nil {
@@ -100,7 +100,7 @@ func newOrderFarm(t *testing.T) *orderFarm {
 
 // connectedNames returns the names of the nodes that the table has as connected.
 func (n *Node) connectedNames() (names []string) {
-	n.replica.View(func(m *fsm.Machine) {
+	n.server.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			if !node.Away {
 				names = append(names, node.Name)

@@ -50,7 +50,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer n.Close(context.Background())
-		gossipers.join(gossip.Member{ID: n.id, Name: n.cfg.Name, Cluster: st.Cluster, Host: n.host, Agent: true, Version: "test"})
+		gossipers.join(gossip.Member{ID: n.self.id, Name: n.cfg.Name, Cluster: st.Cluster, Host: n.self.host, Agent: true, Version: "test"})
 	}
 	until := time.Now().Add(5 * time.Minute)
 	for {

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
@@ -34,9 +34,10 @@ const (
 // connection fails, the link dials again, for as long as the server is part of the cluster.
 // While that server leads, the link is also the route for commands.
 type link struct {
-	node *Node
-	id   string
-	log  func(msg string, args ...any)
+	owner linkOwner
+	rest  *rest
+	id    string
+	log   func(msg string, args ...any)
 
 	reports health.Heard
 
@@ -63,10 +64,10 @@ type peerReply struct {
 	err     error
 }
 
-func newLink(n *Node, id, addr string) *link {
+func newLink(owner linkOwner, r *rest, log hclog.Logger, id, addr string) *link {
 	return &link{
-		node: n, id: id, addr: addr,
-		log:    n.log.Named("link").With("peer", id).Debug,
+		owner: owner, rest: r, id: id, addr: addr,
+		log:    log.Named("link").With("peer", id).Debug,
 		asks:   make(map[uint64]chan peerReply),
 		redial: make(chan struct{}, 1), restOver: make(chan struct{}, 1),
 	}
@@ -113,8 +114,7 @@ func (l *link) run(ctx context.Context) {
 			l.mu.Lock()
 			l.ended = true
 			l.mu.Unlock()
-			l.node.peers.signalChange() // a leader that waits for this server to reconnect can stop waiting
-			l.node.serverDied(l.id)
+			l.owner.serverDied(l.id)
 		}
 		if l.lastBoot() != "" && time.Since(began) > redialMax {
 			// The connection lasted a while, or the dial was slow. Redial at once, to learn quickly
@@ -164,7 +164,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.mu.Unlock()
 	dctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	conn, err := l.node.dialPeer(dctx, addr, HeaderPeer)
+	conn, err := l.owner.dial(dctx, addr)
 	if err != nil {
 		return fmt.Errorf("dial %s: %w", addr, err)
 	}
@@ -192,9 +192,9 @@ func (l *link) connect(ctx context.Context) error {
 	l.mu.Unlock()
 	if replaced {
 		// The new process has started before this node could notice that the old one had ended.
-		l.node.serverDied(l.id)
+		l.owner.serverDied(l.id)
 	}
-	l.node.linkUp(welcome)
+	l.owner.linkUp(welcome)
 	defer func() {
 		l.mu.Lock()
 		l.out = nil
@@ -204,7 +204,7 @@ func (l *link) connect(ctx context.Context) error {
 		for _, ch := range asks {
 			ch <- peerReply{err: errLinkDown}
 		}
-		l.node.reroute()
+		l.owner.linkDown()
 	}()
 
 	pingCtx, endPings := context.WithCancel(ctx)
@@ -213,12 +213,31 @@ func (l *link) connect(ctx context.Context) error {
 	return l.read(conn, r)
 }
 
-func (n *Node) sayHello(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
+// dialPeer connects to another node's peer port. It sends header as the first byte, which says what the
+// connection is for.
+func (c *Config) dialPeer(ctx context.Context, addr string, header byte) (net.Conn, error) {
+	conn, err := c.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		err = conn.SetWriteDeadline(deadline)
+	}
+	if err == nil {
+		_, err = conn.Write([]byte{header})
+	}
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return conn, conn.SetWriteDeadline(time.Time{})
+}
+
+func sayHello(conn net.Conn, r *bufio.Reader, hello peerwire.Hello) (peerwire.Welcome, error) {
 	var w peerwire.Welcome
 	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
-	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(n.hello()))); err != nil {
+	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(hello))); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
 	kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello)
@@ -233,23 +252,15 @@ func (n *Node) sayHello(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error
 
 // greet calls sayHello, and returns an error unless the expected server accepts the connection.
 func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
-	w, err := l.node.sayHello(conn, r)
+	w, err := sayHello(conn, r, l.owner.hello())
 	if err != nil {
 		return w, err
-	}
-	if w.Removed {
-		l.node.toldRemoved(w.Cluster)
 	}
 	changed := w.Error != l.refusal
 	l.refusal = w.Error
 	if w.Error != "" {
 		if changed { // otherwise the same line would come every second
-			l.node.log.Warn("another node refuses this node's connection", "peer", w.Name, "reason", w.Error)
-			if l.node.gossip != nil && datadir.Succeeds(w.Cluster, l.node.clusterID()) {
-				// A restored or recovered cluster has replaced ours. Look for its servers now, since
-				// gossip may list the lost servers for another half minute.
-				l.node.gossip.JoinNow()
-			}
+			l.owner.refused(w)
 		}
 		return w, fmt.Errorf("the other node rejects this node: %s", w.Error)
 	}
@@ -281,58 +292,11 @@ func (l *link) handle(kind byte, b []byte) error {
 	switch kind {
 	case peerwire.FramePong:
 		l.reports.Note(b, time.Now())
-	case peerwire.FrameLeader:
-		var p peerwire.Leader
-		if err := json.Unmarshal(b, &p); err != nil {
-			return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
-		}
-		l.node.heardLeader(p)
-	case peerwire.FrameResults:
-		return peerwire.EachAnswer(b, l.node.pending.Answer)
-	case peerwire.FrameBounced:
-		l.node.pending.Bounce(l)
-	case peerwire.FrameEvents:
-		events, err := peerwire.DecodeEvents(b)
-		if err != nil {
-			return err
-		}
-		l.node.pending.Deliver(events)
-		defer l.node.endRest() // after liveness has noted the events
-		if l.node.replica == nil {
-			l.node.liveness.Note(events)
-		}
-	case peerwire.FrameOrders:
-		events, err := peerwire.DecodeEvents(b)
-		if err != nil {
-			return err
-		}
-		l.node.orders.Note(events)
-		l.node.endRest()
+		return nil
 	case peerwire.FrameReply:
 		return l.reply(b)
-	case peerwire.FrameAnchorQuery:
-		send, err := answerQuery(l, b, l.node.liveness.Anchored)
-		send()
-		return err
-	case peerwire.FrameCommandQuery:
-		send, err := answerQuery(l, b, l.node.ownCommands)
-		l.node.run(send)
-		return err
-	case peerwire.FrameReportQuery:
-		send, err := answerQuery(l, b, func(nothing) api.Status { s, _ := l.node.ReportOf(l.node.ctx, l.node.cfg.Name); return s })
-		l.node.run(send) // in a new goroutine: an agent's report waits for answers that link.read must read
-		return err
-	case peerwire.FrameGivenUp:
-		inc, _, err := peerwire.Uvarint(b)
-		if err != nil {
-			return err
-		}
-		l.node.pending.GivenUp(fsm.Incarnation(inc))
-		l.node.endRest() // a ping must soon carry the new incarnation, or the leader ends that incarnation too
-	case peerwire.FrameRemoved:
-		l.node.toldRemoved(string(b))
 	}
-	return nil // frames of an unknown kind come from a later release, and are ignored
+	return l.owner.handle(l, kind, b)
 }
 
 func (l *link) reply(b []byte) error {
@@ -378,9 +342,9 @@ func (l *link) ask(ctx context.Context, method byte, payload []byte) ([]byte, er
 	id := l.nextID
 	l.asks[id] = ch
 	l.mu.Unlock()
-	l.node.openQuestions.Add(1)
-	defer l.node.openQuestions.Add(-1)
-	l.node.endRest()
+	l.rest.questions.Add(1)
+	defer l.rest.questions.Add(-1)
+	l.rest.end()
 	if method == peerwire.AskClaimStates {
 		// Send a ping first, which carries this node's incarnation. Without the incarnation, the server
 		// could not send this node the events that follow the answer, and the node would miss them.

@@ -13,18 +13,22 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/transport"
 )
 
+// spareLink returns a link that the node's router does not know, and that does not run.
+func (n *Node) spareLink(id, addr string) *link {
+	return newLink(nodeForLinks{n}, &n.router.rest, n.log, id, addr)
+}
+
 // TestRefusalsAreLoggedOnce connects a node to a server that refuses it. The node tries again
 // every second. It logs a refusal only if the previous try had another result.
 func TestRefusalsAreLoggedOnce(t *testing.T) {
 	var log bytes.Buffer
-	n := &Node{log: hclog.New(&hclog.LoggerOptions{Output: &log}), liveness: &liveness.Watch{}}
-	l := newLink(n, "", "")
+	n := unopened(t, Config{Logger: hclog.New(&hclog.LoggerOptions{Output: &log})})
+	l := n.spareLink("", "")
 	for _, reason := range []string{"too old", "too old", "", "too old", "removed", "removed"} {
 		here, there := net.Pipe()
 		go func() {
@@ -48,7 +52,7 @@ func TestSilentServerIsNoticed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 1)
 		defer s.close()
-		l := newLink(s.leader(), "", "")
+		l := s.leader().spareLink("", "")
 		here, there := net.Pipe()
 		defer there.Close()
 		go func() { _, _ = io.Copy(io.Discard, there) }()

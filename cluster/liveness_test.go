@@ -390,7 +390,7 @@ func TestReusedPIDIsANewProcess(t *testing.T) {
 			u.hold("a", "first", old)
 			u.setPID(pid, 2, true)
 			u.hold("b", "second", old)
-			u.n.reloadOwned(u.n.ctx)
+			u.n.resync.reloadOwned(u.n.life.ctx)
 			u.kill(pidprobe.Process{Host: host, PID: pid, Start: 1})
 			u.awaitFree("a")
 			u.wantOwner("b", "second")
@@ -462,7 +462,7 @@ func (u pidReuseTest) wantOwner(lock, owner string) {
 }
 
 func (n *Node) lastFence() (f fsm.Fence) {
-	n.replica.View(func(m *fsm.Machine) { f = m.Counts().Fence })
+	n.server.replica.View(func(m *fsm.Machine) { f = m.Counts().Fence })
 	return f
 }
 
@@ -492,10 +492,10 @@ func TestDeathHintIgnoresContainers(t *testing.T) {
 	cmd, p := sleeper(t)
 	must(t, cmd.Process.Kill())
 	_ = cmd.Wait()
-	p.Host = n.host
-	contained := fsm.Process{Host: n.host, PID: p.PID, Boot: startInNamespace(t, p.PID)}
+	p.Host = n.self.host
+	contained := fsm.Process{Host: n.self.host, PID: p.PID, Boot: startInNamespace(t, p.PID)}
 	otherName := p // the dead process, under another name of this host; the node watches no processes under that name
-	otherName.Host, otherName.Start, otherName.Boot = n.host+".example", 0, ""
+	otherName.Host, otherName.Start, otherName.Boot = n.self.host+".example", 0, ""
 	for lock, q := range map[string]fsm.Process{"a": contained, "b": otherName} {
 		if res := n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: q, Autounlock: true}, func(fsm.Event) {}); res.Code != fsm.Granted {
 			t.Fatalf("got %+v, want granted", res)

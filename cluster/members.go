@@ -28,15 +28,15 @@ const (
 // caught up with the log. A disconnected server stays in the configuration until an operator
 // removes it. If an earlier leader has begun a removal, membership completes it.
 type membership struct {
-	node *Node
+	lead *leaderTerm
 
 	since       map[raft.ServerID]time.Time // since when each learner has been connected
 	commit      uint64                      // the previous round's commit index, which a learner must reach
 	lastWarning map[string]string           // the last warning about each server, by id
 }
 
-func (n *Node) reconcileMembers(ctx context.Context, lead *leaderTerm) {
-	m := &membership{node: n, since: make(map[raft.ServerID]time.Time), lastWarning: make(map[string]string)}
+func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
+	m := &membership{lead: lead, since: make(map[raft.ServerID]time.Time), lastWarning: make(map[string]string)}
 	t := time.NewTicker(membersEvery)
 	defer t.Stop()
 	for {
@@ -47,16 +47,18 @@ func (n *Node) reconcileMembers(ctx context.Context, lead *leaderTerm) {
 		}
 		m.finishRemovals(ctx)
 		m.addServers(ctx)
-		n.useLatestFormat(ctx, lead)
+		lead.useLatestFormat(ctx)
 	}
 }
 
 func (m *membership) finishRemovals(ctx context.Context) {
-	for _, c := range m.node.removed() {
+	for _, c := range m.lead.server.removed() {
 		if c.Out || ctx.Err() != nil {
 			continue
 		}
-		reply := m.node.removeServer(ctx, removeQuery{Node: c.ID})
+		reply := m.lead.server.asLeader(ctx, func(present *leaderTerm) adminReply {
+			return present.removeServer(ctx, removeQuery{Node: c.ID})
+		})
 		if why := reply.Refused + reply.Failed; why != "" {
 			m.warnOnce(c.ID, "cannot complete the removal of a server yet", "name", c.Name, "reason", why)
 		}
@@ -66,18 +68,18 @@ func (m *membership) finishRemovals(ctx context.Context) {
 // addServers adds new servers, and gives a vote to each learner that has stayed connected and
 // has caught up.
 func (m *membership) addServers(ctx context.Context) {
-	n := m.node
-	done, err := n.serialize(ctx)
+	lead := m.lead
+	done, err := lead.server.serialize(ctx)
 	if err != nil {
 		return
 	}
 	defer done()
-	servers, live, gone, own := n.raftServers(), n.liveServers(), n.removed(), n.clusterID()
+	servers, live, gone, own := lead.server.raftServers(), lead.server.roster.liveServers(), lead.server.removed(), lead.self.clusterID()
 	blocked := blockedServers(servers, live)
-	states := n.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
+	states := lead.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
 	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, answered := states[id]; return !answered })
 	caughtUp := m.commit
-	m.commit = n.raft.CommitIndex()
+	m.commit = lead.raft.CommitIndex()
 	for _, g := range live {
 		id, addr := raft.ServerID(g.ID), raft.ServerAddress(g.Addr)
 		if _, removed := gone.Get(g.ID); removed || ctx.Err() != nil {
@@ -88,10 +90,10 @@ func (m *membership) addServers(ctx context.Context) {
 		switch {
 		case i < 0 && blocked[g.ID] != "":
 			m.warnOnce(g.ID, fmt.Sprintf("%s has come back without its data: run lockctl remove %s to let it join again", g.Name, blocked[g.ID]), "id", g.ID, "addr", addr)
-		case i < 0 && n.peers.byID(g.ID) == nil: // it is not connected yet, or was refused
+		case i < 0 && lead.peers.byID(g.ID) == nil: // it is not connected yet, or was refused
 		case i < 0 && (g.Cluster == "" || g.Cluster == own):
-			n.log.Info("adding a server", "name", g.Name, "id", id, "addr", addr)
-			err = n.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()
+			lead.log.Info("adding a server", "name", g.Name, "id", id, "addr", addr)
+			err = lead.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()
 		case i < 0: // it belongs to another cluster
 		case servers[i].Address != addr:
 			err = m.changeAddress(servers[i], g)
@@ -111,12 +113,12 @@ func (m *membership) addServers(ctx context.Context) {
 
 // changeAddress gives the server s the address of g. The server stays a voter or a learner.
 func (m *membership) changeAddress(s raft.Server, g gossip.Member) error {
-	n, addr := m.node, raft.ServerAddress(g.Addr)
-	n.log.Info("a server has moved", "name", g.Name, "from", s.Address, "to", addr)
+	lead, addr := m.lead, raft.ServerAddress(g.Addr)
+	lead.log.Info("a server has moved", "name", g.Name, "from", s.Address, "to", addr)
 	if s.Suffrage == raft.Voter {
-		return n.raft.AddVoter(s.ID, addr, 0, memberChangeTimeout).Error()
+		return lead.raft.AddVoter(s.ID, addr, 0, memberChangeTimeout).Error()
 	}
-	return n.raft.AddNonvoter(s.ID, addr, 0, memberChangeTimeout).Error()
+	return lead.raft.AddNonvoter(s.ID, addr, 0, memberChangeTimeout).Error()
 }
 
 // promoteIfReady gives the learner g a vote if it has answered every survey for promoteAfter, and has
@@ -131,8 +133,8 @@ func (m *membership) promoteIfReady(g gossip.Member, states map[raft.ServerID]lo
 	if time.Since(m.since[id]) < promoteAfter || caughtUp == 0 || state.Applied < caughtUp {
 		return nil
 	}
-	m.node.log.Info("giving a server its vote", "name", g.Name)
-	return m.node.raft.AddVoter(id, raft.ServerAddress(g.Addr), 0, memberChangeTimeout).Error()
+	m.lead.log.Info("giving a server its vote", "name", g.Name)
+	return m.lead.raft.AddVoter(id, raft.ServerAddress(g.Addr), 0, memberChangeTimeout).Error()
 }
 
 // refusesAll reports whether Raft has refused a command for a reason that currently applies to
@@ -150,7 +152,7 @@ func (m *membership) warnOnce(id, msg string, args ...any) {
 		return
 	}
 	m.lastWarning[id] = line
-	m.node.log.Warn(msg, args...)
+	m.lead.log.Warn(msg, args...)
 }
 
 // blockedServers returns the live servers that cannot be added because their address belongs to another
@@ -169,15 +171,4 @@ func blockedServers(servers []raft.Server, live []gossip.Member) map[string]stri
 		}
 	}
 	return list
-}
-
-// liveServers lists the live servers of this cluster, and those that belong to no cluster yet.
-func (n *Node) liveServers() []gossip.Member {
-	switch {
-	case n.cfg.liveServers != nil:
-		return n.cfg.liveServers()
-	case n.gossip != nil:
-		return n.gossip.Servers()
-	}
-	return nil
 }

@@ -31,7 +31,7 @@ func TestRemoveByNameAfterARestart(t *testing.T) {
 	f.start(1)
 	f.leaderOf(f.nodes[:2])
 	gone, err := f.nodes[0].Remove(ctx, "n3", true)
-	if err != nil || gone.ID != down.id || gone.Name != "n3" {
-		t.Errorf("removed %+v, %v; want %s", gone, err, down.id)
+	if err != nil || gone.ID != down.self.id || gone.Name != "n3" {
+		t.Errorf("removed %+v, %v; want %s", gone, err, down.self.id)
 	}
 }

@@ -65,7 +65,7 @@ func (f *farm) start(i int) *Node {
 	f.t.Helper()
 	addr := "127.0.0.1:0"
 	if f.nodes[i] != nil {
-		addr = f.nodes[i].addr
+		addr = f.nodes[i].self.addr
 	}
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -115,7 +115,7 @@ func (f *farm) leaderOf(nodes []*Node) *Node {
 	f.t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
-		leader := slices.IndexFunc(nodes, func(n *Node) bool { return n.leading.Load() != nil })
+		leader := slices.IndexFunc(nodes, func(n *Node) bool { return n.router.leading.Load() != nil })
 		if leader >= 0 && !slices.ContainsFunc(nodes, func(n *Node) bool { return n.pending.Leaderless() > 0 }) {
 			return nodes[leader]
 		}
@@ -163,8 +163,8 @@ func TestThreeNodesBootstrapOneCluster(t *testing.T) {
 		if err != nil || len(table.Holds) != 3 {
 			t.Fatalf("%s: got %d holds, %v; want 3", n.Name(), len(table.Holds), err)
 		}
-		if c := n.clusterID(); c == "" || c != leader.clusterID() {
-			t.Errorf("%s is in cluster %q, the leader in %q", n.Name(), c, leader.clusterID())
+		if c := n.self.clusterID(); c == "" || c != leader.self.clusterID() {
+			t.Errorf("%s is in cluster %q, the leader in %q", n.Name(), c, leader.self.clusterID())
 		}
 	}
 }
@@ -182,8 +182,8 @@ func TestPairsFormOneCluster(t *testing.T) {
 	for _, n := range f.nodes {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		if err := n.Ready(ctx); err != nil || n.clusterID() != leader.clusterID() {
-			t.Errorf("%s is in cluster %q, the leader in %q: %v", n.Name(), n.clusterID(), leader.clusterID(), err)
+		if err := n.Ready(ctx); err != nil || n.self.clusterID() != leader.self.clusterID() {
+			t.Errorf("%s is in cluster %q, the leader in %q: %v", n.Name(), n.self.clusterID(), leader.self.clusterID(), err)
 		}
 	}
 }
@@ -339,4 +339,14 @@ func TestInvalidCommandNeverReachesTheLog(t *testing.T) {
 	if err := f.nodes[0].Err(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// unopened returns a node that has all its parts, but no files, ports or goroutines.
+func unopened(t *testing.T, cfg Config) *Node {
+	if cfg.Logger == nil {
+		cfg.Logger = testLogger(cfg.Name)
+	}
+	n := newNode(t.Context(), cfg, "host")
+	t.Cleanup(n.life.stop)
+	return n
 }

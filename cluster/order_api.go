@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -32,19 +31,19 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 	if req.All {
 		// An order for all nodes needs every server to be connected. The table cannot check that alone:
 		// it does not list servers that never connected, or that were disconnected for too long.
-		absent, err := n.absentServers(ctx)
+		absent, err := n.router.absentServers(ctx)
 		if err != nil {
 			return 0, err
 		}
 		if len(absent) > 0 {
-			return 0, adminhttp.Refusal("these nodes are disconnected: " + strings.Join(absent, ", "))
+			return 0, Refusal("these nodes are disconnected: " + strings.Join(absent, ", "))
 		}
 	}
 	switch res, err := n.submitOrder(ctx, c); {
 	case err != nil:
 		return 0, err
 	case res.Code == fsm.Refused:
-		return 0, adminhttp.Refusal(res.Reason)
+		return 0, Refusal(res.Reason)
 	case res.Order == 0:
 		return 0, fmt.Errorf("internal error: the lock table answered %v, and no order id", res.Code)
 	default:
@@ -62,11 +61,11 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 	answered := make(chan outcome) // unbuffered, so that the sender knows whether the caller got the outcome
 	left := make(chan struct{})
 	defer close(left)
-	n.run(func() {
-		if n.ctx.Err() != nil {
+	n.life.run(func() {
+		if n.life.ctx.Err() != nil {
 			return
 		}
-		res, err := n.Submit(n.ctx, c)
+		res, err := n.Submit(n.life.ctx, c)
 		select {
 		case answered <- outcome{res, err}:
 			if err == nil {
@@ -77,7 +76,7 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 		if err != nil {
 			// The order may still open. Submit c again to learn the order's id. c has a nonce, so it
 			// opens only one order.
-			pause(n.ctx, submitAgain)
+			pause(n.life.ctx, submitAgain)
 			res = n.submitUntilAnswered(c)
 		}
 		if res.Order != 0 {
@@ -89,7 +88,7 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 		return o.res, o.err
 	case <-ctx.Done():
 		return fsm.Result{}, context.Cause(ctx)
-	case <-n.ctx.Done():
+	case <-n.life.ctx.Done():
 		return fsm.Result{}, clientport.ErrClosed
 	}
 }
@@ -97,19 +96,19 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 // AbandonOrder ends an order because its requester has gone. It returns at once. The node
 // retries until the cluster has answered, or until the node stops.
 func (n *Node) AbandonOrder(id uint64) {
-	n.run(func() { n.submitUntilAnswered(fsm.OrderEnd{Order: fsm.OrderID(id), Reason: fsm.OrderRequester}) })
+	n.life.run(func() { n.submitUntilAnswered(fsm.OrderEnd{Order: fsm.OrderID(id), Reason: fsm.OrderRequester}) })
 }
 
 // FollowOrder waits until an order is in a later state than the given one, and returns the
 // order. If the given state is "", it returns the order at once.
 func (n *Node) FollowOrder(ctx context.Context, id uint64, after string) (api.OrderInfo, error) {
 	for {
-		o, err := n.follow(ctx, orderQuery{ID: id, After: after})
+		o, err := n.role.follow(ctx, orderQuery{ID: id, After: after})
 		switch {
 		case err != nil:
 			return api.OrderInfo{}, err
 		case o != nil && o.ID == 0:
-			return api.OrderInfo{}, adminhttp.Refusal(fmt.Sprintf("order %d was closed so long ago that the cluster no longer remembers it", id))
+			return api.OrderInfo{}, Refusal(fmt.Sprintf("order %d was closed so long ago that the cluster no longer remembers it", id))
 		case o != nil:
 			return *o, nil
 		case ctx.Err() != nil:
@@ -124,22 +123,16 @@ type orderQuery struct {
 	After string `json:"after,omitempty"`
 }
 
-// follow waits until the order's state is later than q.After, and returns the order. If ctx
-// ends or followFor passes before that, it returns nil. If the cluster no longer remembers the
-// order, follow returns an order without an id.
-func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error) {
-	if n.replica == nil {
-		return decoded[*api.OrderInfo](n.askServer(ctx, peerwire.AskFollow, mustJSON(q)))
-	}
+func (srv *server) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error) {
 	t := time.NewTimer(followFor)
 	defer t.Stop()
 	for {
-		heard := n.orders.Heard()
+		heard := srv.orders.Heard()
 		var o *fsm.Order
 		var away map[fsm.Incarnation]bool
 		var now fsm.Millis
 		forgotten := false
-		n.replica.View(func(m *fsm.Machine) {
+		srv.replica.View(func(m *fsm.Machine) {
 			o, away, now = m.Order(fsm.OrderID(q.ID)), view.NodesAway(m), m.Now()
 			forgotten = o == nil && uint64(m.Counts().Order) >= q.ID
 		})
@@ -156,7 +149,7 @@ func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error)
 			return nil, nil
 		case <-ctx.Done():
 			return nil, nil
-		case <-n.ctx.Done():
+		case <-srv.life.ctx.Done():
 			return nil, clientport.ErrClosed
 		}
 	}
@@ -165,17 +158,18 @@ func (n *Node) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error)
 // Orders returns the open orders, sorted by id. If all is set, the closed orders that are
 // still remembered are included.
 func (n *Node) Orders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
-	if n.replica == nil {
-		return decoded[[]api.OrderInfo](n.askServer(ctx, peerwire.AskOrderList, mustJSON(all)))
-	}
+	return n.role.listOrders(ctx, all)
+}
+
+func (srv *server) listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
 	list := []api.OrderInfo{}
 	var open, closed []*fsm.Order
 	var away map[fsm.Incarnation]bool
-	index, err := n.catchUp(ctx)
+	index, err := srv.catchUp(ctx)
 	if err != nil {
 		return nil, err
 	}
-	n.replica.View(func(m *fsm.Machine) {
+	srv.replica.View(func(m *fsm.Machine) {
 		open, closed = m.Orders()
 		away = view.NodesAway(m)
 	})
@@ -215,7 +209,7 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 			return nil, fmt.Errorf("it is not known whether order %d ends: %w (try again)", o.ID, err)
 		case res.Code == fsm.Refused:
 			n.log.Warn("cannot end an order", append(about, "reason", res.Reason)...)
-			return nil, adminhttp.Refusal(res.Reason)
+			return nil, Refusal(res.Reason)
 		}
 		n.log.Info("ending an order", about...)
 	}
@@ -232,10 +226,10 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 }
 
 // absentServers asks the leader, which may be this node, which servers are disconnected.
-func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
-	err = n.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+func (rt *router) absentServers(ctx context.Context) (names []string, err error) {
+	err = rt.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
 		if own != nil {
-			names = n.absent()
+			names = own.absent()
 		} else {
 			names, err = decoded[[]string](other.ask(ctx, peerwire.AskAbsent, nil))
 		}
@@ -244,23 +238,21 @@ func (n *Node) absentServers(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// absent returns the names of the disconnected servers in Raft's configuration. Only the leader can
-// call it. It reads from the table which nodes are connected. A server that is not in the table counts
+// absent returns the names of the disconnected servers in Raft's configuration.
+// It reads from the table which nodes are connected. A server that is not in the table counts
 // as disconnected: it has never connected, or was disconnected for too long.
-func (n *Node) absent() (list []string) {
+func (lead *leaderTerm) absent() (list []string) {
 	here := make(map[string]bool)
-	n.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
 			here[node.Name] = !node.Away // the latest incarnation of a name comes last
 		}
 	})
-	names := n.names()
-	n.mu.Lock()
-	for id, l := range n.links {
-		names[id] = cmp.Or(names[id], l.serverName())
+	names := lead.server.roster.names()
+	for _, l := range lead.server.router.allLinks() {
+		names[l.id] = cmp.Or(names[l.id], l.serverName())
 	}
-	n.mu.Unlock()
-	for _, s := range n.raftServers() {
+	for _, s := range lead.server.raftServers() {
 		if name := cmp.Or(names[string(s.ID)], string(s.ID)); !here[name] {
 			list = append(list, name)
 		}

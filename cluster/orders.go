@@ -11,11 +11,11 @@ import (
 
 // askOrders asks the leader, which may be this node, for the states of the orders in list.
 // The leader answers only after a quorum has confirmed that it still leads.
-func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
-	if n.leading.Load() != nil {
-		return n.orderStates(ctx, list)
+func (rt *router) askOrders(ctx context.Context, list []orders.Word) error {
+	if lead := rt.leading.Load(); lead != nil {
+		return lead.orderStates(ctx, list)
 	}
-	l := n.leaderLink()
+	l := rt.leaderLink()
 	if l == nil {
 		return ErrNoLeader
 	}
@@ -32,23 +32,21 @@ func (n *Node) askOrders(ctx context.Context, list []orders.Word) error {
 	return nil
 }
 
-// orderStates fills in the states of the orders in list. Only the leader can do that. If the table
+// orderStates fills in the states of the orders in list. If the table
 // has forgotten an order, or the asking node has no open part in it, the state is OrderClosed.
-func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
+func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) error {
 	if len(list) > orders.MaxWords {
 		return fmt.Errorf("%w: a node asked for %d orders at once", peerwire.ErrGarbage, len(list))
 	}
-	r, err := n.ownReadIndex(ctx)
+	r, err := lead.readIndex(ctx)
 	if err == nil {
-		err = n.replica.WaitFor(ctx, r.index)
+		err = lead.replica.WaitFor(ctx, r.index)
 	}
 	if err != nil {
 		return err
 	}
-	if lead := n.leading.Load(); lead != nil {
-		lead.askers.Asked(list)
-	}
-	n.replica.View(func(m *fsm.Machine) {
+	lead.askers.Asked(list)
+	lead.replica.View(func(m *fsm.Machine) {
 		for i, w := range list {
 			list[i].State = fsm.OrderClosed
 			if o := m.Order(w.Order); o != nil {
@@ -61,21 +59,21 @@ func (n *Node) orderStates(ctx context.Context, list []orders.Word) error {
 	return nil
 }
 
-// resendOrders sends each connected node the parts of orders that it still has to carry out. Only
-// the leader calls it. Earlier messages may have been lost with a connection or a leader.
-func (n *Node) resendOrders() {
+// resendOrders sends each connected node the parts of orders that it still has to carry out.
+// Earlier messages may have been lost with a connection or a leader.
+func (lead *leaderTerm) resendOrders() {
 	var open []*fsm.Order
-	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
-	own := n.pending.Incarnation()
+	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
+	own := lead.server.pending.Incarnation()
 	for _, o := range open {
 		kind, waits := orders.Pending(o.State)
 		for _, p := range o.Parts {
 			switch {
 			case !waits(p.State):
 			case p.Node == own:
-				n.orders.Learn(o)
+				lead.server.orders.Learn(o)
 			default:
-				n.peers.order(kind, o, p)
+				lead.peers.order(kind, o, p)
 			}
 		}
 	}
@@ -111,12 +109,12 @@ func (ps *peers) sendOrder(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart
 
 // endSilentOrders ends each open order that has a silent node. A node with a part in an order must
 // keep asking the leader for the order's state. It counts as silent if it has not asked for twice
-// Config.OrderGrace. Only the leader calls endSilentOrders.
-func (n *Node) endSilentOrders(ctx context.Context, lead *leaderTerm) {
+// Config.OrderGrace.
+func (lead *leaderTerm) endSilentOrders(ctx context.Context) {
 	var open []*fsm.Order
-	n.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
-	for _, c := range lead.askers.Silent(open, 2*n.cfg.OrderGrace) {
-		n.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)
+	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
+	for _, c := range lead.askers.Silent(open, 2*lead.cfg.OrderGrace) {
+		lead.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)
 		if _, err := lead.do(ctx, c); err != nil {
 			return // the term is ending
 		}

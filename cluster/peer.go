@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
@@ -40,9 +41,21 @@ const (
 	maxPeerRequest = 16 << 20
 )
 
+// peerOwner is what a peer needs from its server.
+type peerOwner interface {
+	// admit answers a node's hello. If the node is refused, the welcome has an Error.
+	admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome
+	// propose is proposer.enqueueEncoded of the present term. Without a term, it calls done with an error.
+	propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error))
+	// asked makes the server answer a question of p. It does not block.
+	asked(p *peer, id uint64, method byte, payload []byte)
+	ownReport() health.Report
+}
+
 // peer is this server's end of a connection from another node. That node's end is a link.
 type peer struct {
-	node  *Node
+	owner peerOwner
+	set   *peers
 	conn  net.Conn
 	out   *outbox.Outbox
 	hello peerwire.Hello
@@ -57,46 +70,46 @@ type peer struct {
 	queries map[uint64]chan []byte // queries that are not answered yet
 }
 
-func newPeer(n *Node, conn net.Conn) *peer {
+func newPeer(owner peerOwner, set *peers, conn net.Conn) *peer {
 	return &peer{
-		node: n, conn: conn, out: outbox.New(conn),
+		owner: owner, set: set, conn: conn, out: outbox.New(conn),
 		gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
 	}
 }
 
 // acceptPeers accepts the connections of other nodes until ln is closed. Raft's connections to
 // the same port have a listener of their own.
-func (n *Node) acceptPeers(ln net.Listener) {
+func (srv *server) acceptPeers(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return
 		}
-		n.run(func() { n.servePeer(conn) })
+		srv.life.run(func() { srv.servePeer(conn) })
 	}
 }
 
-func (n *Node) servePeer(conn net.Conn) {
+func (srv *server) servePeer(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
-	stop := context.AfterFunc(n.ctx, func() { _ = conn.Close() })
+	stop := context.AfterFunc(srv.life.ctx, func() { _ = conn.Close() })
 	defer stop()
 	r := bufio.NewReader(conn)
-	p := newPeer(n, conn)
+	p := newPeer(srv, srv.peers, conn)
 	defer close(p.gone)
 	if err := p.handshake(r); err != nil {
-		n.log.Debug("connection of another node refused", "remote", conn.RemoteAddr(), "error", err)
+		srv.log.Debug("connection of another node refused", "remote", conn.RemoteAddr(), "error", err)
 		return
 	}
-	if err := n.peers.add(p); err != nil {
-		n.log.Warn("connection of another node refused", "remote", conn.RemoteAddr(), "error", err)
+	if err := srv.peers.add(p); err != nil {
+		srv.log.Warn("connection of another node refused", "remote", conn.RemoteAddr(), "error", err)
 		return
 	}
-	defer n.peers.remove(p)
+	defer srv.peers.remove(p)
 	var writer sync.WaitGroup
 	writer.Go(p.out.Run)
 	defer writer.Wait()
 	defer p.out.Close()
-	p.out.Send(peerwire.FrameLeader, mustJSON(n.leader()))
+	p.out.Send(peerwire.FrameLeader, mustJSON(srv.router.leader()))
 
 	var buf []byte
 	for {
@@ -109,7 +122,7 @@ func (n *Node) servePeer(conn net.Conn) {
 		}
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				n.log.Debug("connection of another node ended", "peer", p.hello.Name, "error", err)
+				srv.log.Debug("connection of another node ended", "peer", p.hello.Name, "error", err)
 			}
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				_ = conn.Close() // unblocks the writer, in case the silent node has stopped reading
@@ -120,6 +133,39 @@ func (n *Node) servePeer(conn net.Conn) {
 		if cap(buf) > outbox.KeepBuffer {
 			buf = nil
 		}
+	}
+}
+
+func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
+	w := peerwire.Welcome{
+		Protocol: peerwire.Version, Cluster: srv.self.clusterID(), ID: srv.self.id, Name: srv.cfg.Name,
+		Boot: srv.self.boot, Version: srv.cfg.Version, Leader: srv.router.leader(), Place: srv.liveness.Watches(),
+		Rests: true,
+	}
+	var err error
+	if !hello.Agent {
+		err = srv.access.MustBeServer(conn, "connect as a server")
+	}
+	switch {
+	case err != nil:
+		w.Error = err.Error()
+	case hello.Protocol != peerwire.Version:
+		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerwire.Version, hello.Protocol)
+	case hello.Cluster != "" && w.Cluster != "" && hello.Cluster != w.Cluster:
+		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join, or give your node an empty --data-dir", w.Name, w.Cluster, hello.Cluster)
+	case max(hello.Format, 1) < srv.format():
+		w.Error = fmt.Sprintf("your release is too old: all other nodes were upgraded, and the cluster now uses format %d for its log and messages; upgrade this node", srv.format())
+	case srv.removed().IsComplete(hello.ID):
+		w.Error, w.Removed = ErrRemoved.Error(), true
+	}
+	return w
+}
+
+func (srv *server) propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
+	if lead := srv.router.leading.Load(); lead != nil {
+		lead.enqueueEncoded(p, encoded, done)
+	} else {
+		done(fsm.Result{}, errNotLeading)
 	}
 }
 
@@ -136,22 +182,7 @@ func (p *peer) handshake(r *bufio.Reader) error {
 	if kind != peerwire.FrameHello || json.Unmarshal(b, &p.hello) != nil {
 		return peerwire.ErrGarbage
 	}
-	w := p.node.welcome()
-	if !p.hello.Agent {
-		err = p.node.access.MustBeServer(p.conn, "connect as a server")
-	}
-	switch {
-	case err != nil:
-		w.Error = err.Error()
-	case p.hello.Protocol != peerwire.Version:
-		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerwire.Version, p.hello.Protocol)
-	case p.hello.Cluster != "" && w.Cluster != "" && p.hello.Cluster != w.Cluster:
-		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join, or give your node an empty --data-dir", w.Name, w.Cluster, p.hello.Cluster)
-	case max(p.hello.Format, 1) < p.node.format():
-		w.Error = fmt.Sprintf("your release is too old: all other nodes were upgraded, and the cluster now uses format %d for its log and messages; upgrade this node", p.node.format())
-	case p.node.removed().IsComplete(p.hello.ID):
-		w.Error, w.Removed = ErrRemoved.Error(), true
-	}
+	w := p.owner.admit(p.conn, p.hello)
 	if _, err := p.conn.Write(transport.AppendFrame(nil, peerwire.FrameWelcome, mustJSON(w))); err != nil {
 		return err
 	}
@@ -179,9 +210,7 @@ func (p *peer) handle(kind byte, b []byte) error {
 		if err != nil || len(b) == 0 {
 			return peerwire.ErrGarbage
 		}
-		method, payload := b[0], append([]byte(nil), b[1:]...)
-		// Answer in a new goroutine: the answer may wait for the log, and must not delay later frames.
-		p.node.run(func() { p.answer(id, method, payload) })
+		p.owner.asked(p, id, b[0], bytes.Clone(b[1:]))
 	case peerwire.FrameQueryReply:
 		return p.handleQueryReply(b)
 	}
@@ -192,13 +221,8 @@ func (p *peer) handle(kind byte, b []byte) error {
 // submit bounces it, and the other node sends it again. The parameter encoded is prop as it came over
 // the wire.
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
-	p.node.peers.noteConnected(p, prop.Ask.Node)
-	lead := p.node.leading.Load()
-	if lead == nil {
-		p.out.Send(peerwire.FrameBounced, nil)
-		return
-	}
-	lead.enqueueEncoded(prop, encoded, func(res fsm.Result, err error) {
+	p.set.noteConnected(p, prop.Ask.Node)
+	p.owner.propose(prop, encoded, func(res fsm.Result, err error) {
 		if err != nil {
 			p.out.Send(peerwire.FrameBounced, nil)
 			return

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -11,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -43,29 +44,36 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FramePong), []byte{1, 2, 3})
 	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
+	for method := byte('A'); method <= 'z'; method++ {
+		f.Add(byte(peerwire.FrameAsk), ask(method, "null"))
+	}
+	// Some answers read Raft's configuration and indexes.
+	conf, store := raft.DefaultConfig(), raft.NewInmemStore()
+	conf.LocalID, conf.LogOutput = "n", io.Discard
+	_, trans := raft.NewInmemTransport("")
+	follower, err := raft.NewRaft(conf, replica.New(replica.Hooks{}), store, store, raft.NewInmemSnapshotStore(), trans)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Cleanup(func() { _ = follower.Shutdown().Error() })
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
-		n := &Node{
-			log: testLogger("fuzz"), pending: pending.New("n"), peers: newPeers(), replica: replica.New(replica.Hooks{}),
-			links: make(map[string]*linkRun), routeChanged: make(chan struct{}), done: make(chan struct{}), cfg: Config{Name: "n", NoLeaderGrace: time.Millisecond},
-		}
-		n.ctx, n.cancel = context.WithCancelCause(context.Background())
-		must(t, n.openLiveness())
-		n.answers = n.answerers()
+		n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Millisecond})
+		n.server.raft = follower
 		near, far := net.Pipe()
 		go func() { _, _ = io.Copy(io.Discard, far) }()
-		p := newPeer(n, near)
-		l := newLink(n, "s", "s:1")
+		p := newPeer(n.server, n.server.peers, near)
+		l := n.spareLink("s", "s:1")
 		for _, err := range []error{p.handle(kind, bytes.Clone(b)), l.handle(kind, bytes.Clone(b))} {
 			if err != nil && !errors.Is(err, peerwire.ErrGarbage) {
 				t.Errorf("frame of kind %q: got error %v, want %v", kind, err, peerwire.ErrGarbage)
 			}
 		}
-		n.cancel(clientport.ErrClosed)
-		n.wg.Wait()
+		n.life.cancel(clientport.ErrClosed)
+		n.life.wg.Wait()
 		_ = near.Close()
 		_ = far.Close()
 		var c fsm.Counts
-		if n.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
+		if n.server.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
 			t.Errorf("the table has %+v, want it empty", c)
 		}
 	})

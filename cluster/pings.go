@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
@@ -28,6 +29,33 @@ const (
 	pingLowDisk = 1 << iota // the node's disk is nearly full
 	pingRests               // the next ping comes after restInterval
 )
+
+// rest is shared by all links of a node, so that new work wakes them all.
+type rest struct {
+	links     func() []*link
+	begun     atomic.Bool  // some link may be resting
+	questions atomic.Int64 // questions to servers that are not answered yet
+}
+
+// begin reports whether a link may rest now: the node is idle, and waits for no answer.
+func (r *rest) begin(idle func() bool) bool {
+	if r.questions.Load() > 0 || !idle() {
+		return false
+	}
+	// Work may arrive right now, so set the flag and then check again. The second check sees any
+	// work that came earlier. Later work calls end, which finds the flag set.
+	r.begun.Store(true)
+	return r.questions.Load() == 0 && idle()
+}
+
+// end ends the rest, if there is one: each link sends a ping now, and then one a second.
+func (r *rest) end() {
+	if r.begun.Swap(false) {
+		for _, l := range r.links() {
+			signal(l.restOver)
+		}
+	}
+}
 
 // pingLoop sends pings to the server until ctx ends.
 func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) {
@@ -58,34 +86,11 @@ func (l *link) decideRest() bool {
 	l.mu.Lock()
 	may := l.mayRest
 	l.mu.Unlock()
-	if may = may && l.node.idle(); may {
-		// Work may arrive right now, so set Node.rests and then check again. The second check sees any
-		// work that came earlier. Later work calls Node.endRest, which finds the flag set.
-		l.node.rests.Store(true)
-		may = l.node.idle()
-	}
+	may = may && l.rest.begin(l.owner.idle)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rests = may
 	return may
-}
-
-// endRest ends this node's rest, if it rests: each link sends a ping now, and then one a second.
-func (n *Node) endRest() {
-	if !n.rests.Swap(false) {
-		return
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, l := range n.links {
-		signal(l.restOver)
-	}
-}
-
-// idle reports whether this is an agent with nothing to do: its clients and host have no holds
-// or waiters, it waits for no answer, and has no part in an order.
-func (n *Node) idle() bool {
-	return n.cfg.Agent && n.openQuestions.Load() == 0 && n.pending.Idle() && n.liveness.Idle() && n.orders.None()
 }
 
 // extendDeadline sets the time at which the connection fails if no frame has come.
@@ -103,9 +108,10 @@ func (l *link) sendPing(out *outbox.Outbox) {
 	l.mu.Lock()
 	rests := l.rests
 	l.mu.Unlock()
-	b := binary.AppendUvarint(nil, uint64(l.node.pending.Incarnation()))
+	inc, lowDisk := l.owner.pingState()
+	b := binary.AppendUvarint(nil, uint64(inc))
 	flags := byte(0)
-	if l.node.space.IsLow() {
+	if lowDisk {
 		flags |= pingLowDisk
 	}
 	if rests {
@@ -129,8 +135,8 @@ func (p *peer) handlePing(b []byte) error {
 	}
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.rests.Store(flags&pingRests != 0)
-	p.node.peers.noteConnected(p, fsm.Incarnation(inc))
-	p.out.Send(peerwire.FramePong, p.node.ownReport().Append(nil, time.Now()))
+	p.set.noteConnected(p, fsm.Incarnation(inc))
+	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(nil, time.Now()))
 	return nil
 }
 

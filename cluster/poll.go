@@ -16,49 +16,54 @@ const pollGrace = 3 * time.Second
 type Remote = polls.Remote
 
 // poll asks other hosts whether processes are alive. It covers the processes that hold locks or
-// wait for them, and that no node watches. Only the leader calls poll.
-func (n *Node) poll(ctx context.Context, lead *leaderTerm) {
-	if n.cfg.PidstatPort < 0 {
+// wait for them, and that no node watches.
+func (lead *leaderTerm) poll(ctx context.Context) {
+	if lead.cfg.PidstatPort < 0 {
 		return
 	}
 	pause(ctx, pollGrace)
 	p := polls.New(polls.Config{
-		Log: n.log, Liveness: n.liveness, Open: n.openRemote,
-		Table:   func() *fsm.Snapshot { _, table := n.replica.Capture(); return table },
-		Watched: n.peers.isWatched, Lost: n.peers.lost, Hosts: n.watchedHosts,
+		Log: lead.log, Liveness: lead.server.liveness, Open: lead.openRemote,
+		Table:   func() *fsm.Snapshot { _, table := lead.replica.Capture(); return table },
+		Watched: lead.peers.isWatched, Lost: lead.peers.lost, Hosts: lead.watchedHosts,
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
-			gone.Unwatched = n.format() >= fsm.FormatNotice
+			gone.Unwatched = lead.server.format() >= fsm.FormatNotice
 			_, err := lead.do(ctx, gone)
 			return err
 		},
 	})
-	n.polls.Store(p)
-	defer n.polls.Store(nil)
+	lead.polls.Store(p)
+	defer lead.polls.Store(nil)
 	p.Run(ctx)
 }
 
-// watchedHosts returns the names of the hosts on which a node of this cluster runs.
-func (n *Node) watchedHosts() (names []string) {
-	if n.liveness.Watching() {
-		names = append(names, n.liveness.Place().Hosts...)
+// notePolls passes the events of an entry to the polls, if they have begun.
+func (lead *leaderTerm) notePolls(events []fsm.Event) {
+	if p := lead.polls.Load(); p != nil {
+		p.Note(events)
 	}
-	for _, p := range n.peers.places() {
+}
+
+// watchedHosts returns the names of the hosts on which a node of this cluster runs.
+func (lead *leaderTerm) watchedHosts() (names []string) {
+	if lead.server.liveness.Watching() {
+		names = append(names, lead.server.liveness.Place().Hosts...)
+	}
+	for _, p := range lead.peers.places() {
 		names = append(names, p.Hosts...)
 	}
-	if n.gossip != nil {
-		for _, other := range n.gossip.All() {
-			if other.ID != n.id {
-				names = append(names, other.Host)
-			}
+	for _, other := range lead.server.roster.all() {
+		if other.ID != lead.self.id {
+			names = append(names, other.Host)
 		}
 	}
 	return names
 }
 
 // openRemote calls Config.Remote. If that is nil, it makes a Remote that asks the pidstatds.
-func (n *Node) openRemote() (Remote, error) {
-	if n.cfg.Remote != nil {
-		return n.cfg.Remote()
+func (lead *leaderTerm) openRemote() (Remote, error) {
+	if lead.cfg.Remote != nil {
+		return lead.cfg.Remote()
 	}
-	return polls.NewPidstats(uint16(n.cfg.PidstatPort), n.liveness.Watching())
+	return polls.NewPidstats(uint16(lead.cfg.PidstatPort), lead.server.liveness.Watching())
 }

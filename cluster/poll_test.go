@@ -286,12 +286,12 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 			}
 		}
 		hold(9500, fsm.Process{Host: cut.Name(), PID: 9500})
-		if p := leader.polls.Load(); p.Processes() != many+4 {
+		if p := leader.router.leading.Load().polls.Load(); p.Processes() != many+4 {
 			t.Errorf("got %d processes in the list, want %d", p.Processes(), many+4)
 		}
 		s.net.Isolate(cut.Name() + ":1")
 		time.Sleep(polls.ScanEvery + 10*time.Second)
-		if p := leader.polls.Load(); p.Processes() < many+5 {
+		if p := leader.router.leading.Load().polls.Load(); p.Processes() < many+5 {
 			t.Errorf("with a node cut off: got %d processes in the list, want at least %d", p.Processes(), many+5)
 		}
 		s.net.Heal()
@@ -314,7 +314,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 		from = time.Now()
 		oldLeader := leader
 		for _, n := range s.nodes {
-			if n != oldLeader && n.leading.Load() != nil {
+			if n != oldLeader && n.router.leading.Load() != nil {
 				leader = n
 			}
 		}
@@ -337,7 +337,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 			must(t, err)
 		}
 		time.Sleep(time.Second)
-		p := leader.polls.Load()
+		p := leader.router.leading.Load().polls.Load()
 		if !p.Empty() {
 			t.Error("the list of processes is not empty")
 		}

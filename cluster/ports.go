@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
@@ -45,4 +46,4 @@ func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Serv
 }
 
 // Refusal is the answer to an operator's command that is refused. It says why, and what to do.
-type Refusal = adminhttp.Refusal
+type Refusal = api.Refusal

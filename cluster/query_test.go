@@ -22,14 +22,14 @@ func TestServerLearnsCommandsAndStatusOfAnotherNode(t *testing.T) {
 		earlier.Start, elsewhere.Boot = 1, "another boot"
 		list := []fsm.Process{own, earlier, elsewhere}
 		// All simulated nodes share a host, so Commands asks no other node. Send the query directly.
-		remote, err := decoded[[]string](asks.peers.byID(other.id).query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
+		remote, err := decoded[[]string](asks.server.peers.byID(other.self.id).query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
 		must(t, err)
 		for _, got := range [][]string{remote, asks.Commands(t.Context(), list)} {
 			if len(got) != 3 || !strings.HasPrefix(got[0], os.Args[0]) || got[1]+got[2] != "" {
 				t.Errorf("got %q, want only the command line of this test", got)
 			}
 		}
-		if got, err := asks.ReportOf(t.Context(), other.Name()); err != nil || got.ID != other.id || len(got.Problems) > 0 {
+		if got, err := asks.ReportOf(t.Context(), other.Name()); err != nil || got.ID != other.self.id || len(got.Problems) > 0 {
 			t.Errorf("got %+v, %v; want the status of %s, without problems", got, err, other.Name())
 		}
 		if _, err := asks.ReportOf(t.Context(), "n9"); err == nil {

@@ -83,7 +83,7 @@ func TestLeaderThatWasStoppedReadsTheLatest(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for old.leading.Load() == nil {
+		for old.router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		acquire := func(n *Node, owner string) {
@@ -99,7 +99,7 @@ func TestLeaderThatWasStoppedReadsTheLatest(t *testing.T) {
 		time.Sleep(100 * time.Millisecond) // until all answers to earlier messages have arrived
 		s.net.Isolate(s.addr("n1"))
 		next := s.nodes["n2"]
-		for s.nodes["n2"].leading.Load() == nil && s.nodes["n3"].leading.Load() == nil {
+		for s.nodes["n2"].router.leading.Load() == nil && s.nodes["n3"].router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		if res, err := next.Submit(ctx, fsm.Release{Owner: "amy", Locks: []string{"x"}}); err != nil || res.Code != fsm.Done {

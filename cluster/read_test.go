@@ -34,8 +34,8 @@ func TestSimulatedReadBehindAFollower(t *testing.T) {
 
 		// The leader's table hangs after it has applied the next entry.
 		hung, gate := make(chan struct{}, 1), make(chan struct{})
-		applied := leader.replica.Hooks.Applied
-		leader.replica.Hooks.Applied = func(o fsm.Outcome, size int) {
+		applied := leader.server.replica.Hooks.Applied
+		leader.server.replica.Hooks.Applied = func(o fsm.Outcome, size int) {
 			applied(o, size)
 			select {
 			case hung <- struct{}{}:
@@ -80,7 +80,7 @@ func TestSimulatedAgentReadsClaimsWithNamesInAnyEncoding(t *testing.T) {
 			}
 			state, _ := agent.pending.StateOf(claim)
 			list := []pending.ClaimState{{Ask: state.Ask, Owner: name, Locks: request.Locks}}
-			err = agent.readClaimStates(t.Context(), list)
+			err = agent.role.readClaimStates(t.Context(), list)
 			if got := list[0]; err != nil || got.Fence != held.Fence || got.Owner != name || len(got.Locks) != 1 || got.Locks[0] != name {
 				t.Errorf("%q: got %#v, %v; want the same names, and fence %d", name, got, err, held.Fence)
 			}

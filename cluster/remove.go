@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
@@ -26,30 +25,21 @@ type removeQuery struct {
 // removed, the error is a [Refusal] that says why. Removing it again does no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
 	q := removeQuery{Node: node, Force: force}
-	reply, err := n.admin(ctx, peerwire.AskRemove, q, func() adminReply { return n.removeServer(ctx, q) })
+	reply, err := n.router.admin(ctx, peerwire.AskRemove, q, func(lead *leaderTerm) adminReply { return lead.removeServer(ctx, q) })
 	return api.RemovedServer{ID: reply.ID, Name: reply.Name, Addr: reply.Addr}, err
 }
 
-// removeServer removes a server. Only the leader can do that.
+// removeServer removes a server. It runs within server.asLeader.
 //
 //  1. The table records that the removal has begun. If this leader fails, the next one
 //     completes it.
 //  2. The server is removed from Raft's configuration.
 //  3. The table records that the removal is complete. The server is told only after this
 //     step, because its vote may count until then.
-func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
-	done, err := n.serialize(ctx)
-	if err != nil {
-		return adminReply{Failed: err.Error()}
-	}
-	defer done()
-	lead := n.leading.Load()
-	if lead == nil {
-		return adminReply{AskNext: errNotLeading.Error()}
-	}
-	gone := n.removed()
-	list := slices.DeleteFunc(n.namedServers(), func(s namedServer) bool { return !s.Member && gone.IsComplete(string(s.ID)) })
-	target, err := n.toRemove(list, gone, q.Node)
+func (lead *leaderTerm) removeServer(ctx context.Context, q removeQuery) adminReply {
+	gone := lead.server.removed()
+	list := slices.DeleteFunc(lead.namedServers(), func(s namedServer) bool { return !s.Member && gone.IsComplete(string(s.ID)) })
+	target, err := lead.toRemove(list, gone, q.Node)
 	if err != nil {
 		return adminReply{Refused: err.Error()}
 	}
@@ -58,19 +48,19 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 		return reply
 	}
 	if target.Member {
-		states := n.survey(ctx, n.raftServers())
+		states := lead.survey(ctx, lead.server.raftServers())
 		if err := checkRemovable(list, target, states, q.Force); err != nil {
 			return adminReply{Refused: err.Error()}
 		}
-		if reply.ID == n.id {
-			return n.handOverBeforeRemoval(ctx, lead, list, states)
+		if reply.ID == lead.self.id {
+			return lead.handOverBeforeRemoval(ctx, list, states)
 		}
 	}
-	n.log.Info("removing a server", "name", target.Name, "id", target.ID, "addr", target.Address, "force", q.Force)
+	lead.log.Info("removing a server", "name", target.Name, "id", target.ID, "addr", target.Address, "force", q.Force)
 	note := fsm.RemoveServer{ID: reply.ID, Name: reply.Name, Addr: reply.Addr}
 	err = lead.recordRemoval(ctx, note)
 	if err == nil && target.Member {
-		err = waitFor(ctx, n.raft.RemoveServer(target.ID, 0, memberChangeTimeout).Error)
+		err = waitFor(ctx, lead.raft.RemoveServer(target.ID, 0, memberChangeTimeout).Error)
 	}
 	if err == nil {
 		note.Out = true
@@ -83,12 +73,12 @@ func (n *Node) removeServer(ctx context.Context, q removeQuery) adminReply {
 	case err != nil:
 		return adminReply{Failed: fmt.Sprintf("it is not known whether %s is removed: %v (run the command again, which does no harm)", target.title(), err)}
 	}
-	n.log.Info("server removed", "name", target.Name, "id", target.ID, "addr", target.Address)
+	lead.log.Info("server removed", "name", target.Name, "id", target.ID, "addr", target.Address)
 	return reply
 }
 
 // toRemove finds the server that an operator wants to remove, even if that server is already removed.
-func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) (namedServer, error) {
+func (lead *leaderTerm) toRemove(list []namedServer, gone replica.Removals, what string) (namedServer, error) {
 	target, err := findServer(list, what)
 	if err == nil {
 		return target, nil
@@ -98,11 +88,9 @@ func (n *Node) toRemove(list []namedServer, gone replica.Removals, what string) 
 		s := raft.Server{ID: raft.ServerID(c.ID), Address: raft.ServerAddress(c.Addr)}
 		return namedServer{Server: s, Name: c.Name}, nil
 	}
-	if n.gossip != nil {
-		for _, m := range n.gossip.All() {
-			if m.Agent && (m.ID == what || m.Name == what) {
-				return target, adminhttp.Refusal(fmt.Sprintf("%s is an agent, which has no vote and need not be removed: just stop it", what))
-			}
+	for _, m := range lead.server.roster.all() {
+		if m.Agent && (m.ID == what || m.Name == what) {
+			return target, Refusal(fmt.Sprintf("%s is an agent, which has no vote and need not be removed: just stop it", what))
 		}
 	}
 	return target, err
@@ -127,38 +115,36 @@ func checkRemovable(list []namedServer, target namedServer, states map[raft.Serv
 	need := left/2 + 1
 	switch {
 	case left == 0:
-		return adminhttp.Refusal(fmt.Sprintf("%s is the last server with a vote: let another one join first", target.title()))
+		return Refusal(fmt.Sprintf("%s is the last server with a vote: let another one join first", target.title()))
 	case connected < need && !force:
-		return adminhttp.Refusal(fmt.Sprintf("without %s, %d servers with a vote remain; %d of them must be connected, but only %d are: start the disconnected servers first, or add --force if they will return (no lock can be granted or released until they do)", target.title(), left, need, connected))
+		return Refusal(fmt.Sprintf("without %s, %d servers with a vote remain; %d of them must be connected, but only %d are: start the disconnected servers first, or add --force if they will return (no lock can be granted or released until they do)", target.title(), left, need, connected))
 	}
 	return nil
 }
 
 // handOverBeforeRemoval hands leadership over, so that the next leader removes this server.
-func (n *Node) handOverBeforeRemoval(ctx context.Context, lead *leaderTerm, list []namedServer, states map[raft.ServerID]logState) adminReply {
-	to, err := chooseLeader(list, n.id, namedServer{}, states)
+func (lead *leaderTerm) handOverBeforeRemoval(ctx context.Context, list []namedServer, states map[raft.ServerID]logState) adminReply {
+	to, err := chooseLeader(list, lead.self.id, namedServer{}, states)
 	if err != nil {
-		return adminReply{Refused: fmt.Sprintf("%s is the leader, and cannot hand leadership over: %v", n.cfg.Name, err)}
+		return adminReply{Refused: fmt.Sprintf("%s is the leader, and cannot hand leadership over: %v", lead.cfg.Name, err)}
 	}
-	if _, failed := n.handOverTo(ctx, lead, to); failed != nil {
+	if _, failed := lead.handOverTo(ctx, to); failed != nil {
 		return *failed
 	}
-	return adminReply{AskNext: n.cfg.Name + " has handed leadership over, and the new leader has to remove it", Begun: true}
+	return adminReply{AskNext: lead.cfg.Name + " has handed leadership over, and the new leader has to remove it", Begun: true}
 }
 
 // recordRemoval records the state of a server's removal in the table.
-func (t *leaderTerm) recordRemoval(ctx context.Context, c fsm.RemoveServer) error {
-	res, err := t.do(ctx, c)
+func (lead *leaderTerm) recordRemoval(ctx context.Context, c fsm.RemoveServer) error {
+	res, err := lead.do(ctx, c)
 	if err == nil && res.Code != fsm.Done {
 		err = fmt.Errorf("the lock table refuses to record the removal: %v %s", res.Code, res.Reason)
 	}
 	return err
 }
 
-// removed returns the removals that are recorded in this server's replica. On an agent, there are none.
-func (n *Node) removed() (list replica.Removals) {
-	if n.replica != nil {
-		n.replica.View(func(m *fsm.Machine) { list = m.Removed() })
-	}
+// removed returns the removals that are recorded in this server's replica.
+func (srv *server) removed() (list replica.Removals) {
+	srv.replica.View(func(m *fsm.Machine) { list = m.Removed() })
 	return list
 }

@@ -16,16 +16,16 @@ func removedFrom(dir string) error {
 }
 
 // tellRemoved sends FrameRemoved to each removed server that is still connected to this node. A removed
-// server that connects later learns of its removal in peer.handshake.
-func (n *Node) tellRemoved() {
-	gone := n.removed()
+// server that connects later learns of its removal in server.admit.
+func (srv *server) tellRemoved() {
+	gone := srv.removed()
 	if len(gone) == 0 {
 		return
 	}
-	cluster := []byte(n.clusterID())
-	n.peers.mu.Lock()
-	defer n.peers.mu.Unlock()
-	for p := range n.peers.all {
+	cluster := []byte(srv.self.clusterID())
+	srv.peers.mu.Lock()
+	defer srv.peers.mu.Unlock()
+	for p := range srv.peers.all {
 		if gone.IsComplete(p.hello.ID) {
 			p.out.Send(peerwire.FrameRemoved, cluster)
 		}
@@ -33,45 +33,25 @@ func (n *Node) tellRemoved() {
 }
 
 // toldRemoved handles a server's message that this node was removed from a cluster.
-func (n *Node) toldRemoved(cluster string) {
-	if own := n.clusterID(); own == "" || own == cluster {
-		n.retire()
+func (srv *server) toldRemoved(cluster string) {
+	if own := srv.self.clusterID(); own == "" || own == cluster {
+		srv.retire()
 	}
 }
 
 // retire stops this server, after another server of its cluster has said that it was removed. It
 // first writes the removal to disk, so that the node does not start with this data again. If that
 // write fails, the other servers still refuse the node's connections.
-func (n *Node) retire() {
-	n.mu.Lock()
-	if n.retired || n.cfg.Agent {
-		n.mu.Unlock()
+func (srv *server) retire() {
+	first, err := srv.self.markRemoved()
+	if !first {
 		return
 	}
-	n.retired = true
-	var err error
-	if n.identity != nil {
-		n.identity.Removed = true
-		err = n.identity.Save()
-	}
-	n.mu.Unlock()
 	if err != nil {
-		n.log.Error("cannot save that this server was removed", "error", err)
+		srv.log.Error("cannot save that this server was removed", "error", err)
 	}
-	n.run(func() {
-		pause(n.ctx, retireDelay)
-		n.leave(removedFrom(n.cfg.DataDir))
+	srv.life.run(func() {
+		pause(srv.life.ctx, retireDelay)
+		srv.life.leave(removedFrom(srv.cfg.DataDir))
 	})
-}
-
-// leave is like fail, for a server that no longer belongs to the cluster. Unlike fail, it does not
-// cancel n.ctx, so that Close can still tell the clients which other nodes to use.
-func (n *Node) leave(err error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.err == nil && !n.stopped {
-		n.err = err
-		n.log.Error("the node stops", "error", err)
-		close(n.done)
-	}
 }

@@ -3,15 +3,40 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"time"
+	"sync"
+	"sync/atomic"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
+
+// router keeps this node's links to the servers, knows the leader, and chooses the route to it.
+type router struct {
+	env
+	pending *pending.Requests
+	owner   linkOwner
+	rest    rest
+	leading atomic.Pointer[leaderTerm] // this node's term, while it leads; see setTerm
+
+	mu           sync.Mutex
+	links        map[string]*linkRun // by the server's id
+	knownLeader  peerwire.Leader
+	route        pending.Route
+	routeChanged chan struct{} // closed and replaced when route changes
+}
+
+// linkRun is a link, and the function that ends its goroutine.
+type linkRun struct {
+	*link
+	stop context.CancelFunc
+}
+
+func newRouter(e env, requests *pending.Requests, owner linkOwner) *router {
+	rt := &router{env: e, pending: requests, owner: owner, links: make(map[string]*linkRun), routeChanged: make(chan struct{})}
+	rt.rest.links = rt.allLinks
+	return rt
+}
 
 // ownTerm is the route of a node that leads.
 type ownTerm struct {
@@ -31,100 +56,85 @@ func (r *ownTerm) Send(p fsm.Proposal) {
 }
 
 // leader returns the leader that this node knows. Without one, the id is empty.
-func (n *Node) leader() peerwire.Leader {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.knownLeader
+func (rt *router) leader() peerwire.Leader {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return rt.knownLeader
 }
 
-// setLeader records a new leader, and routes commands to it. An agent gets the leader's id from every
-// server. Some of these messages may be late, so an agent ignores leaders of earlier terms.
-func (n *Node) setLeader(p peerwire.Leader) {
-	n.mu.Lock()
-	if n.knownLeader == p || n.cfg.Agent && p.Term < n.knownLeader.Term {
-		n.mu.Unlock()
-		return
+// setLeader records a leader, routes commands to it, and reports whether anything has changed. It ignores
+// leaders of earlier terms: every server tells an agent the leader, and some of these messages may be late.
+func (rt *router) setLeader(p peerwire.Leader) (changed bool) {
+	rt.mu.Lock()
+	if rt.knownLeader == p || p.Term < rt.knownLeader.Term {
+		rt.mu.Unlock()
+		return false
 	}
-	if p.ID == "" && n.knownLeader.ID != "" {
-		n.elections.NoteLost(n.knownLeader.ID)
-	}
-	n.knownLeader = p
-	n.mu.Unlock()
-	n.log.Info("leader", "id", p.ID, "addr", p.Addr, "term", p.Term)
-	n.reroute()
-	n.peers.broadcast(peerwire.FrameLeader, mustJSON(p))
-	n.reloadIfAgent()
+	rt.knownLeader = p
+	rt.mu.Unlock()
+	rt.log.Info("leader", "id", p.ID, "addr", p.Addr, "term", p.Term)
+	rt.reroute()
+	return true
 }
 
-// heardLeader handles a server's message that names the leader. Only agents need it. If the message
-// names no leader, it is ignored: the sender has lost contact with the leader, but other servers may
-// not have.
-func (n *Node) heardLeader(p peerwire.Leader) {
-	if n.cfg.Agent && p.ID != "" {
-		n.setLeader(p)
-	}
+// setTerm routes commands to this node's own term. With nil, the node no longer leads.
+func (rt *router) setTerm(lead *leaderTerm) {
+	rt.leading.Store(lead)
+	rt.reroute()
 }
 
 // reroute sets the route for commands: to this node's own term, or over the link to the
 // leader's node. If there is neither, the commands wait.
-func (n *Node) reroute() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (rt *router) reroute() {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
 	var r pending.Route
-	lead := n.leading.Load()
-	l := n.links[n.knownLeader.ID]
-	own, isOwn := n.route.(*ownTerm)
+	lead := rt.leading.Load()
+	l := rt.links[rt.knownLeader.ID]
+	own, isOwn := rt.route.(*ownTerm)
 	switch {
 	case lead != nil && isOwn && own.term == lead:
 		r = own
 	case lead != nil:
-		r = &ownTerm{pending: n.pending, term: lead}
-	case n.knownLeader.ID != n.id && l != nil && l.up():
+		r = &ownTerm{pending: rt.pending, term: lead}
+	case rt.knownLeader.ID != rt.self.id && l != nil && l.up():
 		r = l.link
 	}
-	if r == n.route {
+	if r == rt.route {
 		return
 	}
-	n.route = r
-	close(n.routeChanged)
-	n.routeChanged = make(chan struct{})
-	n.pending.SetRoute(r)
+	rt.route = r
+	close(rt.routeChanged)
+	rt.routeChanged = make(chan struct{})
+	rt.pending.SetRoute(r)
 }
 
 // leaderLink returns the link to the leader's node, or nil if this node leads or is not
 // connected to the leader.
-func (n *Node) leaderLink() *link {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if l := n.links[n.knownLeader.ID]; l != nil && l.up() {
+func (rt *router) leaderLink() *link {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if l := rt.links[rt.knownLeader.ID]; l != nil && l.up() {
 		return l.link
 	}
 	return nil
 }
 
-// linkUp is called by a link when it has connected.
-func (n *Node) linkUp(w peerwire.Welcome) {
-	n.heardFormat.Store(0) // ask again: a cluster restored from an old backup may use an older format
-	n.heardLeader(w.Leader)
-	n.reroute()
-	n.reloadIfAgent()
-}
-
 // noLeader returns ErrNoLeader, with the number of servers that can be reached.
-func (n *Node) noLeader() error {
-	up, all := n.reachable()
+func (rt *router) noLeader() error {
+	up, all := rt.reachable()
 	return fmt.Errorf("%w: %d of %d servers reachable", ErrNoLeader, up, all)
 }
 
 // reachable counts the servers that this node is connected to. If this node is a server, it
 // counts itself, too.
-func (n *Node) reachable() (up, all int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if !n.cfg.Agent {
+func (rt *router) reachable() (up, all int) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if !rt.cfg.Agent {
 		up, all = 1, 1
 	}
-	for _, l := range n.links {
+	for _, l := range rt.links {
 		all++
 		if l.up() {
 			up++
@@ -133,127 +143,87 @@ func (n *Node) reachable() (up, all int) {
 	return up, all
 }
 
-// keepLinks keeps a link to every other server of the cluster.
-func (n *Node) keepLinks() {
-	t := time.NewTicker(pingInterval)
-	defer t.Stop()
-	for {
-		n.yieldToSuccessor()
-		n.learnCluster() // before syncLinks, so that an agent connects to only one cluster
-		n.syncLinks()
-		n.tellRemoved()
-		n.peers.closeOutdated(n.format())
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-n.serversChanged():
-		case <-t.C:
-		}
-	}
-}
-
-func (n *Node) syncLinks() {
-	servers := n.servers()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.stopped {
-		return
-	}
+// syncLinks starts and ends links, so that there is one to each of the other servers.
+func (rt *router) syncLinks(servers map[string]string) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
 	for id, addr := range servers {
-		if id == n.id {
+		if id == rt.self.id {
 			continue
 		}
-		if l := n.links[id]; l != nil {
+		if l := rt.links[id]; l != nil {
 			l.setAddr(addr)
 			continue
 		}
-		ctx, cancel := context.WithCancel(n.ctx)
-		l := &linkRun{link: newLink(n, id, addr), stop: cancel}
-		n.links[id] = l
-		n.wg.Add(1)
-		go func() {
-			defer n.wg.Done()
-			l.run(ctx)
-		}()
+		ctx, cancel := context.WithCancel(rt.life.ctx)
+		l := &linkRun{link: newLink(rt.owner, &rt.rest, rt.log, id, addr), stop: cancel}
+		rt.links[id] = l
+		rt.life.run(func() { l.run(ctx) })
 	}
-	for id, l := range n.links {
+	for id, l := range rt.links {
 		if _, ok := servers[id]; !ok {
 			l.stop()
-			delete(n.links, id)
+			delete(rt.links, id)
 		}
 	}
 }
 
-// learnCluster stores the id of the cluster that this node has joined. A server takes the id from its
-// leader, once it has received log entries. An agent takes the id from any server. If the agent sees
-// both a cluster and a successor (made by a restore or a recovery), it chooses the older cluster.
-// yieldToSuccessor may move the agent to the successor later.
-func (n *Node) learnCluster() {
-	if n.identity == nil || n.clusterID() != "" || (n.raft != nil && n.raft.LastIndex() == 0) {
-		return
+// link returns the link to a server, or nil. The link may be down.
+func (rt *router) link(id string) *link {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if l := rt.links[id]; l != nil {
+		return l.link
 	}
-	lead, cluster := n.leader().ID, ""
-	if l := n.leaderLink(); l != nil {
-		cluster = l.cluster() // empty if the link connected before the cluster was formed
-	}
-	for _, m := range n.liveServers() {
-		if cluster == "" && (n.cfg.Agent || m.ID == lead) || n.cfg.Agent && datadir.Succeeds(cluster, m.Cluster) {
-			cluster = m.Cluster
-		}
-	}
-	if cluster == "" || n.cfg.Agent && !n.successors.MayJoin(cluster) {
-		return
-	}
-	if err := n.adopt(cluster); err != nil {
-		n.log.Error("cannot save the id of the cluster", "error", err)
-		return
-	}
-	if n.gossip != nil {
-		n.run(n.gossip.Announce) // in a goroutine, because Announce waits for the broadcast
-	}
+	return nil
 }
 
-// servers returns the peer addresses of all servers, by id. Addresses from gossip replace
-// those in Raft's configuration, since they are newer.
-func (n *Node) servers() map[string]string {
-	m := make(map[string]string)
-	for _, s := range n.cfg.Servers {
-		m[s.ID] = s.Addr
+// allLinks returns the links to all servers, including those that are down.
+func (rt *router) allLinks() []*link {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	list := make([]*link, 0, len(rt.links))
+	for _, l := range rt.links {
+		list = append(list, l.link)
 	}
-	for _, s := range n.raftServers() {
-		m[string(s.ID)] = string(s.Address)
-	}
-	// Until learnCluster has chosen an agent's cluster, leave out the servers that belong to any
-	// cluster. The agent would connect to them, and might follow the wrong leader.
-	undecided := n.cfg.Agent && n.identity != nil && n.clusterID() == ""
-	for _, s := range n.liveServers() {
-		if s.Cluster == "" || !undecided {
-			m[s.ID] = s.Addr
-		}
-	}
-	for _, c := range n.removed() {
-		if c.Out {
-			delete(m, c.ID)
-		}
-	}
-	return m
+	return list
 }
 
-func (n *Node) serversChanged() <-chan struct{} {
-	if n.gossip == nil {
-		return nil
+// leaderCluster returns the id of the leader's cluster. The id is empty without a link to the leader,
+// or if the link connected before the cluster was formed.
+func (rt *router) leaderCluster() string {
+	if l := rt.leaderLink(); l != nil {
+		return l.cluster()
 	}
-	return n.gossip.Changed()
+	return ""
 }
 
-// raftServers returns the voters and learners of Raft's latest configuration, or nil on an agent.
-func (n *Node) raftServers() []raft.Server {
-	if n.raft == nil {
-		return nil
+// isConnected reports whether this node is connected to the server with this id, or is that server itself.
+func (rt *router) isConnected(id string) bool {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	l := rt.links[id]
+	return id == rt.self.id || l != nil && l.up()
+}
+
+// deadServers returns the names of the servers whose process is known to have ended, and has not been
+// restarted yet as far as this node can tell.
+func (rt *router) deadServers() map[string]bool {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	dead := make(map[string]bool)
+	for _, l := range rt.links {
+		if name := l.nameIfDead(); name != "" {
+			dead[name] = true
+		}
 	}
-	f := n.raft.GetConfiguration()
-	if f.Error() != nil {
-		return nil
-	}
-	return f.Configuration().Servers
+	return dead
+}
+
+// leaderChanged returns a channel that is closed when this node's route to the leader changes: there is
+// another leader, or the connection to it has opened or ended.
+func (rt *router) leaderChanged() <-chan struct{} {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return rt.routeChanged
 }

@@ -37,7 +37,7 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 	if err := f.nodes[down].Close(ctx); err != nil {
 		t.Fatal(err)
 	}
-	before := f.nodes[down].raft.LastIndex()
+	before := f.nodes[down].server.raft.LastIndex()
 	for range 5 {
 		lock(leader)
 	}
@@ -45,15 +45,15 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 		if i == down {
 			continue
 		}
-		if err := n.replica.WaitFor(ctx, leader.replica.AppliedIndex()); err != nil {
+		if err := n.server.replica.WaitFor(ctx, leader.server.replica.AppliedIndex()); err != nil {
 			t.Fatal(err)
 		}
-		conf := n.raft.ReloadableConfig()
+		conf := n.server.raft.ReloadableConfig()
 		conf.TrailingLogs = 1
-		if err := n.raft.ReloadConfig(conf); err != nil {
+		if err := n.server.raft.ReloadConfig(conf); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.raft.Snapshot().Error(); err != nil {
+		if err := n.server.raft.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -62,7 +62,7 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 	for round := range 3 {
 		n := f.start(down)
 		lock(f.leader())
-		if err := n.replica.WaitFor(ctx, f.leader().replica.AppliedIndex()); err != nil {
+		if err := n.server.replica.WaitFor(ctx, f.leader().server.replica.AppliedIndex()); err != nil {
 			t.Fatalf("round %d: wait for the last entry: %v", round, err)
 		}
 		if table, err := n.Table(ctx, false); err != nil || len(table.Holds) != locks {
@@ -71,7 +71,7 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 		lock(f.leader()) // the server stores this new entry, and drops the old ones from its log
 		for first := uint64(1); first <= before; time.Sleep(time.Millisecond) {
 			var err error
-			if first, err = n.entries.FirstIndex(); err != nil || ctx.Err() != nil {
+			if first, err = n.server.entries.FirstIndex(); err != nil || ctx.Err() != nil {
 				t.Fatalf("round %d: the log begins with entry %d, %v; want a later one than entry %d", round, first, err, before)
 			}
 		}

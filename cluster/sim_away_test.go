@@ -108,9 +108,9 @@ func TestSimulatedIdleClusterWritesNothing(t *testing.T) {
 			simAcquire(ctx, t, n, n.Name(), 0)
 		}
 		time.Sleep(20 * time.Second)
-		index := s.leader().replica.AppliedIndex()
+		index := s.leader().server.replica.AppliedIndex()
 		time.Sleep(time.Minute)
-		if now := s.leader().replica.AppliedIndex(); now != index {
+		if now := s.leader().server.replica.AppliedIndex(); now != index {
 			t.Errorf("got %d log entries in a minute, want none", now-index)
 		}
 	})

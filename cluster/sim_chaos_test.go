@@ -125,12 +125,12 @@ func (c *chaos) boot(id string) {
 		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(id)) }
 	}
 	n.Node = c.start(id)
-	if n.raft != nil {
+	if n.server != nil {
 		events, _ := n.Subscribe(1 << 16)
 		go c.check.watch(events)
-		rc := n.raft.ReloadableConfig()
+		rc := n.server.raft.ReloadableConfig()
 		rc.TrailingLogs = 8 // so that a node that was cut off gets a snapshot
-		if err := n.raft.ReloadConfig(rc); err != nil {
+		if err := n.server.raft.ReloadConfig(rc); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -154,9 +154,9 @@ func (c *chaos) kill(ids ...string) {
 		c.net.Kill(c.addr(id))
 		delete(c.nodes, id)
 		closing.Go(func() {
-			if n.raft != nil {
+			if n.server != nil {
 				// Stop Raft as well, so that it does not write to the disk after the death.
-				defer func() { _ = n.raft.Shutdown().Error() }()
+				defer func() { _ = n.server.raft.Shutdown().Error() }()
 			}
 			if err := n.Close(context.Background()); err != nil {
 				c.check.fail("close %s: %v", id, err)
@@ -213,8 +213,8 @@ func (c *chaos) describe(r *simRequest) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, n := range c.alive {
-		if n.replica != nil {
-			n.replica.View(func(m *fsm.Machine) {
+		if n.server != nil {
+			n.server.replica.View(func(m *fsm.Machine) {
 				h, w := m.Claim(claim.Ask)
 				s += fmt.Sprintf("; %s: holds %v, waits %v;", id, h != nil, w != nil)
 				for _, name := range r.a.Locks {
@@ -235,7 +235,7 @@ func (c *chaos) injectFault() {
 	one := ids[c.rng.IntN(len(ids))]
 	if c.rng.IntN(2) == 0 {
 		for id, n := range c.nodes {
-			if n.leading.Load() != nil {
+			if n.router.leading.Load() != nil {
 				one = id
 			}
 		}
@@ -279,8 +279,8 @@ func (c *chaos) injectFault() {
 		c.net.Isolate(other + ":1")
 		time.Sleep(duration)
 		for _, id := range ids {
-			if n := c.nodes[id]; n.raft != nil {
-				_ = n.raft.Snapshot().Error()
+			if n := c.nodes[id]; n.server != nil {
+				_ = n.server.raft.Snapshot().Error()
 			}
 		}
 		time.Sleep(duration)
@@ -330,11 +330,11 @@ func (c *chaos) settle() {
 	c.cleanUp(ctx)
 	time.Sleep(30 * time.Second) // until dead nodes are given up and the cluster is idle
 	c.converge()
-	written := c.leader().replica.AppliedIndex()
+	written := c.leader().server.replica.AppliedIndex()
 	time.Sleep(3 * time.Second)
-	if now := c.leader().replica.AppliedIndex(); now != written {
+	if now := c.leader().server.replica.AppliedIndex(); now != written {
 		var last raft.Log
-		_ = c.leader().entries.GetLog(now, &last) // if it fails, the message has an empty entry
+		_ = c.leader().server.entries.GetLog(now, &last) // if it fails, the message has an empty entry
 		e, _ := fsm.DecodeEntry(last.Data)
 		c.check.fail("the idle cluster wrote %d log entries in 3 s, want none; the last one is %#v", now-written, e)
 	}
@@ -352,15 +352,15 @@ func (c *chaos) settle() {
 	}
 	for id, n := range c.alive {
 		if p := n.pending.State(); len(p.Open)+p.Unnumbered > 0 {
-			c.check.fail("%s: %d requests are unanswered and %d not sent, want none; has a route: %v; leader %+v", id, len(p.Open), p.Unnumbered, p.HasRoute, n.leader())
+			c.check.fail("%s: %d requests are unanswered and %d not sent, want none; has a route: %v; leader %+v", id, len(p.Open), p.Unnumbered, p.HasRoute, n.router.leader())
 			for _, o := range p.Open {
 				c.check.fail("%s: unanswered: %T %+v", id, o.Command, o)
 			}
 		}
-		if n.replica == nil {
+		if n.server == nil {
 			continue
 		}
-		n.replica.View(func(m *fsm.Machine) {
+		n.server.replica.View(func(m *fsm.Machine) {
 			if err := m.Check(); err != nil {
 				c.check.fail("%s: %v", id, err)
 			}
@@ -373,7 +373,7 @@ func (c *chaos) settle() {
 			}
 		})
 	}
-	now, snap := c.leader().replica.Capture()
+	now, snap := c.leader().server.replica.Capture()
 	for _, h := range snap.Holds() {
 		c.check.fail("at time %d: hold %+v is left", now, h)
 	}

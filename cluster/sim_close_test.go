@@ -51,8 +51,8 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 	}{
 		{"before Raft shuts down", func(n *Node, log *stallingLog, calls *sync.WaitGroup) func() {
 			resume := log.stall()
-			n.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Tick{}}}}), 0)
-			verify := n.leading.Load().reads.Verify
+			n.server.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Tick{}}}}), 0)
+			verify := n.router.leading.Load().reads.Verify
 			for range many {
 				calls.Go(func() { _ = verify() })
 			}
@@ -63,12 +63,12 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 			for range many {
 				r := &readindex.Checker{
 					Committed: func() (uint64, error) { <-down; return 0, nil },
-					Verify:    n.leading.Load().reads.Verify, Run: n.run,
+					Verify:    n.router.leading.Load().reads.Verify, Run: n.life.run,
 				}
 				calls.Go(func() { _, _ = r.Index(context.Background()) })
 			}
 			return func() {
-				for n.raft.State() != raft.Shutdown {
+				for n.server.raft.State() != raft.Shutdown {
 					time.Sleep(time.Millisecond)
 				}
 				close(down)

@@ -108,7 +108,7 @@ func TestCloseInEveryState(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}},
 		{"in the election after a crash", func(s *sim) {
-			s.net.Kill(s.leader().addr)
+			s.net.Kill(s.leader().self.addr)
 			time.Sleep(time.Millisecond)
 		}},
 	}
@@ -186,7 +186,7 @@ func TestStaleRequestCannotTakeTheLock(t *testing.T) {
 				if _, err := first.Submit(ctx, fsm.Release{Owner: "x", Locks: []string{"x"}}); err != nil {
 					t.Fatal(err)
 				}
-				s.net.Isolate(first.addr)
+				s.net.Isolate(first.self.addr)
 				time.Sleep(tt.before)
 				amy := fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
 				short, cancel := context.WithTimeout(ctx, time.Second)
@@ -226,12 +226,12 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 			t.Fatalf("got %+v, %v; want granted", held, err)
 		}
 		for _, node := range s.nodes {
-			if node != leader {
-				node.space.Set(0, true)
+			if node != leader && node.server != nil {
+				node.server.space.Set(0, true)
 			}
 		}
 		time.Sleep(2 * pingInterval) // until the leader knows
-		leader.space.Set(0, true)
+		leader.server.space.Set(0, true)
 		for _, via := range []*Node{leader, n} {
 			_, res, err := via.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"b"}, Block: true}, func(fsm.Event) {})
 			if err != nil || res.Code != fsm.Refused || !strings.Contains(res.Reason, "disk") {
@@ -244,7 +244,7 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		if s.leader() != leader {
 			t.Errorf("%s leads, though no server has more space than %s", s.leader().Name(), leader.Name())
 		}
-		n.space.Set(1<<30, false)
+		n.server.space.Set(1<<30, false)
 		time.Sleep(2 * pingInterval)
 		if _, res, err := leader.Acquire(ctx, a, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
 			t.Errorf("with space on %s: got %+v, %v; want granted", n.Name(), res, err)
@@ -262,12 +262,12 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()
 		old, full := s.leader(), s.follower()
-		full.space.Set(0, true)
+		full.server.space.Set(0, true)
 		time.Sleep(2 * pingInterval)
-		if err := old.raft.LeadershipTransferToServer(raft.ServerID(full.id), raft.ServerAddress(full.addr)).Error(); err != nil {
+		if err := old.server.raft.LeadershipTransferToServer(raft.ServerID(full.self.id), raft.ServerAddress(full.self.addr)).Error(); err != nil {
 			t.Fatal(err)
 		}
-		for full.leading.Load() == nil {
+		for full.router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		ctx := context.Background()
@@ -289,9 +289,9 @@ func TestEventStreamEndsAtASnapshot(t *testing.T) {
 		defer s.close()
 		leader, cut := s.leader(), s.follower()
 		for _, n := range s.nodes {
-			rc := n.raft.ReloadableConfig()
+			rc := n.server.raft.ReloadableConfig()
 			rc.TrailingLogs = 1
-			if err := n.raft.ReloadConfig(rc); err != nil {
+			if err := n.server.raft.ReloadConfig(rc); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -310,9 +310,9 @@ func TestEventStreamEndsAtASnapshot(t *testing.T) {
 		if e := <-events; e.Owner != "u0" {
 			t.Errorf("got event %+v, want one of u0", e)
 		}
-		s.net.Isolate(cut.addr)
+		s.net.Isolate(cut.self.addr)
 		owners(1, 50)
-		if err := leader.raft.Snapshot().Error(); err != nil {
+		if err := leader.server.raft.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
 		s.net.Heal()
@@ -339,12 +339,12 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 		time.Sleep(5 * time.Second) // until all have joined
 		for _, n := range s.nodes {
 			old := n.pending.Incarnation()
-			if _, err := leader.leading.Load().do(context.Background(), fsm.NodeGone{Node: old}); err != nil {
+			if _, err := leader.router.leading.Load().do(context.Background(), fsm.NodeGone{Node: old}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(5 * time.Second)
 			found := false
-			leader.replica.View(func(m *fsm.Machine) {
+			leader.server.replica.View(func(m *fsm.Machine) {
 				for _, node := range m.Nodes() {
 					found = found || node.Incarnation == n.pending.Incarnation()
 				}

@@ -94,7 +94,7 @@ func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, las
 	var leader *Node
 	for leader == nil {
 		for _, n := range s.nodes {
-			if n != old && n.leading.Load() != nil {
+			if n != old && n.router.leading.Load() != nil {
 				leader = n
 			}
 		}
@@ -142,8 +142,8 @@ func (s *sim) converge() {
 	for range 1000 {
 		clear(digests)
 		for _, n := range s.nodes {
-			if n.replica != nil {
-				n.replica.View(func(m *fsm.Machine) { digests[m.Digest()] = true })
+			if n.server != nil {
+				n.server.replica.View(func(m *fsm.Machine) { digests[m.Digest()] = true })
 			}
 		}
 		if len(digests) == 1 {
@@ -175,12 +175,12 @@ func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 		}
 		s.net.Isolate(old.cfg.Name + ":1") // unlike Kill, this lets the test decide when each voter notices
 		died := time.Now()
-		behind.campaign()
-		for ahead.leader().ID != "" {
+		behind.server.campaign()
+		for ahead.router.leader().ID != "" {
 			time.Sleep(time.Millisecond)
 		}
-		ahead.serverDied(old.id)
-		for ahead.leading.Load() == nil {
+		ahead.server.serverDied(old.self.id)
+		for ahead.router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
 		if took := time.Since(died); took > 500*time.Millisecond {
@@ -252,15 +252,15 @@ func TestSimulatedBrokenConnectionIsNoCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		term := n.raft.CurrentTerm()
-		n.peers.mu.Lock()
-		for p := range n.peers.all {
+		term := n.server.raft.CurrentTerm()
+		n.server.peers.mu.Lock()
+		for p := range n.server.peers.all {
 			_ = p.conn.Close()
 		}
-		n.peers.mu.Unlock()
+		n.server.peers.mu.Unlock()
 		time.Sleep(10 * time.Second)
-		if now := s.leader(); now != n || n.raft.CurrentTerm() != term {
-			t.Errorf("%s leads in term %d, want %s in term %d", now.Name(), now.raft.CurrentTerm(), n.Name(), term)
+		if now := s.leader(); now != n || n.server.raft.CurrentTerm() != term {
+			t.Errorf("%s leads in term %d, want %s in term %d", now.Name(), now.server.raft.CurrentTerm(), n.Name(), term)
 		}
 	})
 }

@@ -34,8 +34,8 @@ func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
 		first, _ := ask(c.nodes["agent1"], bob, fsm.Queued)
 		ask(lead, fsm.Acquire{Owner: "carl", Locks: []string{"a"}, Block: true}, fsm.Queued)
 		for _, n := range c.nodes {
-			if n.raft != nil {
-				n.space.Set(0, true)
+			if n.server != nil {
+				n.server.space.Set(0, true)
 			}
 		}
 		time.Sleep(2 * raftstore.HandOverTime) // until the leader knows that no other server has space

@@ -23,7 +23,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 		}},
 		{"given up while it was cut off", func(s *sim) *Node {
 			n := s.follower()
-			s.net.Isolate(n.addr)
+			s.net.Isolate(n.self.addr)
 			time.Sleep(15 * time.Second)
 			s.net.Heal()
 			return n
@@ -32,7 +32,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			s.configure = simAgent
 			n := s.start("agent")
 			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
-			if _, err := s.leader().leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.Incarnation()}); err != nil {
+			if _, err := s.leader().router.leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.Incarnation()}); err != nil {
 				s.t.Fatal(err)
 			}
 			return n
@@ -51,7 +51,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 					time.Sleep(20*time.Second + phase*time.Millisecond)
 					n := tt.come(s)
 					time.Sleep(5 * time.Second)
-					inc, index := n.pending.Incarnation(), leader.replica.AppliedIndex()
+					inc, index := n.pending.Incarnation(), leader.server.replica.AppliedIndex()
 					for range 40 {
 						time.Sleep(500 * time.Millisecond)
 						if now := n.pending.Incarnation(); now != inc {
@@ -61,7 +61,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 							t.Fatalf("incarnation %d is missing from the leader's table", inc)
 						}
 					}
-					if now := leader.replica.AppliedIndex(); now != index {
+					if now := leader.server.replica.AppliedIndex(); now != index {
 						t.Errorf("got %d log entries, want none", now-index)
 					}
 				})
@@ -78,7 +78,7 @@ func simAgent(cfg *Config) {
 
 // knows reports whether this server's table has an incarnation.
 func (n *Node) knows(inc fsm.Incarnation) (known bool) {
-	n.replica.View(func(m *fsm.Machine) {
+	n.server.replica.View(func(m *fsm.Machine) {
 		known = slices.ContainsFunc(m.Nodes(), func(node fsm.Node) bool { return node.Incarnation == inc })
 	})
 	return known
@@ -93,14 +93,14 @@ func TestAnAgentHearsOfTheLatestLeader(t *testing.T) {
 		s.configure = simAgent
 		s.peers = []Server{{ID: "n1", Addr: "n1:1"}, {ID: "n2", Addr: "n2:1"}}
 		n := s.start("agent")
-		n.heardLeader(peerwire.Leader{ID: "n2", Term: 7})
-		n.setLeader(peerwire.Leader{ID: "n1", Term: 6})
-		n.heardLeader(peerwire.Leader{ID: "n1", Term: 6})
-		if got := n.leader(); got.ID != "n2" {
+		n.role.heardLeader(peerwire.Leader{ID: "n2", Term: 7})
+		n.router.setLeader(peerwire.Leader{ID: "n1", Term: 6})
+		n.role.heardLeader(peerwire.Leader{ID: "n1", Term: 6})
+		if got := n.router.leader(); got.ID != "n2" {
 			t.Errorf("after terms 7 and 6: got leader %+v, want n2 of term 7", got)
 		}
-		n.heardLeader(peerwire.Leader{ID: "n1", Term: 8})
-		if got := n.leader(); got.ID != "n1" {
+		n.role.heardLeader(peerwire.Leader{ID: "n1", Term: 8})
+		if got := n.router.leader(); got.ID != "n1" {
 			t.Errorf("after term 8: got leader %+v, want n1 of term 8", got)
 		}
 	})
@@ -153,9 +153,9 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 		s.configure = simAgent
 		agent := s.start("agent")
 		rests := func() bool {
-			leader.peers.mu.Lock()
-			defer leader.peers.mu.Unlock()
-			p := leader.peers.byIncarnation[agent.pending.Incarnation()]
+			leader.server.peers.mu.Lock()
+			defer leader.server.peers.mu.Unlock()
+			p := leader.server.peers.byIncarnation[agent.pending.Incarnation()]
 			return p != nil && p.rests.Load()
 		}
 		time.Sleep(5 * time.Second)

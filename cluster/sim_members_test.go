@@ -53,7 +53,7 @@ func (c *chaos) announce(id string) {
 // vote reports whether a server has a vote, and whether it is in Raft's configuration. It asks
 // the leader.
 func (c *chaos) vote(id string) (vote, member bool) {
-	for _, s := range c.leader().raftServers() {
+	for _, s := range c.leader().server.raftServers() {
 		if string(s.ID) == id {
 			return s.Suffrage == raft.Voter, true
 		}
@@ -134,11 +134,11 @@ func TestSimulatedServersAreReplaced(t *testing.T) {
 
 // replace removes a server, and has a new one join.
 func (c *chaos) replace(ctx context.Context, round int) {
-	lead := c.leader().id
+	lead := c.leader().self.id
 	victim := lead
 	var others []string
 	for id, n := range c.nodes {
-		if n.raft != nil && id != lead {
+		if n.server != nil && id != lead {
 			others = append(others, id)
 		}
 	}
@@ -174,8 +174,8 @@ func (c *chaos) replace(ctx context.Context, round int) {
 	delete(c.disks, victim)
 	if round%4 == 1 {
 		for _, n := range c.nodes {
-			if n.raft != nil {
-				_ = n.raft.Snapshot().Error()
+			if n.server != nil {
+				_ = n.server.raft.Snapshot().Error()
 			}
 		}
 		c.kill(c.ids()...)
@@ -198,8 +198,8 @@ func (c *chaos) replace(ctx context.Context, round int) {
 	if _, member := c.vote(victim); member {
 		c.t.Errorf("round %d: the removed server %s is a member again", round, victim)
 	}
-	if len(c.leader().raftServers()) != 3 {
-		c.t.Errorf("round %d: got servers %v, want 3", round, c.leader().raftServers())
+	if len(c.leader().server.raftServers()) != 3 {
+		c.t.Errorf("round %d: got servers %v, want 3", round, c.leader().server.raftServers())
 	}
 	c.check.tally("servers replaced")
 }
@@ -216,11 +216,11 @@ func TestSimulatedRemovalIsCompleted(t *testing.T) {
 			lead := c.leader()
 			time.Sleep(5 * time.Second)
 			victim := "n4"
-			if lead.id == victim {
+			if lead.self.id == victim {
 				victim = "n1"
 			}
 			c.announce(victim) // the server is still in the list of live servers, so a new leader that ignored the removal would add it again
-			done, err := lead.serialize(ctx)
+			done, err := lead.server.serialize(ctx)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -228,19 +228,19 @@ func TestSimulatedRemovalIsCompleted(t *testing.T) {
 				t.Fatal(err)
 			}
 			if steps > 1 {
-				if err := lead.raft.RemoveServer(raft.ServerID(victim), 0, 0).Error(); err != nil {
+				if err := lead.server.raft.RemoveServer(raft.ServerID(victim), 0, 0).Error(); err != nil {
 					t.Fatal(err)
 				}
 			}
-			c.kill(lead.id)
+			c.kill(lead.self.id)
 			done()
 			n := c.nodes[victim]
 			c.await(victim+" to end", func() bool { return hasEnded(n) })
-			if _, member := c.vote(victim); member || !c.leader().removed().IsComplete(victim) {
-				t.Errorf("after %d steps: %s is a member: %v, want false; removed servers: %+v", steps, victim, member, c.leader().removed())
+			if _, member := c.vote(victim); member || !c.leader().server.removed().IsComplete(victim) {
+				t.Errorf("after %d steps: %s is a member: %v, want false; removed servers: %+v", steps, victim, member, c.leader().server.removed())
 			}
-			c.boot(lead.id)
-			c.await("three voters", func() bool { return len(c.leader().raftServers()) == 3 })
+			c.boot(lead.self.id)
+			c.await("three voters", func() bool { return len(c.leader().server.raftServers()) == 3 })
 		})
 	}
 }
@@ -256,7 +256,7 @@ func TestSimulatedWipedServer(t *testing.T) {
 		lead := c.leader()
 		time.Sleep(5 * time.Second)
 		old := "n3"
-		if lead.id == old {
+		if lead.self.id == old {
 			old = "n2"
 		}
 		c.kill(old)
@@ -268,20 +268,20 @@ func TestSimulatedWipedServer(t *testing.T) {
 		if _, member := c.vote(wiped); member {
 			t.Error("the wiped server is a member before the old one was removed")
 		}
-		if last := c.nodes[wiped].raft.LastIndex(); last != 0 {
+		if last := c.nodes[wiped].server.raft.LastIndex(); last != 0 {
 			t.Errorf("the wiped server got %d log entries that were for %s, want none", last, old)
 		}
 		for _, n := range c.nodes {
-			if note := n.notes()[wiped]; n.id != wiped && !strings.Contains(note, "lockctl remove "+old+" to let it join again") {
-				t.Errorf("%s: got note %q about %s, want advice to remove %s", n.id, note, wiped, old)
+			if note := n.server.notes()[wiped]; n.self.id != wiped && !strings.Contains(note, "lockctl remove "+old+" to let it join again") {
+				t.Errorf("%s: got note %q about %s, want advice to remove %s", n.self.id, note, wiped, old)
 			}
 		}
 		// Two of three servers run. If one of them were removed, there would be no majority.
 		for _, n := range c.nodes {
-			if n != lead && n.id != wiped {
+			if n != lead && n.self.id != wiped {
 				var no adminhttp.Refusal
-				if _, err := lead.Remove(ctx, n.id, false); !errors.As(err, &no) || !strings.Contains(err.Error(), "--force") {
-					t.Errorf("remove %s: got %v, want a refusal that names --force", n.id, err)
+				if _, err := lead.Remove(ctx, n.self.id, false); !errors.As(err, &no) || !strings.Contains(err.Error(), "--force") {
+					t.Errorf("remove %s: got %v, want a refusal that names --force", n.self.id, err)
 				}
 			}
 		}
@@ -308,7 +308,7 @@ func TestNewServerAtTheOldAddressOfAMovedServer(t *testing.T) {
 		lead := c.leader()
 		time.Sleep(5 * time.Second)
 		moved := "n3"
-		if lead.id == moved {
+		if lead.self.id == moved {
 			moved = "n2"
 		}
 		c.kill(moved)
@@ -326,7 +326,7 @@ func TestNewServerAtTheOldAddressOfAMovedServer(t *testing.T) {
 		c.mu.Unlock()
 		c.boot(moved)
 		c.await(added+" to get its vote", func() bool { vote, _ := c.vote(added); return vote })
-		for _, s := range c.leader().raftServers() {
+		for _, s := range c.leader().server.raftServers() {
 			if string(s.Address) != c.addr(string(s.ID)) {
 				t.Errorf("%s has the address %s in the configuration, want %s", s.ID, s.Address, c.addr(string(s.ID)))
 			}
@@ -358,7 +358,7 @@ func TestSimulatedPromotionWaitsForTheLog(t *testing.T) {
 		c.await("n9 to be a member", func() bool { _, member := c.vote("n9"); return member })
 		time.Sleep(promoteAfter + 2*time.Second)
 		if vote, _ := c.vote("n9"); vote {
-			t.Errorf("n9 has a vote, but only %d of %d entries", c.nodes["n9"].raft.AppliedIndex(), lead.raft.CommitIndex())
+			t.Errorf("n9 has a vote, but only %d of %d entries", c.nodes["n9"].server.raft.AppliedIndex(), lead.server.raft.CommitIndex())
 		}
 		c.await("n9 to get its vote", func() bool { vote, _ := c.vote("n9"); return vote })
 	})

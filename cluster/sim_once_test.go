@@ -87,7 +87,7 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 // A request may stay in the leader's queue for seconds, for example if the disk stalls.
 func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		term := newLeaderTerm(nil, 1, 0)
+		term := newProposer(nil, 1, 0)
 		term.enqueue(fsm.Proposal{Command: fsm.Acquire{Locks: []string{"a"}, Extras: fsm.Extras{Once: 1, Age: 7}}}, nil)
 		time.Sleep(3 * time.Second)
 		e, err := fsm.DecodeEntry(term.entry(term.take()))

@@ -86,16 +86,16 @@ func (c *orderChaos) boot(id string, rng *rand.Rand) {
 	c.mu.Lock()
 	c.nodes[id] = n
 	c.mu.Unlock()
-	if n.raft == nil {
+	if n.server == nil {
 		return
 	}
-	rc := n.raft.ReloadableConfig()
+	rc := n.server.raft.ReloadableConfig()
 	rc.TrailingLogs = 8
-	if err := n.raft.ReloadConfig(rc); err != nil {
+	if err := n.server.raft.ReloadConfig(rc); err != nil {
 		c.t.Fatal(err)
 	}
 	go func() {
-		for n.ctx.Err() == nil {
+		for n.life.ctx.Err() == nil {
 			events, _ := n.Subscribe(1 << 12)
 			for e := range events {
 				if e.OfOrder() {
@@ -139,8 +139,8 @@ func (c *orderChaos) crash(id string) {
 	c.mu.Unlock()
 	x.die()
 	c.net.Kill(c.addr(id))
-	if n.raft != nil {
-		defer func() { _ = n.raft.Shutdown().Error() }()
+	if n.server != nil {
+		defer func() { _ = n.server.raft.Shutdown().Error() }()
 	}
 	if err := n.Close(context.Background()); err != nil {
 		c.t.Errorf("close %s: %v", id, err)
@@ -176,7 +176,7 @@ func (c *orderChaos) injectFault() {
 	one, other := ids[c.rng.IntN(5)], ids[c.rng.IntN(5)]
 	if c.rng.IntN(3) == 0 {
 		for _, id := range ids {
-			if c.nodes[id].leading.Load() != nil {
+			if c.nodes[id].router.leading.Load() != nil {
 				one = id
 			}
 		}
@@ -213,7 +213,7 @@ func (c *orderChaos) injectFault() {
 		c.net.Isolate(c.addr(other))
 		time.Sleep(duration)
 		for _, id := range ids[:3] {
-			_ = c.nodes[id].raft.Snapshot().Error()
+			_ = c.nodes[id].server.raft.Snapshot().Error()
 		}
 		c.net.Heal()
 	}
@@ -300,7 +300,7 @@ func (c *orderChaos) settle() {
 		c.t.Error(err)
 	}
 	time.Sleep(2 * time.Second)
-	leader.replica.View(func(m *fsm.Machine) {
+	leader.server.replica.View(func(m *fsm.Machine) {
 		if err := m.Check(); err != nil {
 			c.t.Error(err)
 		}

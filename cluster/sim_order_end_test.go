@@ -243,16 +243,16 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 		defer s.close()
 		leader, cut := s.leader(), s.follower()
 		for _, n := range s.nodes {
-			if n.raft == nil {
+			if n.server == nil {
 				continue
 			}
-			rc := n.raft.ReloadableConfig()
+			rc := n.server.raft.ReloadableConfig()
 			rc.TrailingLogs = 1
-			if err := n.raft.ReloadConfig(rc); err != nil {
+			if err := n.server.raft.ReloadConfig(rc); err != nil {
 				t.Fatal(err)
 			}
 		}
-		s.net.Isolate(cut.addr)
+		s.net.Isolate(cut.self.addr)
 		id := s.open(leader, api.OrderRequest{Action: "freeze", Nodes: []string{"agent1"}, TimeoutMS: -1})
 		s.reach(leader, id, fsm.OrderFrozen)
 		for i := range 20 {
@@ -260,7 +260,7 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := leader.raft.Snapshot().Error(); err != nil {
+		if err := leader.server.raft.Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
 		s.net.Heal()
@@ -270,7 +270,7 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 			_, err := leader.Transfer(t.Context(), cut.Name())
 			return err == nil
 		})
-		s.until("the server to lead", func() bool { return cut.leading.Load() != nil })
+		s.until("the server to lead", func() bool { return cut.router.leading.Load() != nil })
 		time.Sleep(5 * time.Second)
 		if len(s.frozen()) != 1 {
 			t.Error("the order has ended without a reason")
@@ -291,9 +291,9 @@ func TestIdleOrdersWriteNoLogEntries(t *testing.T) {
 		n := s.leader()
 		id := s.open(n, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
 		s.reach(n, id, fsm.OrderFrozen)
-		index := n.replica.AppliedIndex()
+		index := n.server.replica.AppliedIndex()
 		time.Sleep(10 * time.Second)
-		if now := n.replica.AppliedIndex(); now != index {
+		if now := n.server.replica.AppliedIndex(); now != index {
 			t.Errorf("got %d log entries in 10 s, want none", now-index)
 		}
 		if _, err := n.Thaw(t.Context(), api.ThawRequest{ID: id}, "ann"); err != nil {

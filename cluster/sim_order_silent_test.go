@@ -73,7 +73,7 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 		w.cut(s.addr(leader.Name()), s.addr(cut.Name()))
 		from := time.Now()
 		s.until("the node to thaw", func() bool { return !s.execs[cut.Name()].isFrozen() })
-		if !leader.peers.isConnected(cut.pending.Incarnation()) {
+		if !leader.server.peers.isConnected(cut.pending.Incarnation()) {
 			t.Fatal("the node's own connection to the leader is lost, too, so this tests nothing")
 		}
 		s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
@@ -108,11 +108,11 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 				for _, f := range s.nodes {
 					if f != old && !f.cfg.Agent {
 						w.cut("agent1:1", s.addr(f.Name()))
-						s.until("the link to end", func() bool { return !f.peers.isConnected(inc) })
+						s.until("the link to end", func() bool { return !f.server.peers.isConnected(inc) })
 					}
 				}
 				s.kill(old)
-				s.until("another leader", func() bool { return n.leader().ID != "" && n.leader().ID != old.id })
+				s.until("another leader", func() bool { return n.router.leader().ID != "" && n.router.leader().ID != old.self.id })
 				from := time.Now()
 				if !reconnects {
 					s.until("a node to thaw", func() bool { return len(s.frozen()) < 2 })

@@ -69,7 +69,7 @@ func (s *orderSim) joined() {
 			here[n.pending.Incarnation()] = true
 		}
 		found := 0
-		s.leader().replica.View(func(m *fsm.Machine) {
+		s.leader().server.replica.View(func(m *fsm.Machine) {
 			for _, node := range m.Nodes() {
 				switch {
 				case here[node.Incarnation] && !node.Away:

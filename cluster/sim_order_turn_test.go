@@ -217,9 +217,9 @@ func TestMissedOrderIsToldFirst(t *testing.T) {
 		}
 		leader, inc := s.leader(), s.nodes["agent1"].pending.Incarnation()
 		connection := func() *peer {
-			leader.peers.mu.Lock()
-			defer leader.peers.mu.Unlock()
-			return leader.peers.byIncarnation[inc]
+			leader.server.peers.mu.Lock()
+			defer leader.server.peers.mu.Unlock()
+			return leader.server.peers.byIncarnation[inc]
 		}
 		old := connection()
 		release := w.lose()

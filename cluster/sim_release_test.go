@@ -48,7 +48,7 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 						// sequence number that n.Submit will use below.
 						state := n.pending.State()
 						p := fsm.Proposal{Ask: state.Next, Floor: state.Floor, Command: release}
-						leader.leading.Load().enqueue(p, func(fsm.Result, error) {})
+						leader.router.leading.Load().enqueue(p, func(fsm.Result, error) {})
 					}
 					s.net.Isolate(n.Name() + ":1")
 					type answer struct {

@@ -94,7 +94,7 @@ func (s *sim) close() {
 func (s *sim) leader() *Node {
 	for range 10_000 {
 		for _, n := range s.nodes {
-			if n.leading.Load() != nil {
+			if n.router.leading.Load() != nil {
 				return n
 			}
 		}

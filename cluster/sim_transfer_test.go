@@ -68,13 +68,13 @@ func TestSimulatedTransfers(t *testing.T) {
 				t.Errorf("round %d: the transfer took %v, want at most 2 s", round, took)
 			}
 			// The new leader must lead by now.
-			if c.nodes[to].leading.Load() == nil {
+			if c.nodes[to].router.leading.Load() == nil {
 				t.Errorf("round %d: the answer was that %s leads, but it does not", round, to)
 			}
 			// An earlier request, whose caller has given up, may still move the leadership. So
 			// the server that has just handed over may lead again, but in a new term.
-			term := c.nodes[to].raft.CurrentTerm()
-			if leader, err := c.pick(c.rng).Transfer(ctx, ""); err != nil || leader == to && c.nodes[to].raft.CurrentTerm() == term {
+			term := c.nodes[to].server.raft.CurrentTerm()
+			if leader, err := c.pick(c.rng).Transfer(ctx, ""); err != nil || leader == to && c.nodes[to].server.raft.CurrentTerm() == term {
 				t.Errorf("round %d: transfer away from %s: got leader %s, %v", round, to, leader, err)
 				break
 			}
@@ -116,19 +116,19 @@ func TestSimulatedTransferRefusesUnfitServers(t *testing.T) {
 			}
 		}
 		refused("n9", "unknown server")
-		others[0].space.Set(0, true)
+		others[0].server.space.Set(0, true)
 		refused(others[0].Name(), "full disk")
-		others[1].space.Set(0, true)
+		others[1].server.space.Set(0, true)
 		refused("", "all other disks are full")
 		if leader, err := others[0].Transfer(ctx, old.Name()); err != nil || leader != old.Name() {
 			t.Errorf("to the present leader: got %q, %v; want %s", leader, err, old.Name())
 		}
-		others[1].space.Set(1<<30, false)
+		others[1].server.space.Set(1<<30, false)
 		leader, err := others[0].Transfer(ctx, "")
 		if err != nil || leader != others[1].Name() {
 			t.Errorf("to the only server with disk space: got %q, %v; want %s", leader, err, others[1].Name())
 		}
-		others[0].space.Set(1<<30, false)
+		others[0].server.space.Set(1<<30, false)
 
 		// Cut off a server. The leader does not know yet that this server is cut off.
 		old = s.leader()
@@ -155,13 +155,13 @@ func TestSimulatedTransferOutlastsItsRequest(t *testing.T) {
 		defer s.close()
 		old := s.leader()
 		time.Sleep(5 * time.Second) // until all nodes are connected
-		list := old.namedServers()
-		target := list[slices.IndexFunc(list, func(s namedServer) bool { return string(s.ID) != old.id })]
+		list := old.router.leading.Load().namedServers()
+		target := list[slices.IndexFunc(list, func(s namedServer) bool { return string(s.ID) != old.self.id })]
 		s.net.Isolate(string(target.Address))
 		defer s.net.Heal()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if _, failed := old.handOverTo(ctx, old.leading.Load(), target); failed == nil || !strings.Contains(failed.Failed, "may still take over") {
+		if _, failed := old.router.leading.Load().handOverTo(ctx, target); failed == nil || !strings.Contains(failed.Failed, "may still take over") {
 			t.Errorf("got %+v, want a failure that leaves the outcome open", failed)
 		}
 	})

@@ -3,16 +3,12 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -21,9 +17,9 @@ import (
 // table, which takes about as long as a snapshot.
 func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	s := api.Status{
-		Name: n.cfg.Name, ID: n.id, Cluster: n.clusterID(), Host: n.host,
-		Role: "agent", Version: n.cfg.Version, Started: n.started,
-		Term: n.leader().Term, Servers: n.serverStatus(ctx),
+		Name: n.cfg.Name, ID: n.self.id, Cluster: n.self.clusterID(), Host: n.self.host,
+		Role: "agent", Version: n.cfg.Version, Started: n.self.started,
+		Term: n.router.leader().Term, Servers: n.serverStatus(ctx),
 		Executors: n.cfg.Executor != nil,
 	}
 	for _, v := range s.Servers {
@@ -31,17 +27,28 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 			s.Leader, s.LeaderID, s.LeaderAddr = v.Name, v.ID, v.Addr
 		}
 	}
-	if n.raft == nil {
-		n.addHealth(&s)
+	f := n.facts(s.Servers)
+	if n.server != nil {
+		n.server.describe(&s, &f)
+	}
+	n.addHealth(&s, f)
+	if !digest || n.server == nil {
 		return s, nil
 	}
-	s.Role = strings.ToLower(n.raft.State().String())
-	s.Format = n.format()
+	var err error
+	s.Index, s.Digest, err = n.server.replica.Digest(ctx)
+	return s, err
+}
+
+// describe adds what only a server knows to a status, and to the input of the health checks.
+func (srv *server) describe(s *api.Status, f *health.Facts) {
+	s.Role = strings.ToLower(srv.raft.State().String())
+	s.Format = srv.format()
 	if s.Format < fsm.LatestFormat {
-		_, s.Outdated = n.sharedFormat()
+		_, s.Outdated = srv.sharedFormat()
 	}
-	s.Term, s.Commit, s.Applied = n.raft.CurrentTerm(), n.raft.CommitIndex(), n.raft.AppliedIndex()
-	n.replica.View(func(m *fsm.Machine) {
+	s.Term, s.Commit, s.Applied = srv.raft.CurrentTerm(), srv.raft.CommitIndex(), srv.raft.AppliedIndex()
+	srv.replica.View(func(m *fsm.Machine) {
 		c := m.Counts()
 		s.Counts = &api.TableCounts{
 			Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Nodes: c.Nodes,
@@ -52,25 +59,31 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 			s.Counts.OrdersEnded[reason.String()] = c.Ended[reason]
 		}
 	})
-	n.addHealth(&s)
-	if !digest {
-		return s, nil
+	s.DiskWriteMS = srv.diskWrites.Value().Seconds() * 1000
+	if lead := srv.router.leading.Load(); lead != nil {
+		s.CommitMS = lead.commits.Value().Seconds() * 1000
 	}
-	var err error
-	s.Index, s.Digest, err = n.replica.Digest(ctx)
-	return s, err
+
+	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
+	srv.annotate(f.Members)
+	if srv.raft.LastIndex() == 0 {
+		waiting, _ := srv.bootstrapWait.Load().(string)
+		f.Bootstrap = cmp.Or(waiting, "no leader has added this server yet")
+	}
+	now := srv.replica.Now()
+	srv.replica.View(func(m *fsm.Machine) { f.Table = health.TableOf(m, now) })
 }
 
 // serverStatus lists the servers in Raft's configuration or in gossip, sorted by name and id.
 func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
-	voters := n.voterIDs(ctx)
-	names := n.names()
-	lead := n.leader().ID
+	voters := n.role.voterIDs(ctx)
+	names := n.roster.names()
+	lead := n.router.leader().ID
 	list := []api.ServerStatus{}
-	for id, addr := range n.servers() {
+	for id, addr := range n.role.servers() {
 		list = append(list, api.ServerStatus{
 			Name: names[id], ID: id, Addr: addr,
-			Voter: voters[id], Leader: id == lead, Reachable: n.isConnected(id),
+			Voter: voters[id], Leader: id == lead, Reachable: n.router.isConnected(id),
 		})
 	}
 	slices.SortFunc(list, func(a, b api.ServerStatus) int {
@@ -83,10 +96,10 @@ func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 // by name.
 func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	list := []api.Member{}
-	if n.gossip == nil {
+	if n.roster.gossip == nil {
 		for _, s := range n.serverStatus(ctx) {
 			m := api.Member{Name: s.Name, ID: s.ID, Kind: "server", Peer: s.Addr, Voter: s.Voter, Leader: s.Leader}
-			if s.ID == n.id {
+			if s.ID == n.self.id {
 				m.Keys = n.access.KeyIDs()
 			}
 			if s.Reachable {
@@ -95,83 +108,39 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 		}
 		return list, nil
 	}
-	if n.raft == nil {
-		if l := n.leaderLink(); l != nil {
-			// Only servers see Raft's configuration, so an agent asks the leader.
-			if b, err := l.ask(ctx, peerwire.AskMembers, nil); err == nil && json.Unmarshal(b, &list) == nil {
-				return list, nil
-			}
-		}
-	}
-	return n.gossipMembers(n.voterIDs(ctx)), nil
+	return n.role.members(ctx), nil
 }
 
-// gossipMembers lists the nodes in gossip.
-func (n *Node) gossipMembers(voters map[string]bool) []api.Member {
-	list, notes, lead, connected := []api.Member{}, n.notes(), n.leader().ID, n.peers.ids()
-	for _, m := range n.gossip.All() {
-		kind := "server"
-		if m.Agent {
-			kind = "agent"
-		}
-		list = append(list, api.Member{
-			Name: m.Name, ID: m.ID, Kind: kind, Host: m.Host, Peer: m.Addr, Client: m.Client,
-			Version: m.Version, Voter: voters[m.ID], Leader: m.ID == lead, Note: notes[m.ID],
-			Keys: m.KeyIDs(), Insecure: m.Insecure,
-			// Agents connect only to servers, so only a server reports an agent as unreachable.
-			Unreachable: !m.Agent && !n.isConnected(m.ID) || m.Agent && !n.cfg.Agent && !connected[m.ID],
-		})
-	}
+func (srv *server) members(ctx context.Context) []api.Member {
+	list := srv.roster.members(srv.voterIDs(ctx))
+	srv.annotate(list)
 	return list
+}
+
+// annotate adds the notes to a list of members, and marks the agents that are not connected. Agents
+// connect only to servers, so only a server can tell.
+func (srv *server) annotate(list []api.Member) {
+	notes, connected := srv.notes(), srv.peers.ids()
+	for i, m := range list {
+		list[i].Note = notes[m.ID]
+		if m.Kind == "agent" {
+			list[i].Unreachable = !connected[m.ID]
+		}
+	}
 }
 
 // notes maps the ids of servers to remarks for Members. A server has a remark if it has lost its
 // data, is being removed, or was removed.
-func (n *Node) notes() map[string]string {
+func (srv *server) notes() map[string]string {
 	notes := make(map[string]string)
-	for id, old := range blockedServers(n.raftServers(), n.liveServers()) {
+	for id, old := range blockedServers(srv.raftServers(), srv.roster.liveServers()) {
 		notes[id] = fmt.Sprintf("has come back without its data: run lockctl remove %s to let it join again", old)
 	}
-	for _, c := range n.removed() {
+	for _, c := range srv.removed() {
 		notes[c.ID] = "is being removed"
 		if c.Out {
 			notes[c.ID] = "was removed: it stops when it learns of that; delete its data to let it join again"
 		}
 	}
 	return notes
-}
-
-// isConnected reports whether this node is connected to the server with this id, or is that server itself.
-func (n *Node) isConnected(id string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	l := n.links[id]
-	return id == n.id || l != nil && l.up()
-}
-
-// voterIDs returns the ids of the servers with a vote. An agent does not have Raft's
-// configuration, so it asks the leader. An agent without a leader returns an empty map.
-func (n *Node) voterIDs(ctx context.Context) map[string]bool {
-	ids := make(map[string]bool)
-	if l := n.leaderLink(); n.raft == nil && l != nil {
-		if b, err := l.ask(ctx, peerwire.AskVoters, nil); err == nil {
-			_ = json.Unmarshal(b, &ids) // if the answer cannot be read, the result is empty
-		}
-		return ids
-	}
-	for _, s := range n.raftServers() {
-		if s.Suffrage == raft.Voter {
-			ids[string(s.ID)] = true
-		}
-	}
-	return ids
-}
-
-// names returns the known names of nodes, by id.
-func (n *Node) names() map[string]string {
-	names := map[string]string{n.id: n.cfg.Name}
-	if n.gossip != nil {
-		maps.Copy(names, n.gossip.ServerNames())
-	}
-	return names
 }

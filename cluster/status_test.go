@@ -32,7 +32,7 @@ func TestStatusReport(t *testing.T) {
 			if n == lead {
 				want = "leader"
 			}
-			if r.Role != want || !r.Ready || r.LeaderID != lead.id || r.LeaderAddr != lead.addr || len(r.Servers) != 3 {
+			if r.Role != want || !r.Ready || r.LeaderID != lead.self.id || r.LeaderAddr != lead.self.addr || len(r.Servers) != 3 {
 				t.Errorf("%s: got %+v, want a ready %s with 3 servers", n.Name(), r, want)
 			}
 			if r.Counts.Holds != 1 || r.Counts.Fence != 1 || r.Term == 0 || r.Commit == 0 {
@@ -42,13 +42,13 @@ func TestStatusReport(t *testing.T) {
 		// A leader with a nearly full disk refuses new locks. Its status gives the free space
 		// as the reason why it is not ready.
 		full := lead
-		full.space.Set(5<<20, true)
+		full.server.space.Set(5<<20, true)
 		err := full.Ready(ctx)
 		r, err2 := full.Report(ctx, false)
 		if err == nil || !strings.Contains(err.Error(), "nearly full, with 5 MB free") || err2 != nil || r.Ready || r.Reason != err.Error() || !r.DiskLow || r.DiskFree != 5<<20 {
 			t.Errorf("with a full disk: got %v, %+v, %v; want not ready, 5 MB free", err, r, err2)
 		}
-		full.space.Set(1<<40, false)
+		full.server.space.Set(1<<40, false)
 		// Nodes join the table one by one. Wait until all replicas have applied the same
 		// entries.
 		digests, indices := map[string]bool{}, map[uint64]bool{}
@@ -91,8 +91,8 @@ func TestStatusReportWithoutAQuorum(t *testing.T) {
 			t.Errorf("Report: got %+v, %v; want not ready, 1 of 3 servers", r, rerr)
 		}
 		for _, v := range r.Servers {
-			if v.Reachable != (v.ID == lead.id) {
-				t.Errorf("got server %+v, want only %s reachable", v, lead.id)
+			if v.Reachable != (v.ID == lead.self.id) {
+				t.Errorf("got server %+v, want only %s reachable", v, lead.self.id)
 			}
 		}
 		if m, err := lead.Members(ctx); err != nil || len(m) != 1 {

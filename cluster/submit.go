@@ -64,12 +64,12 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 		}
 	}
 	if d := n.pending.Leaderless(); d > n.cfg.NoLeaderGrace {
-		return fsm.Result{}, n.noLeader()
+		return fsm.Result{}, n.router.noLeader()
 	}
 	answered := make(chan fsm.Result, 1)
 	c := &pending.Call{Command: cmd, Claim: claim, Finish: func(_ fsm.Ask, res fsm.Result) { answered <- res }}
 	n.pending.Add(c)
-	n.endRest()
+	n.router.rest.end()
 	graceTimer, ok := n.timers.Get().(*time.Timer)
 	if ok {
 		graceTimer.Reset(n.cfg.NoLeaderGrace) // since Go 1.23, no old value is left in the channel
@@ -92,12 +92,12 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 			return res, nil
 		case <-ctx.Done():
 			return fsm.Result{}, fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
-		case <-n.ctx.Done():
+		case <-n.life.ctx.Done():
 			return fsm.Result{}, clientport.ErrClosed
 		case <-graceTimer.C:
 			d := n.pending.Leaderless()
 			if d >= n.cfg.NoLeaderGrace {
-				return fsm.Result{}, n.noLeader()
+				return fsm.Result{}, n.router.noLeader()
 			}
 			graceTimer.Reset(n.cfg.NoLeaderGrace - d)
 		}
@@ -111,11 +111,11 @@ const submitAgain = 100 * time.Millisecond
 // submitUntilAnswered submits c again after each error, so c must be safe to repeat. If the node stops
 // first, the result is zero.
 func (n *Node) submitUntilAnswered(c fsm.Command) fsm.Result {
-	for n.ctx.Err() == nil {
-		if res, err := n.Submit(n.ctx, c); err == nil {
+	for n.life.ctx.Err() == nil {
+		if res, err := n.Submit(n.life.ctx, c); err == nil {
 			return res
 		}
-		pause(n.ctx, submitAgain)
+		pause(n.life.ctx, submitAgain)
 	}
 	return fsm.Result{}
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -18,7 +17,7 @@ func (l *silentLeader) Send(p fsm.Proposal) { l.got = append(l.got, p.Command) }
 // TestFailedBreakIsNotSentLater abandons a Break that the leader does not answer. The next leader
 // must not get that Break, because the lock may have another holder by then.
 func TestFailedBreakIsNotSentLater(t *testing.T) {
-	n := &Node{ctx: t.Context(), pending: pending.New("n"), cfg: Config{NoLeaderGrace: time.Minute}}
+	n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Minute})
 	n.pending.Answer(fsm.Ask{}, fsm.Result{Node: 7}) // the node has joined
 	var first, next silentLeader
 	n.pending.SetRoute(&first)

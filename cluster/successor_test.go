@@ -23,15 +23,16 @@ func TestStartingAgentPrefersTheOldClusterToACopy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				heard := []gossip.Member{copied}
-				n := &Node{identity: &datadir.Identity{}, cfg: Config{Agent: true, liveServers: func() []gossip.Member { return heard }}}
-				n.learnCluster()
-				if servers := n.servers(); len(servers) > 0 {
+				n := unopened(t, Config{Agent: true, liveServers: func() []gossip.Member { return heard }})
+				n.self.stored = &datadir.Identity{}
+				n.role.(*agent).learnCluster()
+				if servers := n.role.servers(); len(servers) > 0 {
 					t.Errorf("the agent connects to %v at once", servers)
 				}
 				heard = tt.later
 				time.Sleep(pingInterval)
-				n.learnCluster()
-				if got := n.clusterID(); got != tt.want {
+				n.role.(*agent).learnCluster()
+				if got := n.self.clusterID(); got != tt.want {
 					t.Errorf("the agent has joined %q, want %q", got, tt.want)
 				}
 			})

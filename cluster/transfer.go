@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
@@ -28,21 +27,21 @@ type transferQuery struct {
 func (n *Node) Transfer(ctx context.Context, to string) (leader string, err error) {
 	q := transferQuery{To: to}
 	if to == "" {
-		if q.From, err = n.confirmedLeader(ctx); err != nil {
+		if q.From, err = n.router.confirmedLeader(ctx); err != nil {
 			return "", err
 		}
 	}
-	reply, err := n.admin(ctx, peerwire.AskTransfer, q, func() adminReply { return n.transferTo(ctx, q) })
+	reply, err := n.router.admin(ctx, peerwire.AskTransfer, q, func(lead *leaderTerm) adminReply { return lead.transferTo(ctx, q) })
 	return cmp.Or(reply.Name, reply.ID), err
 }
 
 // confirmedLeader returns the id of the leader. It first waits until a majority has confirmed
 // the leader, because a former leader may believe for a while that it still leads.
-func (n *Node) confirmedLeader(ctx context.Context) (id string, err error) {
-	err = n.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+func (rt *router) confirmedLeader(ctx context.Context) (id string, err error) {
+	err = rt.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
 		if own != nil {
-			id = n.id
-			_, err = n.ownReadIndex(ctx)
+			id = rt.self.id
+			_, err = own.readIndex(ctx)
 		} else {
 			id = other.id
 			_, err = readIndexOf(ctx, other)
@@ -52,80 +51,72 @@ func (n *Node) confirmedLeader(ctx context.Context) (id string, err error) {
 	return id, err
 }
 
-// transferTo hands leadership over and waits until the new leader serves.
-func (n *Node) transferTo(ctx context.Context, q transferQuery) adminReply {
-	done, err := n.serialize(ctx)
-	if err != nil {
-		return adminReply{Failed: err.Error()}
-	}
-	defer done()
-	lead := n.leading.Load()
-	if lead == nil {
-		return adminReply{AskNext: errNotLeading.Error()}
-	}
-	list := n.namedServers()
-	if q.To == "" && q.From != n.id {
-		return n.leaderReply(n.id)
+// transferTo hands leadership over and waits until the new leader serves. It runs within server.asLeader.
+func (lead *leaderTerm) transferTo(ctx context.Context, q transferQuery) adminReply {
+	list := lead.namedServers()
+	if q.To == "" && q.From != lead.self.id {
+		return lead.leaderReply(lead.self.id)
 	}
 	var target namedServer
+	var err error
 	if q.To != "" {
 		if target, err = findServer(list, q.To); err != nil {
 			return adminReply{Refused: err.Error()}
 		}
-		if string(target.ID) == n.id {
-			return n.leaderReply(n.id)
+		if string(target.ID) == lead.self.id {
+			return lead.leaderReply(lead.self.id)
 		}
 	}
-	target, err = chooseLeader(list, n.id, target, n.survey(ctx, n.raftServers()))
+	target, err = chooseLeader(list, lead.self.id, target, lead.survey(ctx, lead.server.raftServers()))
 	if err != nil {
 		return adminReply{Refused: err.Error()}
 	}
-	id, failed := n.handOverTo(ctx, lead, target)
+	id, failed := lead.handOverTo(ctx, target)
 	if failed != nil {
 		return *failed
 	}
-	return n.leaderReply(id)
+	return lead.leaderReply(id)
 }
 
 // handOverTo hands leadership to target, waits until target serves, and returns its id. If
 // target does not become the leader, handOverTo returns a reply with the reason instead.
-func (n *Node) handOverTo(ctx context.Context, lead *leaderTerm, target namedServer) (leader string, failed *adminReply) {
-	n.log.Info("handing leadership over", "to", target.title())
-	err := waitFor(ctx, n.raft.LeadershipTransferToServer(target.ID, target.Address).Error)
+func (lead *leaderTerm) handOverTo(ctx context.Context, target namedServer) (leader string, failed *adminReply) {
+	lead.log.Info("handing leadership over", "to", target.title())
+	err := waitFor(ctx, lead.raft.LeadershipTransferToServer(target.ID, target.Address).Error)
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrRaftShutdown):
-		// This node no longer leads, but n.leading does not show that yet.
+		// This node no longer leads, but the router does not show that yet.
 		return "", &adminReply{AskNext: errNotLeading.Error()}
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		// A leader hands over by itself when it stops or its disk is full.
 		return "", &adminReply{AskNext: "another transfer of leadership is under way", Begun: true}
 	case err != nil && ctx.Err() != nil: // Raft continues the transfer
-		return "", &adminReply{Failed: fmt.Sprintf("%s may still take over from %s: %v (see lockctl status)", target.title(), n.cfg.Name, err)}
+		return "", &adminReply{Failed: fmt.Sprintf("%s may still take over from %s: %v (see lockctl status)", target.title(), lead.cfg.Name, err)}
 	case err != nil:
-		return "", &adminReply{Failed: fmt.Sprintf("%s has not taken over, and %s still leads: %v (try again)", target.title(), n.cfg.Name, err)}
+		return "", &adminReply{Failed: fmt.Sprintf("%s has not taken over, and %s still leads: %v (try again)", target.title(), lead.cfg.Name, err)}
 	}
-	id, err := n.awaitNewLeader(ctx, lead.term)
+	id, err := lead.server.router.awaitNewLeader(ctx, lead.term)
 	switch {
 	case err != nil:
-		return "", &adminReply{Failed: fmt.Sprintf("%s has handed leadership over, but there is no new leader yet: %v (see lockctl status)", n.cfg.Name, err)}
+		return "", &adminReply{Failed: fmt.Sprintf("%s has handed leadership over, but there is no new leader yet: %v (see lockctl status)", lead.cfg.Name, err)}
 	case id != string(target.ID):
 		// Target may have lost the election because it did not have the last log entries yet.
-		return "", &adminReply{AskNext: fmt.Sprintf("%s was elected instead of %s", n.leaderReply(id).Name, target.title()), Begun: true}
+		return "", &adminReply{AskNext: fmt.Sprintf("%s was elected instead of %s", lead.leaderReply(id).Name, target.title()), Begun: true}
 	}
 	return id, nil
 }
 
 // leaderReply returns a reply that names the server id as the leader.
-func (n *Node) leaderReply(id string) adminReply {
-	return adminReply{ID: id, Name: cmp.Or(n.names()[id], id)}
+func (lead *leaderTerm) leaderReply(id string) adminReply {
+	return adminReply{ID: id, Name: cmp.Or(lead.server.roster.names()[id], id)}
 }
 
 // awaitNewLeader waits until a new leader serves, and returns its id. The parameter term is the
 // term in which this node led.
-func (n *Node) awaitNewLeader(ctx context.Context, term uint64) (id string, err error) {
-	err = n.callLeader(ctx, func(own *leaderTerm, other *link) error {
+func (rt *router) awaitNewLeader(ctx context.Context, term uint64) (id string, err error) {
+	err = rt.callLeader(ctx, func(own *leaderTerm, other *link) error {
 		if own != nil && own.term != term {
-			id = n.id
+			id = rt.self.id
 			return nil
 		}
 		if other == nil {
@@ -146,11 +137,11 @@ func chooseLeader(list []namedServer, own string, target namedServer, states map
 		h, answered := states[target.ID]
 		switch {
 		case target.Suffrage != raft.Voter:
-			return target, adminhttp.Refusal(fmt.Sprintf("%s has no vote yet: a new server gets its vote a few seconds after it has caught up with the log", target.title()))
+			return target, Refusal(fmt.Sprintf("%s has no vote yet: a new server gets its vote a few seconds after it has caught up with the log", target.title()))
 		case !answered:
-			return target, adminhttp.Refusal(fmt.Sprintf("%s is not connected to the leader: start it, or name another server", target.title()))
+			return target, Refusal(fmt.Sprintf("%s is not connected to the leader: start it, or name another server", target.title()))
 		case h.LowDisk:
-			return target, adminhttp.Refusal(fmt.Sprintf("the disk of %s is nearly full: make room there, or name another server", target.title()))
+			return target, Refusal(fmt.Sprintf("the disk of %s is nearly full: make room there, or name another server", target.title()))
 		}
 		return target, nil
 	}
@@ -162,7 +153,7 @@ func chooseLeader(list []namedServer, own string, target namedServer, states map
 		}
 	}
 	if len(fit) == 0 {
-		return target, adminhttp.Refusal("no other server can lead: no other server with a vote is connected and has free disk space")
+		return target, Refusal("no other server can lead: no other server with a vote is connected and has free disk space")
 	}
 	return slices.MinFunc(fit, func(a, b namedServer) int {
 		return cmp.Or(cmp.Compare(states[b.ID].Last, states[a.ID].Last), cmp.Compare(a.ID, b.ID))

@@ -19,20 +19,20 @@ const watchersWait = 500 * time.Millisecond
 
 // anchorPorts returns this node's client ports, as processes of this host dial them. UNIX sockets
 // come first, because they need no key.
-func (n *Node) anchorPorts() (ports []transport.Watcher) {
-	for _, ln := range n.cfg.Clients {
+func (me *identity) anchorPorts() (ports []transport.Watcher) {
+	for _, ln := range me.cfg.Clients {
 		switch a := ln.Addr().(type) {
 		case *net.UnixAddr:
 			path, err := filepath.Abs(a.Name)
 			if err != nil || strings.HasPrefix(a.Name, "@") { // an abstract socket has no directory
 				path = a.Name
 			}
-			ports = slices.Insert(ports, 0, transport.Watcher{Instance: n.boot, Network: "unix", Addr: path})
+			ports = slices.Insert(ports, 0, transport.Watcher{Instance: me.boot, Network: "unix", Addr: path})
 		case *net.TCPAddr:
 			if a.IP.IsUnspecified() {
 				a = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: a.Port}
 			}
-			ports = append(ports, transport.Watcher{Instance: n.boot, Network: "tcp", Addr: a.String()})
+			ports = append(ports, transport.Watcher{Instance: me.boot, Network: "tcp", Addr: a.String()})
 		}
 	}
 	return ports
@@ -41,23 +41,31 @@ func (n *Node) anchorPorts() (ports []transport.Watcher) {
 // knownWatchers returns the ports of the nodes that watch p, among this node and its peers.
 func (n *Node) knownWatchers(p fsm.Process) (ports []transport.Watcher) {
 	if n.liveness.Watches().Has(p) {
-		ports = n.anchorPorts()
+		ports = n.self.anchorPorts()
 	}
-	n.peers.mu.Lock()
-	defer n.peers.mu.Unlock()
-	for _, other := range n.peers.byPlace[liveness.KeyOf(p)] {
+	if n.server != nil {
+		ports = append(ports, n.server.peers.watchers(p)...)
+	}
+	return ports[:min(len(ports), transport.MaxWatchers)]
+}
+
+// watchers returns the ports of the connected nodes that watch p.
+func (ps *peers) watchers(p fsm.Process) (ports []transport.Watcher) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, other := range ps.byPlace[liveness.KeyOf(p)] {
 		if other.hello.Place.Has(p) {
 			ports = append(ports, other.hello.Ports...)
 		}
 	}
-	return ports[:min(len(ports), transport.MaxWatchers)]
+	return ports
 }
 
 // Watchers returns the ports of the nodes that watch p. If this node knows none, it asks the leader:
 // an agent has no peers, and a server that has just started lacks some.
 func (n nodeForSessions) Watchers(ctx context.Context, p fsm.Process) []transport.Watcher {
 	ports := n.knownWatchers(p)
-	if l := n.leaderLink(); len(ports) == 0 && l != nil {
+	if l := n.router.leaderLink(); len(ports) == 0 && l != nil {
 		ctx, cancel := context.WithTimeout(ctx, watchersWait)
 		defer cancel()
 		ports, _ = decoded[[]transport.Watcher](l.ask(ctx, peerwire.AskWatchers, mustJSON(p))) // an older leader knows none
@@ -66,4 +74,4 @@ func (n nodeForSessions) Watchers(ctx context.Context, p fsm.Process) []transpor
 }
 
 // Instance returns the id in this node's own [transport.Watcher].
-func (n nodeForSessions) Instance() string { return n.boot }
+func (n nodeForSessions) Instance() string { return n.self.boot }

@@ -70,8 +70,8 @@ var Mutants = []Mutant{
 		Name: "follower-read", About: "a follower answers reads from its own table, however old",
 		Check: "linearizable (porcupine)",
 		Patches: []Patch{{
-			"cluster/read.go", "	if _, err := n.catchUp(ctx); err != nil {\n		return err\n	}\n	n.replica.View(f)",
-			"	n.replica.View(f)",
+			"cluster/read.go", "	if _, err := srv.catchUp(ctx); err != nil {\n		return err\n	}\n	srv.replica.View(f)",
+			"	srv.replica.View(f)",
 		}},
 		Workload: "status", Nemesis: []string{"partition"}, Nodes: 3,
 	},
@@ -167,7 +167,7 @@ func (s *Snapshot) held() uint64 {
 		Name: "wall-clock", About: "hold limits use the wall clock",
 		Check: "no hold is lost",
 		Patches: []Patch{
-			{"cluster/leaderterm.go", "return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)", "return t.base + fsm.Millis(time.Now().Round(0).Sub(t.from.Round(0))/time.Millisecond)"},
+			{"cluster/proposer.go", "return pr.base + fsm.Millis(time.Since(pr.from)/time.Millisecond)", "return pr.base + fsm.Millis(time.Now().Round(0).Sub(pr.from.Round(0))/time.Millisecond)"},
 		},
 		// The fault shows if the leader's clock is set forward while a lock is held. When the
 		// clock is set back again, the table's time stands still, because it never goes back. No

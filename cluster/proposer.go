@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
-	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -49,10 +48,10 @@ type proposal struct {
 // second result is true if another leader may soon accept the command.
 type veto func(fsm.Command) (reason string, soon bool)
 
-// leaderTerm is one term of this node as leader. It begins when the term's first entry has been
-// applied. While Raft commits an entry, new commands are queued. They then go into the next entry
+// proposer writes the commands of one term to the log, and stamps them with the replicated
+// time. While Raft commits an entry, new commands are queued. They then go into the next entry
 // together. This batching is what gives high throughput.
-type leaderTerm struct {
+type proposer struct {
 	raft *raft.Raft
 	term uint64
 	base fsm.Millis // the table's time when the term began
@@ -62,8 +61,6 @@ type leaderTerm struct {
 	writeUnixTime atomic.Bool // all servers can read entries with a Unix time
 
 	refuse  veto
-	reads   *readindex.Checker
-	askers  orders.Askers
 	commits health.Mean
 
 	mu     sync.Mutex
@@ -72,8 +69,8 @@ type leaderTerm struct {
 	wake   chan struct{} // signalled when a command is queued
 }
 
-func newLeaderTerm(r *raft.Raft, term uint64, base fsm.Millis) *leaderTerm {
-	return &leaderTerm{
+func newProposer(r *raft.Raft, term uint64, base fsm.Millis) *proposer {
+	return &proposer{
 		raft:   r,
 		term:   term,
 		base:   base,
@@ -85,25 +82,25 @@ func newLeaderTerm(r *raft.Raft, term uint64, base fsm.Millis) *leaderTerm {
 
 // now returns the replicated time. It is the table's time when the term began, plus the time
 // that has passed since then on this leader's clock.
-func (t *leaderTerm) now() fsm.Millis {
-	return t.base + fsm.Millis(time.Since(t.from)/time.Millisecond)
+func (pr *proposer) now() fsm.Millis {
+	return pr.base + fsm.Millis(time.Since(pr.from)/time.Millisecond)
 }
 
 // enqueue queues a command. The callback done runs on another goroutine. It gets the result when
 // the command is committed and applied, or else an error. After an error it is not known whether
 // the command takes effect.
-func (t *leaderTerm) enqueue(p fsm.Proposal, done func(fsm.Result, error)) {
-	t.enqueueEncoded(p, fsm.AppendProposal(make([]byte, 0, usualProposal), p), done)
+func (pr *proposer) enqueue(p fsm.Proposal, done func(fsm.Result, error)) {
+	pr.enqueueEncoded(p, fsm.AppendProposal(make([]byte, 0, usualProposal), p), done)
 }
 
 // usualProposal is a buffer size that is enough for most encoded proposals.
 const usualProposal = 256
 
 // enqueueEncoded is enqueue for a proposal that is already encoded.
-func (t *leaderTerm) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
+func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
 	// A command that the table's decoder cannot read must never get into the log: every server
 	// would stop at it.
-	why, soon := t.refuse(p.Command)
+	why, soon := pr.refuse(p.Command)
 	if err := fsm.Validate(p.Command); err != nil {
 		why, soon = err.Error(), false
 	}
@@ -117,30 +114,30 @@ func (t *leaderTerm) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fs
 	}
 	queued := proposal{encoded: encoded, done: done}
 	if a, ok := p.Command.(fsm.Acquire); ok && a.Once != 0 {
-		since, ask, floor, c := t.now(), p.Ask, p.Floor, p.Command
+		since, ask, floor, c := pr.now(), p.Ask, p.Floor, p.Command
 		queued.aged = func() []byte {
-			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, t.now()-since)})
+			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, pr.now()-since)})
 		}
 	}
-	t.mu.Lock()
-	if t.closed {
-		t.mu.Unlock()
+	pr.mu.Lock()
+	if pr.closed {
+		pr.mu.Unlock()
 		go done(fsm.Result{}, errNotLeading)
 		return
 	}
-	t.queue = append(t.queue, queued)
-	t.mu.Unlock()
-	signal(t.wake)
+	pr.queue = append(pr.queue, queued)
+	pr.mu.Unlock()
+	signal(pr.wake)
 }
 
 // do proposes a command that the leader itself has made, and waits for its result.
-func (t *leaderTerm) do(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+func (pr *proposer) do(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	type answer struct {
 		res fsm.Result
 		err error
 	}
 	ch := make(chan answer, 1)
-	t.enqueue(fsm.Proposal{Command: c}, func(res fsm.Result, err error) { ch <- answer{res, err} })
+	pr.enqueue(fsm.Proposal{Command: c}, func(res fsm.Result, err error) { ch <- answer{res, err} })
 	select {
 	case a := <-ch:
 		return a.res, a.err
@@ -150,18 +147,18 @@ func (t *leaderTerm) do(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 }
 
 // take removes the next batch from the queue.
-func (t *leaderTerm) take() []proposal {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (pr *proposer) take() []proposal {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
 	size, n := 0, 0
-	for n < len(t.queue) && n < maxBatch && (n == 0 || size+len(t.queue[n].encoded) <= maxEntry-entryHead) {
-		size += len(t.queue[n].encoded)
+	for n < len(pr.queue) && n < maxBatch && (n == 0 || size+len(pr.queue[n].encoded) <= maxEntry-entryHead) {
+		size += len(pr.queue[n].encoded)
 		n++
 	}
-	batch := t.queue[:n:n]
-	t.queue = t.queue[n:]
-	if len(t.queue) == 0 {
-		t.queue = nil
+	batch := pr.queue[:n:n]
+	pr.queue = pr.queue[n:]
+	if len(pr.queue) == 0 {
+		pr.queue = nil
 	}
 	return batch
 }
@@ -175,27 +172,27 @@ type inFlight struct {
 
 // run proposes batches until ctx ends. Then it answers the commands that are still queued with
 // errNotLeading.
-func (t *leaderTerm) run(ctx context.Context) {
+func (pr *proposer) run(ctx context.Context) {
 	slots := make(chan struct{}, pipelined)
 	sent := make(chan inFlight, pipelined)
 	var answering sync.WaitGroup
 	answering.Go(func() {
 		for f := range sent {
 			f.answer()
-			t.commits.Since(f.sent)
+			pr.commits.Since(f.sent)
 			<-slots
 		}
 	})
 	defer func() {
 		close(sent)
-		t.close()
+		pr.close()
 		answering.Wait()
 	}()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.wake:
+		case <-pr.wake:
 		}
 		for {
 			select {
@@ -205,27 +202,27 @@ func (t *leaderTerm) run(ctx context.Context) {
 			}
 			// Form the batch only after a slot is free. Commands pile up during the wait, so a
 			// slower disk leads to larger batches.
-			batch := t.take()
+			batch := pr.take()
 			if len(batch) == 0 {
 				<-slots
 				break
 			}
-			sent <- inFlight{sent: time.Now(), batch: batch, future: t.raft.Apply(t.entry(batch), 0)}
+			sent <- inFlight{sent: time.Now(), batch: batch, future: pr.raft.Apply(pr.entry(batch), 0)}
 		}
 	}
 }
 
 // entry returns the log entry for a batch.
-func (t *leaderTerm) entry(batch []proposal) []byte {
+func (pr *proposer) entry(batch []proposal) []byte {
 	size := entryHead
 	for _, p := range batch {
 		size += len(p.encoded)
 	}
 	var unix fsm.Millis
-	if t.writeUnixTime.Load() {
-		unix = fsm.Millis(max(t.wallClock().UnixMilli(), 0))
+	if pr.writeUnixTime.Load() {
+		unix = fsm.Millis(max(pr.wallClock().UnixMilli(), 0))
 	}
-	b := fsm.AppendUnixEntryHead(make([]byte, 0, size), t.now(), unix, len(batch))
+	b := fsm.AppendUnixEntryHead(make([]byte, 0, size), pr.now(), unix, len(batch))
 	for _, p := range batch {
 		if p.aged != nil {
 			p.encoded = p.aged()
@@ -260,11 +257,11 @@ func (f inFlight) answer() {
 }
 
 // close answers all queued commands, and all later ones, with errNotLeading.
-func (t *leaderTerm) close() {
-	t.mu.Lock()
-	queue := t.queue
-	t.queue, t.closed = nil, true
-	t.mu.Unlock()
+func (pr *proposer) close() {
+	pr.mu.Lock()
+	queue := pr.queue
+	pr.queue, pr.closed = nil, true
+	pr.mu.Unlock()
 	for _, p := range queue {
 		p.done(fsm.Result{}, errNotLeading)
 	}

@@ -46,7 +46,7 @@ func TestBatchesAreBounded(t *testing.T) {
 	}
 	for name, mix := range mixes {
 		t.Run(name, func(t *testing.T) {
-			lead := newLeaderTerm(nil, 1, 0)
+			lead := newProposer(nil, 1, 0)
 			all := 10_000
 			if name != "small" && name != "usual" {
 				all = 300
@@ -93,7 +93,7 @@ func TestBatchesAreBounded(t *testing.T) {
 // TestEndedTermRejectsItsCommands ends a leader's term while a command is queued, and queues
 // another one afterwards.
 func TestEndedTermRejectsItsCommands(t *testing.T) {
-	lead := newLeaderTerm(nil, 1, 0)
+	lead := newProposer(nil, 1, 0)
 	answers := make(chan error, 2)
 	done := func(_ fsm.Result, err error) { answers <- err }
 	lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, done)

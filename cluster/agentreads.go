@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// An agent has no replica. It implements tableReader with questions to the leader, which answers them
+// in answers.go.
+
+// claimBatch is the largest number of claims in one question. Even with the longest names, the
+// question is smaller than maxPeerRequest.
+const claimBatch = 40
+
+func (a *agent) status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
+	b, err := a.router.askServer(ctx, peerwire.AskStatus, mustJSON(peerwire.StatusQuery{Owner: transport.ToUTF8(owner), Locks: transport.ListToUTF8(locks)}))
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	res, _, err := fsm.DecodeResult(b)
+	return res, err
+}
+
+func (a *agent) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapshot, error) {
+	flag := []byte{0}
+	if stale {
+		flag[0] = 1
+	}
+	b, err := a.router.askServer(ctx, peerwire.AskTable, flag)
+	if err != nil {
+		return 0, nil, err
+	}
+	m, err := fsm.Restore(b)
+	if err != nil {
+		return 0, nil, fmt.Errorf("read the table that a server sent: %w", err)
+	}
+	var r readIndex // fetched for r.now, since m.Now advances only with log entries
+	if l := a.router.leaderLink(); l != nil {
+		r, _ = readIndexOf(ctx, l)
+	}
+	return max(m.Now(), r.now), m.Snapshot(), nil
+}
+
+func (a *agent) readClaimStates(ctx context.Context, list []pending.ClaimState) error {
+	for part := range slices.Chunk(list, claimBatch) {
+		got, err := decoded[[]pending.ClaimState](a.router.askServer(ctx, peerwire.AskClaimStates, mustJSON(recoded(part, transport.ListToUTF8))))
+		if err != nil {
+			return err
+		}
+		if len(got) != len(part) {
+			return peerwire.ErrGarbage
+		}
+		copy(part, recoded(got, transport.ListFromUTF8))
+	}
+	return nil
+}
+
+func (a *agent) ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
+	return decoded[fsm.Cause](a.router.askServer(ctx, peerwire.AskEnded, mustJSON(f)))
+}
+
+func (a *agent) why(ctx context.Context, lock, asker string) (api.Why, error) {
+	q := peerwire.StatusQuery{Owner: transport.ToUTF8(asker), Locks: []string{transport.ToUTF8(lock)}}
+	return decoded[api.Why](a.router.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
+}
+
+func (a *agent) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
+	return decoded[[]liveness.Hold](a.router.askServer(ctx, peerwire.AskOwned, mustJSON(p)))
+}
+
+func (a *agent) holds(ctx context.Context, q access.HoldQuery) (list []access.Hold, err error) {
+	return decoded[[]access.Hold](a.router.askServer(ctx, peerwire.AskHolds, mustJSON(q)))
+}
+
+func (a *agent) token(ctx context.Context, q access.TokenQuery) (revoked bool, err error) {
+	return decoded[bool](a.router.askServer(ctx, peerwire.AskToken, mustJSON(q)))
+}
+
+func (a *agent) listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
+	return decoded[[]api.OrderInfo](a.router.askServer(ctx, peerwire.AskOrderList, mustJSON(all)))
+}
+
+func (a *agent) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error) {
+	return decoded[*api.OrderInfo](a.router.askServer(ctx, peerwire.AskFollow, mustJSON(q)))
+}
+
+func (a *agent) format() uint64 { return a.heardFormat.Load() }
+
+func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
+	if f := a.format(); f == fsm.LatestFormat {
+		return f, nil
+	}
+	f, err := decoded[uint64](a.router.askServer(ctx, peerwire.AskFormat, nil))
+	a.heardFormat.Store(f)
+	if errors.As(err, new(remoteError)) {
+		return 1, nil // the leader runs a release from before AskFormat
+	}
+	return f, err
+}
