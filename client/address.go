@@ -17,16 +17,11 @@ import (
 // /etc/services give one.
 const defaultPort = "1751"
 
-// endpoint is where a server listens: the network and the address, as net.Dial takes them.
-type endpoint struct{ network, addr string }
-
-func (e endpoint) String() string { return e.addr }
-
 // endpoints completes o from the configuration files and the environment. It returns the addresses
 // of the servers, in the order in which to try them.
-func (o *Options) endpoints() ([]endpoint, error) {
+func (o *Options) endpoints() ([]string, error) {
 	if o.Dial != nil {
-		return []endpoint{{addr: "the local socket"}}, nil
+		return []string{"the local socket"}, nil
 	}
 	config, err := clientconfig.Load()
 	if err != nil {
@@ -39,10 +34,13 @@ func (o *Options) endpoints() ([]endpoint, error) {
 }
 
 // addresses returns the servers that o names, or else the configured ones.
-func (o *Options) addresses(configured []string) ([]endpoint, error) {
+func (o *Options) addresses(configured []string) ([]string, error) {
 	port := o.portOrSocket()
 	if o.Family != INET && (o.Family == UNIX || strings.HasPrefix(port, "/")) {
-		return []endpoint{{"unix", port}}, nil
+		if (endpoint{Name: port}).Network() != "unix" {
+			port = "./" + port // a relative path with a colon
+		}
+		return []string{port}, nil
 	}
 	hosts := o.Hosts
 	if len(hosts) == 0 {
@@ -51,10 +49,10 @@ func (o *Options) addresses(configured []string) ([]endpoint, error) {
 	if len(hosts) == 0 {
 		hosts = []string{"localhost"}
 	}
-	var all []endpoint
+	var all []string
 	for _, h := range hosts {
 		if strings.HasPrefix(h, "/") {
-			all = append(all, endpoint{"unix", h})
+			all = append(all, h)
 			continue
 		}
 		err := clientconfig.CheckServer(h)
@@ -65,7 +63,7 @@ func (o *Options) addresses(configured []string) ([]endpoint, error) {
 		if p, err = portNumber(cmp.Or(p, port)); err != nil {
 			return nil, err
 		}
-		all = append(all, endpoint{"tcp", net.JoinHostPort(host, p)})
+		all = append(all, net.JoinHostPort(host, p))
 	}
 	return all, nil
 }
@@ -115,13 +113,4 @@ func portNumber(p string) (string, error) {
 		return defaultPort, nil
 	}
 	return "", fmt.Errorf("port %q is neither a number from 1 to 65535 nor a service of /etc/services", p)
-}
-
-// describe lists servers for messages: "a:1751 or b:1752".
-func describe(all []endpoint) string {
-	names := make([]string, len(all))
-	for i, e := range all {
-		names[i] = e.addr
-	}
-	return strings.Join(names, " or ")
 }

@@ -87,7 +87,7 @@ func TestEndpoints(t *testing.T) {
 			}
 			var got []string
 			for _, e := range list {
-				got = append(got, e.network, e.addr)
+				got = append(got, endpoint{Name: e}.Network(), e)
 			}
 			if strings.Join(got, " ") != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)

@@ -73,7 +73,7 @@ func (l *Locker) anchorVia(ctx context.Context, c *conn, fence uint64, p process
 // anchorAt is anchorVia for one port of this host's node. A node of another cluster may listen there
 // by now. Such a node refuses the request because of its Instance, or lacks the feature.
 func (l *Locker) anchorAt(ctx context.Context, w transport.Watcher, q transport.Request, use func(*conn) error) error {
-	c, err := dial(ctx, endpoint{w.Network, w.Addr}, &l.opts)
+	c, err := dial(ctx, endpoint{Name: w.Addr}, &l.opts)
 	if err != nil {
 		return err
 	}

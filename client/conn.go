@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -44,12 +46,16 @@ type conn struct {
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
 	timer              *time.Timer // limits the wait for an answer; see startTimer
 	out                []byte      // buffer for encoding requests
+	overdue            overdue
 }
 
 // dial opens an unshared connection. To take, renew or release a hold, use connect instead: it lets
 // Lockers share a connection when there are many of them (see share.go).
 func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	nc, err := dialNet(ctx, at, o)
+	if errors.Is(err, ErrClosed) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, &againError{err}
 	}
@@ -72,12 +78,16 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if o.Dial != nil {
 		return o.Dial(ctx)
 	}
-	if at.network == "unix" {
+	if at.Network() == "unix" {
 		d := net.Dialer{Timeout: o.ConnectTimeout}
-		return d.DialContext(ctx, at.network, at.addr)
+		return d.DialContext(ctx, "unix", at.Name)
 	}
 	d := transport.Dialer{Timeout: o.ConnectTimeout, TLS: o.TLS}
-	nc, err := d.Dial(ctx, at.addr)
+	if o.TLS != nil && o.TLS.ServerName == "" { // the certificate is for the name, not for its address
+		d.TLS = o.TLS.Clone()
+		d.TLS.ServerName, _, _ = net.SplitHostPort(at.Name)
+	}
+	nc, err := d.Dial(ctx, cmp.Or(at.Addr, at.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +177,21 @@ func (c *conn) request(q *transport.Request) error {
 	} else {
 		c.out = q.Append(c.out[:0], false)
 	}
+	if isRepeatable(q) {
+		c.overdue.expect(seek.Stagger)
+	}
 	return c.send(c.out)
+}
+
+// isRepeatable reports whether a request may go to a second server while the first may still execute it.
+func isRepeatable(q *transport.Request) bool {
+	switch q.Verb {
+	case transport.VerbLock:
+		return q.Turn > 0
+	case transport.VerbBreak:
+		return q.Fence > 0
+	}
+	return true
 }
 
 // exchange writes a request, and calls status to wait for the status block that answers it.
@@ -179,23 +203,34 @@ func (c *conn) exchange(ctx context.Context, q *transport.Request, onOther func(
 }
 
 // next waits for the next reply. If timeout is not nil and fires first, the error wraps
-// errSilent.
+// errSilent. If the client should leave the server, it wraps errOvertaken.
 func (c *conn) next(ctx context.Context, timeout <-chan time.Time) (transport.Reply, error) {
-	select {
-	case r := <-c.replies:
-		if c.proto == 0 {
-			c.proto = 1
-			if r.Kind == transport.ReplyProto { // a version 2 server always sends this reply first
-				c.proto = 2
+	for {
+		select {
+		case r := <-c.replies:
+			if c.proto == 0 {
+				c.proto = 1
+				if r.Kind == transport.ReplyProto { // a version 2 server always sends this reply first
+					c.proto = 2
+				}
 			}
+			if r.Kind == transport.ReplyStatus || r.Kind == transport.ReplyVersion {
+				c.overdue.stop()
+			}
+			return r, nil
+		case <-c.overdue.due:
+			c.overdue.startCheck(c.at)
+		case <-c.overdue.checked:
+			if err := c.overdue.finishCheck(c.at); err != nil {
+				return transport.Reply{}, err
+			}
+		case <-c.ended:
+			return transport.Reply{}, again("lock server %v: %w", c.at, c.err)
+		case <-ctx.Done():
+			return transport.Reply{}, context.Cause(ctx)
+		case <-timeout:
+			return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
 		}
-		return r, nil
-	case <-c.ended:
-		return transport.Reply{}, again("lock server %v: %w", c.at, c.err)
-	case <-ctx.Done():
-		return transport.Reply{}, context.Cause(ctx)
-	case <-timeout:
-		return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
 	}
 }
 
@@ -237,6 +272,7 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 	if err := c.send([]byte(question)); err != nil {
 		return err
 	}
+	c.overdue.expect(seek.Stagger)
 	timeout := time.After(answerTime)
 	for {
 		r, err := c.next(ctx, timeout)
@@ -267,6 +303,7 @@ func (c *conn) status(ctx context.Context, onOther func(transport.Reply)) (trans
 			return transport.Status{}, err
 		case r.Kind == transport.ReplyStatus && c.unansweredRenewals > 0:
 			c.unansweredRenewals--
+			c.overdue.expect(seek.Stagger)
 		case r.Kind == transport.ReplyStatus:
 			return r.Status, nil
 		case onOther != nil:

@@ -29,6 +29,10 @@ var (
 	// resource checks the fence at each write can treat ErrUncertain as success.
 	ErrUncertain = errors.New("the hold has ended, but it is unknown whether this release ended it")
 
+	// ErrUnconfirmed is returned by a Client or a Hold when the cluster has not confirmed a release
+	// in time. The client goes on releasing in the background: see [Settle].
+	ErrUnconfirmed = errors.New("the lock servers have not confirmed the release yet")
+
 	// ErrSuspended wraps ErrLost. It means that the job that held the lock was saved to disk,
 	// and that the cluster keeps the lock for this job.
 	ErrSuspended = fmt.Errorf("%w because its job was saved to disk", ErrLost)
@@ -46,6 +50,7 @@ var (
 	ErrSkipped = errors.New("skipped")
 
 	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text lists the cycle.
+	// [Client.Lock] returns it to a caller that would wait for its own hold.
 	ErrDeadlock = errors.New("deadlock")
 
 	// ErrUnsupported is returned when a request needs a feature that the server does not

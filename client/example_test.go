@@ -12,14 +12,15 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Example runs a critical section under a lock, and stops it if the lock is lost. The fence is
+// This example runs a critical section under a lock, and stops it if the lock is lost. The fence is
 // for the storage that the lock protects.
-func Example() {
+func ExampleAcquire() {
 	ctx := context.Background()
 	lock, err := client.Acquire(ctx, client.Options{
 		Hosts:      exampleServer(),
 		Locks:      []string{"one_per_farm"},
-		Autounlock: true, // release the lock at once if this process dies
+		Autounlock: true,           // release the lock at once if this process dies
+		HoldLimit:  client.NoLimit, // the default is 30 minutes
 		WaitLimit:  time.Minute,
 	})
 	if err != nil {

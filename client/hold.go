@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -75,6 +76,7 @@ type hold struct {
 	moved     atomic.Pointer[process] // set by Move
 
 	unlockSent bool           // an UNLOCK for this hold may have reached a server
+	settling   bool           // the release goes on in the background
 	exit       transport.Exit // the exit status that UNLOCK reports
 
 	stop context.CancelFunc
@@ -192,47 +194,48 @@ func (h *hold) lossFrom(st transport.Status) *Loss {
 // reattach connects to a server and sends RENEW for our hold. From then on, that server notifies us
 // when the hold ends. reattach retries until it succeeds, the hold is lost, or ctx ends.
 func (h *hold) reattach(ctx context.Context) *Loss {
-	r := &retries{pause: firstPause}
+	backoff := seek.Backoff{Max: lastPause}
+	if lease := h.l.opts.Lease; lease > 0 {
+		backoff.Max = min(lastPause, lease/16)
+	}
 	for {
-		for _, at := range h.l.servers.order() {
-			loss, left := h.advance(bootTime())
-			if left <= 0 {
-				return &loss
-			}
-			if loss := h.attach(ctx, at, min(left, pingAnswer)); loss != nil || h.conn != nil || ctx.Err() != nil {
-				return loss
-			}
+		loss, left := h.advance(bootTime())
+		if left <= 0 {
+			return &loss
 		}
-		r.fastUntil = time.Now().Add(time.Minute) // always in the future, so r.next never gives up
-		pause, _, _ := r.next()
-		_, left := h.left(bootTime())
-		if sleep(ctx, min(pause, left)) != nil {
+		if loss := h.attach(ctx, left); loss != nil || h.conn != nil {
+			return loss
+		}
+		_, left = h.left(bootTime())
+		if sleep(ctx, min(backoff.Next(), left)) != nil {
 			return nil
 		}
 	}
 }
 
-// attach sends RENEW to one server. If the server confirms the hold, attach sets h.conn.
-func (h *hold) attach(ctx context.Context, at endpoint, timeout time.Duration) *Loss {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// attach sends RENEW to one server after another, for at most limit or answerTime. If a server
+// confirms the hold, attach sets h.conn.
+func (h *hold) attach(ctx context.Context, limit time.Duration) (loss *Loss) {
+	ctx, cancel := context.WithTimeout(ctx, min(limit, answerTime))
 	defer cancel()
-	asked := bootTime()
-	c, err := connect(ctx, at, &h.l.opts)
-	if err != nil {
+	_ = h.l.tryEachOnce(ctx, connect, func(c *conn) error {
+		ctx, cancel := context.WithTimeout(ctx, pingAnswer)
+		defer cancel()
+		asked := bootTime()
+		st, err := c.exchange(ctx, h.renewal(), h.noteEnding)
+		if err == nil {
+			loss = h.lossFrom(st)
+		}
+		if loss == nil && st.Locked {
+			h.conn, h.renewed = c, asked
+			return nil
+		}
+		if c.close(); loss == nil {
+			return errAgain
+		}
 		return nil
-	}
-	st, err := c.exchange(ctx, h.renewal(), nil)
-	var loss *Loss
-	if err == nil {
-		loss = h.lossFrom(st)
-	}
-	if loss != nil || !st.Locked {
-		c.close()
-		return loss
-	}
-	h.l.servers.promote(at)
-	h.conn, h.renewed = c, asked
-	return nil
+	})
+	return loss
 }
 
 // left returns how much longer the client may rely on the hold if no server can be reached.

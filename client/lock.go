@@ -12,23 +12,25 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// cancelTime limits each step of a withdrawal. When the caller of Lock gives up, the client
-// withdraws the request in up to two steps. First it sends CANCEL. Then, if needed, it sends an
-// UNLOCK over a new connection.
-const cancelTime = time.Second
-
 // maxChecks limits how many dead processes one call of Lock reports to the servers: see
 // reportIfDead. Each report needs a connection, and a server could ask the client to check any
 // number of processes.
 const maxChecks = 16
 
 // Lock waits for the lock. If this Locker already holds the lock, Lock returns nil at once.
-// When ctx ends, Lock withdraws the request. That takes up to two seconds more.
+//
+// A Lock that fails withdraws its request, which takes up to two seconds more. If the cluster has not
+// confirmed the withdrawal by then, the client goes on in the background: see [Settle].
 func (l *Locker) Lock(ctx context.Context) error {
 	if err := l.lockMutex(ctx); err != nil {
 		return err
 	}
 	defer l.unlockMutex()
+	ctx, interrupt := context.WithCancelCause(ctx)
+	defer interrupt(nil)
+	if l.interrupt.Store(&interrupt); l.closing.Load() {
+		return ErrClosed
+	}
 	if l.held != nil && l.current.Load() != nil && !l.held.hasLost() {
 		return nil
 	}
@@ -55,25 +57,8 @@ func (l *Locker) Lock(ctx context.Context) error {
 		defer cancel()
 		ctx = limited
 	}
-	defer a.closeSilent()
-	ask := func(c *conn) error {
-		a.queued = false
-		err := a.ask(ctx, c)
-		if !errors.Is(err, ErrTimeout) {
-			l.inQueue.Store(false)
-		}
-		switch {
-		case errors.Is(err, errHostSilent):
-			a.silent = append(a.silent, c)
-		case err != nil:
-			c.close()
-		}
-		if a.queued {
-			a.retries.left = l.opts.ConnectTries
-			a.retries.retryFast()
-		}
-		return err
-	}
+	defer a.end()
+	ask := func(c *conn) error { return a.try(ctx, c) }
 	err := errAgain
 	if c := l.takeIdle(); c != nil {
 		err = ask(c)
@@ -82,9 +67,6 @@ func (l *Locker) Lock(ctx context.Context) error {
 		err = l.tryServers(ctx, a.retries, connect, ask)
 	}
 	if err != nil {
-		if a.needsWithdrawal {
-			a.withdrawByNewConn()
-		}
 		return err
 	}
 	l.held = a.hold
@@ -104,6 +86,8 @@ type attempt struct {
 	queued  bool           // our request is, or may be, queued at the current server
 	waited  bool           // Hooks.Waiting has been called
 	checked map[int32]bool // the dead processes that reportIfDead has handled, by pid
+	place   int            // our latest known place in the queue
+	asking  *conn          // the connection of the running call of ask
 	hold    *hold
 
 	// needsWithdrawal means that we have lost the connection to a server that may still have our
@@ -128,6 +112,39 @@ func (a *attempt) closeSilent() {
 		c.close()
 	}
 	a.silent = nil
+}
+
+// end leaves nothing behind, unless the attempt has a hold. It also runs if a hook panics.
+func (a *attempt) end() {
+	if c := a.asking; c != nil {
+		a.withdraw(c)
+		c.close()
+	}
+	if a.hold == nil && a.needsWithdrawal {
+		a.withdrawByNewConn()
+	}
+	a.closeSilent()
+}
+
+// try calls ask, and disposes of the connection after an error.
+func (a *attempt) try(ctx context.Context, c *conn) error {
+	a.queued, a.asking = false, c
+	err := a.ask(ctx, c)
+	a.asking = nil
+	if !errors.Is(err, ErrTimeout) {
+		a.inQueue.Store(false)
+	}
+	switch {
+	case errors.Is(err, errHostSilent), errors.Is(err, errOvertaken):
+		a.silent = append(a.silent, c)
+	case err != nil:
+		c.close()
+	}
+	if a.queued {
+		a.retries.failed = 0
+		a.retries.hurry()
+	}
+	return err
 }
 
 // ask asks one server and waits for its answer. After a grant, a.hold owns the connection.
@@ -190,7 +207,9 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			}
 			return a.finish(ctx, c, r.Status, asked)
 		default:
-			a.noteProgress(r)
+			if a.noteProgress(r); a.queued {
+				c.overdue.expect(time.Duration(max(a.place, 1)) * placePause)
+			}
 		}
 	}
 }
@@ -222,6 +241,7 @@ func (a *attempt) noteProgress(r transport.Reply) {
 		}
 		a.waited = true
 	case transport.ReplyPlace:
+		a.place = r.Place
 		if a.opts.Hooks.Place != nil {
 			a.opts.Hooks.Place(r.Place)
 		}
@@ -268,6 +288,8 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 			// We did not cancel the request. The server withdrew it, or the hold ended before
 			// the grant reached us. So ask again.
 			err = again("lock server %v answered %w", c.at, st.Fault)
+		case transport.WordNoLeader, transport.WordStopping, transport.WordTimeout:
+			a.noteUnanswered(c) // the request may be in the log, and the server may fail to undo it
 		}
 		return err
 	}
@@ -278,6 +300,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return again("lock server %v neither granted the lock nor gave an error", c.at)
 	}
 	if err := a.checkGrant(c, st); err != nil {
+		a.noteUnanswered(c)
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
@@ -333,63 +356,6 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 			ErrRefused, c.at, st.Locks, st.Owner, st.Fence, a.opts.Locks, a.opts.User)
 	}
 	return nil
-}
-
-// noteUnanswered is called when we leave a server without a final answer. The server may still have
-// our request queued, or may have granted it, so noteUnanswered sets needsWithdrawal. It does not
-// do so in two cases:
-//   - The caller chose the request id. Other processes may be using the same request.
-//   - The server runs IPC::Locker. It has no request ids, so we cannot name the request. (If the
-//     caller of Lock gives up, such a server still gets a plain UNLOCK: see withdraw.)
-func (a *attempt) noteUnanswered(c *conn) {
-	a.needsWithdrawal = a.needsWithdrawal || a.ownID && c.proto != 1
-}
-
-// withdraw makes sure that the request gets no lock after its caller has given up, even if the
-// grant has been sent already. If the server does not confirm this, withdraw sets
-// needsWithdrawal.
-func (a *attempt) withdraw(c *conn) {
-	confirmed := c.proto != 1 && a.cancel(c)
-	// If the caller chose the request's id, another process may hold the lock under the same
-	// id. So do not withdraw such a request over a new connection. A server of IPC::Locker has
-	// neither request ids nor CANCEL. There the request is always withdrawn over a new
-	// connection, with a plain UNLOCK.
-	a.needsWithdrawal = a.needsWithdrawal || !confirmed && (a.ownID || c.proto == 1)
-}
-
-// withdrawByNewConn withdraws the request over a new connection. If a server that we lost has
-// granted the request meanwhile, this also releases the lock.
-func (a *attempt) withdrawByNewConn() {
-	ctx, cancel := context.WithTimeout(context.Background(), cancelTime)
-	defer cancel()
-	// A server of IPC::Locker forgets a waiter when its connection ends, but keeps a lock that
-	// it has granted. So release the lock over another connection.
-	_ = a.tryEachOnce(ctx, dial, func(c *conn) error {
-		defer c.close()
-		q := a.newRequest(transport.VerbUnlock)
-		q.ID, q.Exit.NotRun = a.id, a.opts.Record || a.opts.Once > 0
-		_, err := c.exchange(ctx, &q, nil)
-		return err
-	})
-}
-
-// cancel sends CANCEL on the request's own connection, and reports whether the server has
-// confirmed it. A grant that was already on its way arrives before the confirmation.
-func (a *attempt) cancel(c *conn) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), cancelTime)
-	defer cancel()
-	if c.send([]byte("CANCEL\n\n")) != nil {
-		return false
-	}
-	for {
-		st, err := c.status(ctx, nil)
-		if err != nil {
-			return false
-		}
-		if !st.Locked {
-			return true
-		}
-	}
 }
 
 // reportIfDead handles the reply autounlock_check, in which the server names the process that holds

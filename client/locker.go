@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -17,13 +18,10 @@ import (
 const closeTime = 5 * time.Second
 
 // Locker takes a lock for one owner. Its [Options] may also name several locks. Its methods may be
-// called from several goroutines. Lock, Unlock and Close wait for each other.
+// called from several goroutines. Lock and Unlock wait for each other. Close ends a waiting Lock.
 type Locker struct {
-	opts    Options
-	servers servers
-	host    string // this host's name: see FQDN
-	boot    string // the scope in which Options.PID is valid: see pidprobe.Here
-	start   uint64 // start time of the process Options.PID, to detect a reused pid; 0 if unknown
+	opts Options
+	*commons
 
 	// mutex guards held and closed. It is a channel, so that a context can cancel the wait for it.
 	// The channel is full while the mutex is unlocked.
@@ -32,10 +30,22 @@ type Locker struct {
 	closed bool
 
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
-	idle    atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
+
+	closing   atomic.Bool                             // Close has been called
+	interrupt atomic.Pointer[context.CancelCauseFunc] // ends the latest call of Lock
 
 	waitedFor atomic.Pointer[string] // see WaitedFor
 	inQueue   atomic.Bool            // see InQueue
+}
+
+// commons is the part of a Locker that all Lockers of a Client share.
+type commons struct {
+	servers   servers
+	host      string               // this host's name: see FQDN
+	boot      string               // the scope in which Options.PID is valid: see pidprobe.Here
+	start     uint64               // start time of the process Options.PID, to detect a reused pid; 0 if unknown
+	idle      atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
+	unsettled tasks                // releases that go on in the background
 }
 
 // WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It
@@ -61,14 +71,18 @@ func New(o Options) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Locker{opts: o, servers: servers{list: list}, mutex: make(chan struct{}, 1)}
-	l.mutex <- struct{}{}
-	l.host = FQDN()
-	l.boot = pidprobe.Here()
+	c := &commons{servers: servers{seek.NewList(list)}, host: FQDN(), boot: pidprobe.Here()}
 	if p, err := pidprobe.Lookup(int32(o.PID)); err == nil {
-		l.start = p.Start
+		c.start = p.Start
 	}
-	return l, nil
+	return c.sibling(o), nil
+}
+
+// sibling returns a new Locker for the same servers and the same process. o must be complete and valid.
+func (c *commons) sibling(o Options) *Locker {
+	l := &Locker{opts: o, commons: c, mutex: make(chan struct{}, 1)}
+	l.mutex <- struct{}{}
+	return l
 }
 
 // Acquire calls New and then Lock.
@@ -143,8 +157,8 @@ func (l *Locker) Lost() <-chan Loss {
 // Unlock releases the lock. It does nothing if nothing is held. It returns ErrLost if the hold had
 // already ended, in which case another client may have had the lock meanwhile. It returns
 // ErrUncertain if the hold has ended, but it is unknown whether Unlock ended it. After any other
-// error, the hold may or may not have ended. Locked then returns false, and Unlock can be called
-// again.
+// error, the hold may or may not have ended. Locked then returns false, and the client goes on
+// releasing in the background. To wait for that, call Unlock again, or [Settle].
 func (l *Locker) Unlock(ctx context.Context) error { return l.unlockWith(ctx, transport.Exit{}) }
 
 // Finish is Unlock for a run (Options.Record or Options.Once). It also reports the exit status.
@@ -201,6 +215,8 @@ func (l *Locker) unlock(ctx context.Context) error {
 	err := l.release(ctx, h)
 	if isOver(err) {
 		l.held = nil
+	} else if !errors.Is(err, ErrRefused) {
+		h.releaseLater()
 	}
 	return err
 }
@@ -220,17 +236,30 @@ func (l *Locker) release(ctx context.Context, h *hold) error {
 		}
 	}
 	r := l.retries()
-	r.retryFast()
+	r.hurry()
 	return l.tryServers(ctx, r, connect, sendUnlock)
 }
 
-// sendUnlock sends one UNLOCK, and waits for the answer. It then closes c, or keeps c for the next Lock.
-func (h *hold) sendUnlock(ctx context.Context, c *conn) error {
+func (h *hold) unlockRequest() transport.Request {
 	q := h.l.newRequest(transport.VerbUnlock)
 	q.Locks, q.Fence, q.ID, q.Exit = h.Locks, h.Fence, h.ID, h.exit
 	if h.proto == 1 {
 		q.Proto = 1
 	}
+	return q
+}
+
+// releaseLater continues a failed release in the background.
+func (h *hold) releaseLater() {
+	if !h.settling && h.proto == 2 && h.l.opts.Request == [16]byte{} {
+		h.settling, h.unlockSent = true, true
+		h.l.settle(h.unlockRequest())
+	}
+}
+
+// sendUnlock sends one UNLOCK, and waits for the answer. It then closes c, or keeps c for the next Lock.
+func (h *hold) sendUnlock(ctx context.Context, c *conn) error {
+	q := h.unlockRequest()
 	if err := c.request(&q); err != nil {
 		c.close()
 		return err
@@ -281,7 +310,12 @@ func unlockError(st transport.Status, loss Loss, repeated bool) error {
 
 // Close releases the lock, and ends the Locker's goroutine and connection. The lock stays held if
 // Options.KeepOnClose is set, or if Options.PID is another process. Close takes 5 s at most.
+// After that, the release goes on in the background.
 func (l *Locker) Close() error {
+	l.closing.Store(true)
+	if interrupt := l.interrupt.Load(); interrupt != nil {
+		(*interrupt)(ErrClosed)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
 	if err := l.lockMutex(ctx); err != nil {
@@ -315,7 +349,6 @@ const idleTime = time.Second
 
 // keepIdle keeps a connection for the next Lock, but only for idleTime.
 func (l *Locker) keepIdle(c *conn) {
-	l.closeIdle()
 	if c.idle == nil {
 		c.idle = time.AfterFunc(idleTime, func() {
 			if l.idle.CompareAndSwap(c, nil) {
@@ -325,7 +358,10 @@ func (l *Locker) keepIdle(c *conn) {
 	} else {
 		c.idle.Reset(idleTime)
 	}
-	l.idle.Store(c)
+	if old := l.idle.Swap(c); old != nil {
+		old.idle.Stop()
+		old.close()
+	}
 }
 
 // takeIdle returns the connection that keepIdle has kept, or nil.
@@ -355,8 +391,4 @@ func (l *Locker) newRequest(v transport.Verb) transport.Request {
 		Host:       l.host,
 		PID:        int32(l.opts.PID),
 	}
-}
-
-func (l *Locker) retries() *retries {
-	return &retries{left: l.opts.ConnectTries, delay: l.opts.ConnectDelay}
 }

@@ -218,8 +218,8 @@ func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
 			t.Errorf("got the places %v, want only 1", places)
 		}
 	}
-	if l.servers.order()[0].addr != b.addr() {
-		t.Errorf("the first server to try is %s, want %s, which answered last", l.servers.order()[0].addr, b.addr())
+	if l.servers.first().Name != b.addr() {
+		t.Errorf("the first server to try is %s, want %s, which answered last", l.servers.first().Name, b.addr())
 	}
 }
 
@@ -286,7 +286,7 @@ func TestWaiterFollowsAMovedReply(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("Lock: %v", err)
 	}
-	if n := len(l.servers.order()); n != 2 {
+	if n := len(l.servers.Names()); n != 2 {
 		t.Errorf("got %d servers, want 2: the first one, and the one valid address of the reply", n)
 	}
 }

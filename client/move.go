@@ -94,16 +94,12 @@ func (l *Locker) liveHold(lack string) (*hold, error) {
 func (h *hold) amend(ctx context.Context, q transport.Request) error {
 	q.Locks, q.Fence = h.Locks, h.Fence
 	r := h.l.retries()
-	r.retryFast()
+	r.hurry()
 	return h.l.tryServers(ctx, r, dial, func(c *conn) error {
 		defer c.close()
 		if err := c.require(ctx, transport.FeatureJobs); err != nil {
 			return err
 		}
-		st, err := c.exchange(ctx, &q, nil)
-		if err == nil && st.Fault != nil {
-			err = fromFault(st.Fault)
-		}
-		return err
+		return c.confirm(ctx, &q)
 	})
 }

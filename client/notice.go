@@ -43,11 +43,13 @@ func (h *hold) awaitConfirmation(ctx context.Context) {
 	}
 }
 
-// releaseEnding releases an ending hold. If that fails, the hold ends when its notice has passed.
+// releaseEnding releases an ending hold. At the latest, the hold ends when its notice has passed.
 func (h *hold) releaseEnding(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	// A job that was told to stop may exit with 0. That must not count as a success for Options.Retry.
 	h.exit = transport.Exit{NotRun: h.exit.NotRun}
-	_ = h.l.release(ctx, h)
+	if !isOver(h.l.release(ctx, h)) {
+		h.releaseLater()
+	}
 }

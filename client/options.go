@@ -39,11 +39,13 @@ const (
 )
 
 // Options say which locks to take, for which owner, and where the servers are. The zero value
-// works, like IPC::Locker->new() without arguments.
+// works, like IPC::Locker->new() without arguments: the hold ends after 30 minutes, and does not end
+// with the process. [Do] and [Client] have safer defaults.
 type Options struct {
 	// Hosts lists servers in the order in which to try them: host, host:port, [v6]:port, or
 	// the path of a UNIX socket. If Hosts is empty, the list comes from IPCLOCKER_HOST, in the
-	// form that [SplitHosts] reads. If that is empty too, the host is localhost.
+	// form that [SplitHosts] reads. If that is empty too, it comes from client.toml, or is
+	// localhost. Every address of a name counts as a server.
 	Hosts []string
 	// Port applies to the hosts that have no port of their own. It is a number or the name of a
 	// service. If it is the path of a UNIX socket, the client uses only that socket and ignores
@@ -53,23 +55,25 @@ type Options struct {
 	Family Family
 	// KeyFile is a file with cluster keys, from lockctl keygen. With it, TCP connections use
 	// TLS, and both sides prove that they belong to the cluster. If KeyFile is empty and TLS is
-	// nil, IPCLOCKER_KEY_FILE names the file. A site with its own certificate authority can
+	// nil, IPCLOCKER_KEY_FILE or client.toml names the file. A site with its own certificate authority can
 	// instead name PEM files in IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and IPCLOCKER_TLS_CA. The
 	// client never falls back to plaintext. It reads the files again for each new connection.
 	KeyFile string
 	// TLS, if not nil, encrypts TCP connections with the caller's own settings.
 	TLS *tls.Config
 	// Dial, if not nil, opens all connections. Hosts, Port, Family and all keys are then ignored.
+	// The client retries after any error of Dial, unless the error wraps ErrClosed.
 	Dial func(context.Context) (net.Conn, error)
 
 	// ConnectTries is how often the client tries the whole list of servers. Between two tries
-	// it pauses for a random time from ConnectDelay to twice ConnectDelay. If ConnectTries is
-	// 0, the client tries 3 times. If ConnectDelay is 0, it is 30 s.
-	ConnectTries int
-	ConnectDelay time.Duration
-	// ConnectTimeout is the longest time to connect to one server. 0 means 5 s. If it is too
-	// short, the client skips servers behind a slow link. If it is too long, the client loses
-	// time with a dead server before it tries the next one.
+	// it pauses for a random time from ConnectDelay to twice ConnectDelay. If both are 0, the
+	// client retries for ConnectPatience, with pauses that grow from 20 ms to 1 s. If only one
+	// is 0, it means 3 tries, or 30 s.
+	ConnectTries    int
+	ConnectDelay    time.Duration
+	ConnectPatience time.Duration // 0 means 90 s
+	// ConnectTimeout is the longest time to connect to one server. 0 means 5 s. The client
+	// does not wait that long for a silent server: after 250 ms, it also tries the next one.
 	ConnectTimeout time.Duration
 
 	// Locks are the names of the wanted locks. The client takes the first one that is free.
@@ -87,7 +91,8 @@ type Options struct {
 	User string
 	// Request is an id that distinguishes this request from User's other ones. If any process
 	// repeats a request with the same User and Request, the server answers with the existing
-	// hold. Zero means that each call of Lock makes a new id.
+	// hold. Zero means that each call of Lock makes a new id. If the id is not zero, another
+	// process may rely on the same hold, so a failed call releases nothing in the background.
 	Request [16]byte
 	// PID is the process that owns the lock. 0 means this one.
 	PID int
@@ -151,7 +156,8 @@ type Options struct {
 // Hooks are functions that the client calls to report events, for example during Lock and
 // BreakLock. Except for Renewed, a hook runs in the goroutine that called the method of the
 // Locker. The method continues when the hook returns. If several goroutines use the Locker,
-// several hooks can run at the same time. Any hook may be nil.
+// several hooks can run at the same time. Any hook may be nil. With the default retries, Retry is
+// called after an outage of 1 s, and then every 30 s.
 type Hooks struct {
 	Waiting  func(owner string)                   // the lock is busy
 	Place    func(n int)                          // the place in the queue; 1 is next
@@ -179,8 +185,6 @@ func (o *Options) setDefaults() error {
 	if o.HoldLimit == NoLimit {
 		o.HoldLimit = 0
 	}
-	o.ConnectTries = cmp.Or(o.ConnectTries, DefaultConnectTries)
-	o.ConnectDelay = cmp.Or(o.ConnectDelay, DefaultConnectDelay)
 	o.ConnectTimeout = cmp.Or(o.ConnectTimeout, DefaultConnectTimeout)
 	if o.Verbose == nil {
 		o.Verbose = io.Discard
@@ -206,7 +210,7 @@ func (o *Options) validate() error {
 		return errors.New("shared and slots exclude each other: either any number of holders can share the lock, or a limited number")
 	case o.PID < 1 || o.PID > math.MaxInt32:
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
-	case o.HoldLimit < 0 || o.Lease < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
+	case o.HoldLimit < 0 || o.Lease < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
 		return errors.New("a time limit, a pause or a number of tries is negative")
 	case o.Priority < -transport.MaxPriority || o.Priority > transport.MaxPriority:
 		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", o.Priority, transport.MaxPriority)

@@ -78,6 +78,10 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 	h := Health{}
 	h.Err = l.tryEachOnce(ctx, dial, func(c *conn) error {
 		defer c.close()
+		if c.proto != 0 { // the server has answered the handshake
+			h.Server = c.at.Name
+			return nil
+		}
 		// A server of IPC::Locker does not answer PING. It reads up to EOF and closes the
 		// connection, which counts as success, as in IPC::Locker's own ping. A server with
 		// proto 2 answers PING.
@@ -94,7 +98,7 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 			case r.Kind != transport.ReplyPong:
 				continue
 			}
-			h.Server = c.at.addr
+			h.Server = c.at.Name
 			return nil
 		}
 	})
@@ -103,7 +107,7 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 	if h.OK {
 		h.Status = fmt.Sprintf("%1.3f second response on %s", h.Took.Seconds(), h.Server)
 	} else {
-		h.Status = "No response from lockerd on " + describe(l.servers.order())
+		h.Status = "No response from lockerd on " + l.servers.String()
 	}
 	return h
 }

@@ -4,23 +4,25 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/seek"
 )
 
 // In TestMovedToManyServers, a stopping server sends the addresses of more servers than the
 // list can keep.
 func TestMovedToManyServers(t *testing.T) {
-	a, b := endpoint{"tcp", "a:1751"}, endpoint{"tcp", "b:1751"}
-	s := servers{list: []endpoint{a, b}}
+	a, b := "a:1751", "b:1751"
+	s := servers{seek.NewList([]string{a, b})}
 	named := []string{"0.0.0.0:1751", ":1751", "b:1751"}
-	for i := range 2 * maxServers {
+	for i := range 2 * seek.MaxServers {
 		named = append(named, fmt.Sprintf("n%d:1751", i))
 	}
-	s.moved(a, named)
-	got := s.order()
-	if len(got) != maxServers || got[0] != b || got[1].addr != "n0:1751" || got[len(got)-1] != a {
-		t.Errorf("got %d servers: %v; want %d, first b and n0, and last a", len(got), got, maxServers)
+	s.moved(endpoint{Name: a}, named)
+	got := s.Names()
+	if len(got) != seek.MaxServers || got[0] != b || got[1] != "n0:1751" || got[len(got)-1] != a {
+		t.Errorf("got %d servers: %v; want %d, first b and n0, and last a", len(got), got, seek.MaxServers)
 	}
-	if slices.ContainsFunc(got, func(e endpoint) bool { return e.addr == "0.0.0.0:1751" || e.addr == ":1751" }) {
+	if slices.ContainsFunc(got, func(e string) bool { return e == "0.0.0.0:1751" || e == ":1751" }) {
 		t.Errorf("%v has an address without a host", got)
 	}
 }

@@ -31,8 +31,8 @@ func (l *Locker) Grant() Grant {
 // reach the cluster. From now on, a loss is reported to the new Locker and not to the old one.
 //
 // A Grant does not say when its lease was last renewed. So if a quarter of the lease has passed
-// since Grant.Since, Adopt first tries to renew the lease. Each server gets a quarter of the lease
-// to answer, but at most 5 s.
+// since Grant.Since, Adopt first tries to renew the lease. The servers get half of the lease
+// to answer, but at most 10 s.
 func Adopt(o Options, g Grant) (*Locker, error) {
 	if len(g.Locks) == 0 || g.Fence == 0 {
 		return nil, errors.New("cannot adopt the hold: its grant has no lock or no fence")
@@ -41,13 +41,11 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.order()[0]}
+	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.first()}
 	if o.Lease > 0 && bootTime()-g.Since > o.Lease/4 {
-		for _, at := range l.servers.order() {
-			h.loss.Store(h.attach(context.Background(), at, min(o.Lease/4, pingAnswer)))
-			if h.hasLost() || h.conn != nil {
-				break
-			}
+		if loss := h.attach(context.Background(), o.Lease/2); loss != nil {
+			h.ending.Store(false)
+			h.loss.Store(loss)
 		}
 	}
 	l.held = h.start()

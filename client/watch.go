@@ -15,7 +15,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 	defer p.timer.Stop()
 	for {
 		r, err := h.conn.next(ctx, p.timer.C)
-		if ctx.Err() != nil {
+		if err != nil && ctx.Err() != nil { // a reply must be handled, or unansweredRenewals would be wrong
 			return nil
 		}
 		now := bootTime()
@@ -24,7 +24,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		}
 		switch fired := errors.Is(err, errSilent); {
 		case fired && p.pending: // the answer is overdue
-			h.l.servers.demote(h.conn.at)
+			h.l.servers.Demote(h.conn.at)
 			return nil
 		case fired:
 			if p.ping(now) != nil {
@@ -39,6 +39,10 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 			p.confirm = p.confirm && !r.Status.Locked
 			if loss := h.finishRenewal(r.Status, p.sent); loss != nil {
 				return loss
+			}
+			if f := r.Status.Fault; f != nil && f.Word == transport.WordNoLeader && !h.l.servers.Single() {
+				h.l.servers.Demote(h.conn.at)
+				return nil
 			}
 		case r.Kind == transport.ReplyLost && r.Fence == h.Fence:
 			return &Loss{Cause: r.Cause, By: r.By}

@@ -23,7 +23,7 @@ type Server struct {
 
 // Network returns the network for net.Dial.
 func (s Server) Network() string {
-	if strings.Contains(s.Name, "/") || !strings.Contains(s.Name, ":") {
+	if strings.Contains(s.Name, "/") || strings.HasPrefix(s.Name, "@") || !strings.Contains(s.Name, ":") {
 		return "unix"
 	}
 	return "tcp"

@@ -1,0 +1,154 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// A late answer has two kinds of causes. The server may hang, or be cut off from us or from the
+// leader: then another server would answer. Or the whole cluster is slow, or the lock is busy: then
+// repeating the request would only add load. A check tells them apart. It sends a read that needs
+// the leader to the same server, over a new connection, and then to the others. The client leaves
+// its server only if another one answers clearly sooner.
+
+const (
+	// checkLead is how much sooner the other server must answer. After an election, all servers
+	// answer at almost the same moment, and no client should move.
+	checkLead = 150 * time.Millisecond
+
+	// A waiter checks its server after placePause for each place in the queue, so that a long queue
+	// causes little load. maxCheckPause leaves it time to move before it loses its place.
+	placePause    = 500 * time.Millisecond
+	maxCheckPause = transport.PlaceKept / 2
+)
+
+var errOvertaken = errors.New("no answer, while another server works")
+
+// overdue schedules the checks for one connection. The zero value makes none.
+type overdue struct {
+	locker *Locker // nil if there is no other server
+	since  time.Time
+	pause  time.Duration
+	timer  *time.Timer
+	check  *check
+
+	// conn.next waits on both channels. At most one is not nil.
+	due     <-chan time.Time
+	checked <-chan struct{}
+}
+
+// expect starts checks unless a reply comes within pause.
+func (o *overdue) expect(pause time.Duration) {
+	if o.locker != nil {
+		o.since, o.pause = time.Now(), pause
+		o.schedule()
+	}
+}
+
+// schedule sets the time of the next check. Checks get rarer as the silence lasts.
+func (o *overdue) schedule() {
+	pause := min(max(o.pause, time.Since(o.since)/4), maxCheckPause)
+	if o.timer == nil {
+		o.timer = time.NewTimer(pause)
+	} else {
+		o.timer.Reset(pause)
+	}
+	o.due, o.checked = o.timer.C, nil
+}
+
+func (o *overdue) stop() { o.due, o.checked = nil, nil }
+
+func (o *overdue) startCheck(at endpoint) {
+	o.check = o.locker.check(at)
+	o.due, o.checked = nil, o.check.done
+}
+
+// finishCheck returns an error if the client should leave the server.
+func (o *overdue) finishCheck(at endpoint) error {
+	if o.check.best == at {
+		o.schedule()
+		return nil
+	}
+	o.stop()
+	o.locker.servers.Demote(at)
+	o.locker.servers.Promote(o.check.best)
+	return again("lock server %v: %w", at, errOvertaken)
+}
+
+// check is one comparison of a server with the others.
+type check struct {
+	done chan struct{}
+	best endpoint // the checked server, unless another one has answered sooner
+}
+
+// clusterKey is equal for Lockers that reach the same servers in the same way.
+type clusterKey struct {
+	names string
+	tls   *tls.Config
+	creds *keys.Credentials
+}
+
+func (l *Locker) cluster() clusterKey {
+	names := l.servers.Names()
+	slices.Sort(names)
+	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds}
+}
+
+type checkKey struct {
+	cluster clusterKey
+	at      endpoint
+}
+
+// checks has the running and the very recent *check for each checkKey. All Lockers of the process
+// share them.
+var checks sync.Map
+
+// check returns a check of a server, which ends within answerTime.
+func (l *Locker) check(at endpoint) *check {
+	key, k := checkKey{l.cluster(), at}, &check{done: make(chan struct{}), best: at}
+	if shared, ok := checks.LoadOrStore(key, k); ok {
+		return shared.(*check)
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+		defer cancel()
+		race := seek.Race[struct{}]{
+			List: seek.NewList(l.servers.Names()), First: at, Discard: func(struct{}) {},
+			Open: func(ctx context.Context, s endpoint) (_ struct{}, err error) {
+				if err = l.readAt(ctx, s); err == nil && s.Addr != at.Addr {
+					err = sleep(ctx, checkLead)
+				}
+				return
+			},
+		}
+		if _, best, err := race.Run(ctx); err == nil && best.Addr != at.Addr {
+			k.best = best
+		}
+		close(k.done)
+		time.AfterFunc(checkLead, func() { checks.Delete(key) })
+	}()
+	return k
+}
+
+// readAt returns nil if the server is a lockerd that reaches the leader.
+func (l *Locker) readAt(ctx context.Context, at endpoint) error {
+	c, err := dial(ctx, at, &l.opts)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	q := l.newRequest(transport.VerbStatus)
+	if err = c.confirm(ctx, &q); err == nil && c.proto != 2 {
+		return ErrUnsupported
+	}
+	return err
+}

@@ -1,0 +1,99 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// allUnsettled counts the releases of this process that go on in the background.
+var allUnsettled tasks
+
+// Settle waits until the cluster has confirmed all withdrawals and releases that this process
+// continues in the background. A program should call it before it exits after a failed Lock or
+// Unlock. It returns at once if there are none, and returns the cause of ctx if ctx ends first.
+func Settle(ctx context.Context) error { return allUnsettled.wait(ctx) }
+
+// settleCrowd is how many unsettled releases retry at full speed. If a long outage leaves more of
+// them, their pauses grow, up to about a minute.
+const settleCrowd = 64
+
+// settle repeats an UNLOCK in the background until the cluster has confirmed or refused it. The
+// request id in q must be a random one. The UNLOCK then cannot end a later hold, however late it is.
+func (l *Locker) settle(q transport.Request) {
+	allUnsettled.add()
+	l.unsettled.add()
+	go func() {
+		defer allUnsettled.done()
+		defer l.unsettled.done()
+		ctx := context.Background()
+		send := func(c *conn) error {
+			defer c.close()
+			if err := c.requireProto2(ctx, "has no request ids"); err != nil {
+				return err
+			}
+			return c.confirm(ctx, &q)
+		}
+		var backoff seek.Backoff
+		for errors.Is(l.tryEachOnce(ctx, connect, send), errAgain) {
+			time.Sleep(backoff.Next() * time.Duration(min(1+allUnsettled.count()/settleCrowd, 60)))
+		}
+	}()
+}
+
+// confirm sends a request, and returns the error in its answer.
+func (c *conn) confirm(ctx context.Context, q *transport.Request) error {
+	st, err := c.exchange(ctx, q, nil)
+	if err == nil && st.Fault != nil {
+		return fromFault(st.Fault)
+	}
+	return err
+}
+
+// tasks counts unfinished work. Unlike with a sync.WaitGroup, a context can end the wait.
+type tasks struct {
+	mu   sync.Mutex
+	n    int
+	none chan struct{} // closed when n returns to 0
+}
+
+func (t *tasks) add() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.n++; t.n == 1 {
+		t.none = make(chan struct{})
+	}
+}
+
+func (t *tasks) done() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.n--; t.n == 0 {
+		close(t.none)
+	}
+}
+
+func (t *tasks) count() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.n
+}
+
+func (t *tasks) wait(ctx context.Context) error {
+	t.mu.Lock()
+	n, none := t.n, t.none
+	t.mu.Unlock()
+	if n == 0 {
+		return nil
+	}
+	select {
+	case <-none:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
