@@ -1,6 +1,16 @@
-// Package client takes, keeps and releases locks. It is for Go what IPC::Locker is for Perl.
-// It uses the same line protocol and the same environment variables.
+// Package client takes, keeps and releases locks of a lockerd cluster.
 //
+//	err := client.Do(ctx, "nightly", func(ctx context.Context, h *client.Hold) error {
+//		return export(ctx, h.Fence()) // ctx ends if the lock is lost
+//	})
+//
+// [Do] finds the cluster in the environment or in client.toml. A [Client] can name another cluster,
+// and returns a [Hold] for work that does not fit into one function. Package lockertest runs a real
+// node inside a test.
+//
+// # Locker
+//
+// Locker is for Go what IPC::Locker is for Perl. It has all [Options], with the defaults of Perl.
 // A [Locker] takes a lock for one owner. It can also take any one of several locks, or all of them
 // at once. [Locker.Lock] waits for the lock, and [Locker.Unlock] releases it. [Locker.Lost] reports
 // that the hold has ended without Unlock. [Locker.Fence] returns the hold's fence, with which the
@@ -8,8 +18,10 @@
 //
 // # What can go wrong, and what happens then
 //
-//   - A server does not answer: the client asks the next server of the list. The server that
-//     answers comes first in the list from then on.
+//   - A server does not answer within 250 ms: the client also tries the next one. The server that
+//     answers comes first in the list from then on, and a server that fails goes to the end.
+//   - A call fails or is cancelled: the client withdraws the request or releases the hold, and goes on
+//     in the background until the cluster has confirmed that. [Settle] waits for it.
 //   - The connection drops during a wait, or the node stops: the client repeats the request
 //     at the next server, with the same request id. The request keeps its place in the queue.
 //   - The connection drops while the lock is held: the hold stays. The Locker reconnects and

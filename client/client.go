@@ -1,0 +1,214 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// tryPatience lets a request with Try outlast the restart of a server.
+const tryPatience = 5 * time.Second
+
+// Config says where the cluster is. With the zero value, the environment and client.toml decide. The
+// fields mean the same as in [Options].
+type Config struct {
+	Hosts   []string
+	KeyFile string
+	TLS     *tls.Config
+	Dial    func(context.Context) (net.Conn, error)
+}
+
+// A Client takes locks of one cluster. Goroutines may share it. They exclude each other, as
+// processes do.
+type Client struct {
+	base *Locker // never locked; each request gets a sibling
+
+	mu     sync.Mutex // orders the start of a request and Close
+	open   context.Context
+	shut   context.CancelFunc
+	active tasks // waits and holds
+}
+
+// An Option changes how a lock is taken.
+type Option struct{ apply func(*Options) error }
+
+// Shared lets any number of Shared holders have the lock at the same time.
+func Shared() Option {
+	return Option{func(o *Options) error { o.Shared = true; return nil }}
+}
+
+// Slots lets at most n holders have the lock at the same time. All of them must give the same n.
+func Slots(n uint32) Option {
+	return Option{func(o *Options) error { o.Slots = n; return positive("Slots", n) }}
+}
+
+// Try returns [ErrBusy] instead of waiting for the lock. Without [Once], it also waits only 5 s
+// for a server.
+func Try() Option {
+	return Option{func(o *Options) error { o.Try = true; return nil }}
+}
+
+// Lease ends the hold when the cluster has not heard from this process for d, at least 2 s. Another
+// host can then take over from one that is dead or cut off. The client renews the lease. If it
+// cannot, the hold's context ends when a quarter of d is left.
+func Lease(d time.Duration) Option {
+	return Option{func(o *Options) error { o.Lease = d; return positive("Lease", d) }}
+}
+
+// Once returns [ErrSkipped] if another call with Once got the lock at most window ago, or gets it
+// while this call waits.
+func Once(window time.Duration) Option {
+	return Option{func(o *Options) error { o.Once = window; return positive("Once", window) }}
+}
+
+func positive[T uint32 | time.Duration](option string, v T) error {
+	if v <= 0 {
+		return fmt.Errorf("%s(%v): the value must be above 0", option, v)
+	}
+	return nil
+}
+
+// NewClient reads the configuration. It does not contact a server.
+func NewClient(config Config) (*Client, error) {
+	base, err := New(Options{
+		Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial,
+		Autounlock: true, HoldLimit: NoLimit,
+		NeedFence: true, // a server of IPC::Locker would grant a lock to all goroutines of a process
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{base: base}
+	c.open, c.shut = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// defaultClients has a *Client for each clusterKey that [Do] has used.
+var defaultClients sync.Map
+
+// Do is [Client.Do] for the cluster that the environment or client.toml names.
+func Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold) error, options ...Option) error {
+	fresh, err := NewClient(Config{})
+	if err != nil {
+		return err
+	}
+	c, _ := defaultClients.LoadOrStore(fresh.base.cluster(), fresh)
+	return c.(*Client).Do(ctx, name, work, options...)
+}
+
+// Do waits for the lock, calls work, and releases the lock when work returns or panics. The context
+// of work ends when ctx ends, the lock is lost, or the Client is closed.
+//
+// If Do does not get the lock, it returns the error of [Client.Lock]. Otherwise it returns the
+// error of work, joined with the error of [Hold.Unlock].
+func (c *Client) Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold) error, options ...Option) (err error) {
+	l, err := c.take(ctx, name, options)
+	if err != nil {
+		return err
+	}
+	h := c.newHold(ctx, l)
+	go h.watch(l.Lost(), func() { h.cancel(ErrClosed) })
+	exit := transport.Exit{Known: true, Status: 1}
+	defer func() {
+		if failed := h.release(exit); failed != nil && !errors.Is(err, failed) {
+			err = errors.Join(err, failed)
+		}
+	}()
+	if err = work(h.ctx, h); err == nil {
+		exit.Status = 0
+	}
+	return err
+}
+
+// Lock waits for the lock. ctx limits only the wait. After an error, the caller holds nothing.
+//
+// Locks are not reentrant. If ctx comes from a Hold of this Client that excludes the new request,
+// Lock returns [ErrDeadlock].
+func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Hold, error) {
+	l, err := c.take(ctx, name, options)
+	if err != nil {
+		return nil, err
+	}
+	h := c.newHold(context.WithoutCancel(ctx), l)
+	go h.watch(l.Lost(), func() {
+		h.cancel(ErrClosed)
+		_ = h.Unlock() // Close reports an unconfirmed release
+	})
+	return h, nil
+}
+
+// take returns a Locker that holds the lock. The hold counts in c.active.
+func (c *Client) take(ctx context.Context, name string, options []Option) (*Locker, error) {
+	o, err := c.terms(name, options)
+	if err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	if outer, ok := ctx.Value(holdKey{c, name}).(*Hold); ok && !o.Try && outer.excludes(&o) {
+		return nil, fmt.Errorf("%w: the caller already holds the lock %q", ErrDeadlock, name)
+	}
+	if !c.admit() {
+		return nil, ErrClosed
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
+	l := c.base.sibling(o)
+	if err := l.Lock(ctx); err != nil {
+		c.active.done()
+		return nil, err
+	}
+	return l, nil
+}
+
+func (c *Client) terms(name string, options []Option) (Options, error) {
+	o := c.base.opts
+	o.Locks = []string{name}
+	for _, option := range options {
+		if option.apply == nil {
+			continue
+		}
+		if err := option.apply(&o); err != nil {
+			return o, err
+		}
+	}
+	if o.Try && o.Once == 0 {
+		o.ConnectPatience = tryPatience
+	}
+	return o, o.validate()
+}
+
+// admit counts a new request, unless the Client is closed.
+func (c *Client) admit() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.open.Err() != nil {
+		return false
+	}
+	c.active.add()
+	return true
+}
+
+// Close ends all waits and the contexts of all holds, with [ErrClosed]. It releases the holds of
+// Lock at once, and a hold of Do when its function has returned. Close waits up to 5 s until the
+// cluster has confirmed all this, and otherwise returns [ErrUnconfirmed].
+func (c *Client) Close() error {
+	c.mu.Lock()
+	c.shut()
+	c.mu.Unlock()
+	defer c.base.closeIdle()
+	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	defer cancel()
+	if c.active.wait(ctx) != nil || c.base.unsettled.wait(ctx) != nil {
+		return ErrUnconfirmed
+	}
+	return nil
+}
