@@ -1,6 +1,7 @@
 package clientconfig
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/suggest"
 )
 
 const lockershTable = "lockersh"
@@ -64,7 +66,9 @@ func parse(path, text string) (c Config, err error) {
 				return c, err
 			}
 		default:
-			return c, fmt.Errorf("%s: unknown key %+q: the keys are %s, and the table [%s]", d.where(e.line), e.key, strings.Join(topKeys, ", "), lockershTable)
+			advice := fmt.Sprintf(": the keys are %s, and the table [%s]", strings.Join(topKeys, ", "), lockershTable)
+			hint := suggest.Hint(e.key, append([]string{lockershTable}, topKeys...))
+			return c, fmt.Errorf("%s: unknown key %+q%s", d.where(e.line), e.key, cmp.Or(hint, advice))
 		}
 		if err != nil {
 			return c, fmt.Errorf("%s: %s: %w", d.where(e.line), e.key, err)

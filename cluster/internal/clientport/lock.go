@@ -24,8 +24,8 @@ const slowLock = time.Second
 
 // cancelWait is how long the session waits for the cluster to undo a request that was cancelled or
 // has timed out. The session answers only afterwards, so the request is normally gone from the
-// table when the client gets the answer. Clients wait one second for that answer, so cancelWait
-// must be shorter.
+// table when the client gets the answer. Early clients wait one second for that answer, so
+// cancelWait must be shorter. Later ones trust an answer within 500 ms, so it must be longer than that.
 const cancelWait = 750 * time.Millisecond
 
 // These errors say why a LOCK ends without a grant.
