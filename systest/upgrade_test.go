@@ -25,6 +25,9 @@ import (
 // programs and its data.
 const released = "6821563"
 
+// releasedWithFormat5 is the second release.
+const releasedWithFormat5 = "6045cdd4"
+
 // releasedPrograms returns the directory with lockerd and lockersh of the released commit.
 func releasedPrograms(t *testing.T) string {
 	t.Helper()
@@ -36,26 +39,28 @@ func releasedPrograms(t *testing.T) string {
 	return dir
 }
 
-var errNoHistory = errors.New("the sources of commit " + released + " are not in this copy of the repository")
+var errNoHistory = errors.New("the sources of the released commits are not in this copy of the repository")
 
-// buildReleased builds the released programs in a directory beside today's. With -trimpath, the
+var buildReleased = sync.OnceValues(func() (string, error) { return buildCommit(released, "released") })
+
+// buildCommit builds the programs of a commit in a directory beside today's. With -trimpath, the
 // build cache works although the directory is new each time.
-var buildReleased = sync.OnceValues(func() (string, error) {
-	dir := filepath.Join(filepath.Dir(lockerd), "released")
-	if exec.Command("git", "cat-file", "-e", released+"^{commit}").Run() != nil {
+func buildCommit(commit, name string) (string, error) {
+	dir := filepath.Join(filepath.Dir(lockerd), name)
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
 		return "", errNoHistory
 	}
-	unpack := exec.Command("sh", "-c", `git -C .. archive "$0" >"$1.tar" && mkdir "$1" && tar -x -f "$1.tar" -C "$1"`, released, dir)
+	unpack := exec.Command("sh", "-c", `git -C .. archive "$0" >"$1.tar" && mkdir "$1" && tar -x -f "$1.tar" -C "$1"`, commit, dir)
 	if out, err := unpack.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("unpack commit %s: %w\n%s", released, err, out)
+		return "", fmt.Errorf("unpack commit %s: %w\n%s", commit, err, out)
 	}
 	build := exec.Command("go", "build", "-trimpath", "-o", "bin/", "./cmd/lockerd", "./cmd/lockersh")
 	build.Dir = dir
 	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build commit %s: %w\n%s", released, err, out)
+		return "", fmt.Errorf("build commit %s: %w\n%s", commit, err, out)
 	}
 	return filepath.Join(dir, "bin"), nil
-})
+}
 
 // TestRollingUpgradeLosesNothing replaces a released lockerd by today's, one node after the
 // other, while clients use the cluster. No hold ends, no waiter loses its place, no lock has

@@ -95,11 +95,6 @@ func (c *Client) Watch(ctx context.Context, lock string) (*Stream[api.Event], er
 	return openStream(ctx, c, get("/v1/events", "lock", lock), func(*api.Event) bool { return false })
 }
 
-// Break ends the holds of locks. If nothing was held, the lists of the answer are empty.
-func (c *Client) Break(ctx context.Context, r api.BreakRequest) (api.BreakAnswer, error) {
-	return call[api.BreakAnswer](ctx, c, post("/v1/break", r))
-}
-
 // Transfer makes another server the leader, and returns when it serves. It is for administrators.
 func (c *Client) Transfer(ctx context.Context, r api.TransferRequest) (api.TransferAnswer, error) {
 	return call[api.TransferAnswer](ctx, c, post("/v1/transfer", r))

@@ -14,12 +14,14 @@ import (
 func (p *program) breakCommand() *cobra.Command {
 	var fence uint64
 	var by string
+	var now bool
 	c := &cobra.Command{
 		Use:   "break LOCK...",
 		Short: "End the current hold of a lock",
-		Long: `break ends the current holds of the named locks. The next waiters get the locks. The
-job that had a lock is not stopped, and may still run. With --fence, only the hold with
-this fence is broken, so that you cannot break a later hold by mistake.`,
+		Long: `break ends the current holds of the named locks, and returns when they have ended. The
+next waiters get the locks. A lockersh first gets time to end its job. Other holders lose
+the lock at once, and their jobs may still run. With --fence, only the hold with this
+fence is broken, so that you cannot break a later hold by mistake.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, locks []string) error {
 			body := api.BreakRequest{Locks: transport.ListToUTF8(locks), By: transport.ToUTF8(by)}
@@ -30,7 +32,11 @@ this fence is broken, so that you cannot break a later hold by mistake.`,
 				body.Fence = fence
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			a, err := show(cmd, p, with((*admin.Client).Break, body), func(v api.BreakAnswer) {
+			method := (*admin.Client).Break
+			if now {
+				method = (*admin.Client).BreakNow
+			}
+			a, err := show(cmd, p, with(method, body), func(v api.BreakAnswer) {
 				if len(v.Locks) > 0 {
 					fmt.Fprintf(p.out, "Broken: %s, held by %s\n", names(v.Locks), names(v.Owners))
 				}
@@ -43,5 +49,6 @@ this fence is broken, so that you cannot break a later hold by mistake.`,
 	}
 	c.Flags().Uint64Var(&fence, "fence", 0, "break only the hold with this fence `number`")
 	c.Flags().StringVar(&by, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name")
+	c.Flags().BoolVar(&now, "now", false, "free the locks at once, even if their jobs still run")
 	return c
 }

@@ -119,6 +119,9 @@ func holdMode(h api.Hold) string {
 	if h.Mode == "slots" {
 		mode += " " + strconv.Itoa(int(h.Slots))
 	}
+	if h.Ending != nil {
+		mode += ", ending"
+	}
 	if h.Suspended != nil {
 		mode += ", suspended"
 		if h.Suspended.Ending {

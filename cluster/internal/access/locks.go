@@ -189,7 +189,10 @@ func (a *Control) AwaitBroken(ctx context.Context, b fsm.Break, res fsm.Result) 
 	ending = []uint64{uint64(res.Fence)}
 	// It polls, because an agent gets no events about the holds of other hosts.
 	for pause := 5 * time.Millisecond; a.cluster.Holds != nil; pause = min(2*pause, 200*time.Millisecond) {
-		if holds, err := a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence}); err == nil {
+		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second) // the first look counts even if ctx has ended
+		holds, err := a.cluster.Holds(look, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
+		cancel()
+		if err == nil {
 			ending = nil
 			for _, h := range holds {
 				if h.Fence <= res.Fence {

@@ -232,6 +232,14 @@ func TestGraphFindsCycleAmongManyWaiters(t *testing.T) {
 	s.check("/console/graph", "", "deadlock", "And 72 more")
 }
 
+func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
+	s := serve(t)
+	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"a"}, Extras: fsm.Extras{Notice: fsm.MaxNotice}})
+	s.Apply(fsm.KeptBy{Fence: 1, Text: "<cc1> (4711)"})
+	s.Apply(fsm.Break{Locks: []string{"a"}, By: "ops"})
+	s.await("/console/lock?name=a", "", "ending: broken by ops; kept by &lt;cc1&gt; (4711)")
+}
+
 func TestRecorderSurvivesClosedSubscription(t *testing.T) {
 	s := serve(t)
 	s.Take("alice", "h", 1, "a")

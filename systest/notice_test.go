@@ -1,0 +1,233 @@
+package systest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// noticeOptions are those of a holder that gets notice, as lockersh does.
+func noticeOptions(lock string, at ...*farm.Node) client.Options {
+	o := client.Options{User: "holder", Locks: []string{lock}, HoldLimit: client.NoLimit, Notice: 2 * time.Hour, Record: true, Autounlock: true}
+	for _, n := range at {
+		o.Hosts = append(o.Hosts, n.Client())
+	}
+	return o
+}
+
+func holdWith(t *testing.T, o client.Options) *client.Locker {
+	t.Helper()
+	o.KeepOnClose = true
+	l := must1(client.Acquire(limited(t, time.Minute), o))(t)
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+func wantNotice(t *testing.T, l *client.Locker, want string) {
+	t.Helper()
+	select {
+	case loss := <-l.Lost():
+		if loss.String() != want {
+			t.Fatalf("got the loss %q, want %q", loss, want)
+		}
+	case <-time.After(time.Minute):
+		t.Fatalf("got no loss, want %q", want)
+	}
+}
+
+func wantErrorIs(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got the error %v, want %v", err, want)
+	}
+}
+
+func awaitLatestFormat(t *testing.T, f *farm.Farm) {
+	t.Helper()
+	await(t, time.Minute, "the latest format", func() error {
+		if s, err := f.Nodes[0].Status(t.Context()); err != nil || s.Format != fsm.LatestFormat {
+			return fmt.Errorf("format %d, %v", s.Format, err)
+		}
+		return nil
+	})
+}
+
+// serversOnOtherHosts is a farm.Options.Wrap that gives each server a host name and a boot id of its
+// own. So only agents watch the processes of the test.
+func serversOnOtherHosts(t *testing.T) func(string) []string {
+	dir := t.TempDir()
+	wrap := func(name string) []string {
+		if !strings.HasPrefix(name, "n") {
+			return nil
+		}
+		return []string{"unshare", "-rmu", "sh", "-ec", `r=/proc/sys/kernel/random; cat $r/uuid >"$0"; mount --bind "$0" $r/boot_id; hostname "${0##*/}"; exec "$@"`, filepath.Join(dir, name)}
+	}
+	if out, err := exec.Command("env", append(wrap("n0"), "true")...).CombinedOutput(); err != nil {
+		t.Skipf("cannot make namespaces: %v: %s", err, out)
+	}
+	return wrap
+}
+
+func TestLockPassesOnWhenTheOldJobHasEnded(t *testing.T) {
+	d := newDesk(t)
+	f := d.start(farm.Options{Servers: 3, Agents: 1})
+	awaitLatestFormat(t, f)
+	ctx, agent := limited(t, 3*time.Minute), f.Nodes[3]
+
+	// Both kinds of break wait, for longer than one request may take. The lease is renewed meanwhile.
+	o := noticeOptions("a", agent)
+	o.Lease = 6 * time.Second
+	l := holdWith(t, o)
+	returned := make(chan error, 2)
+	go func() { returned <- d.command("lockctl --timeout 6s break --by bob a").Run() }()
+	wantNotice(t, l, "broken by bob")
+	breaker := must1(client.New(client.Options{Hosts: o.Hosts, Locks: o.Locks}))(t)
+	go func() { _, err := breaker.BreakLock(ctx); returned <- err }()
+	must(t, l.KeptBy(ctx, "<b>cc1\n (4711)"+strings.Repeat("é", 400)))
+	d.expect(0, `(?s), ending.*kept by <b>cc1\? \(4711\)é+\.\.\.\n.*ending \(broken by bob\)`, "lockctl locks; lockctl why a")
+	select {
+	case err := <-returned:
+		t.Fatalf("a break has returned before the release: %v", err)
+	case <-time.After(8 * time.Second):
+	}
+	wantErrorIs(t, l.Finish(ctx, 0), client.ErrLost)
+	must(t, errors.Join(<-returned, <-returned))
+	d.expect(0, `(?s)is not held.*lost: broken`, "lockctl why a; lockctl runs a")
+
+	// The record shows the limit, however fast the holder releases.
+	o = noticeOptions("b", agent)
+	o.HoldLimit = 200 * time.Millisecond
+	l = holdWith(t, o)
+	wantNotice(t, l, "limit")
+	wantErrorIs(t, l.Unlock(ctx), client.ErrLost)
+	d.expect(0, `(?s)is not held.*lost: limit`, "lockctl why b; lockctl runs b")
+
+	// An ending hold survives its leader, and its next holder is told.
+	o = noticeOptions("c", f.Nodes...)
+	l = holdWith(t, o)
+	waiting := d.command("lockctl break --by bob c")
+	must(t, waiting.Start())
+	wantNotice(t, l, "broken by bob")
+	grant := l.Grant()
+	must(t, l.Close())
+	leader(t, f).Kill()
+	l = must1(client.Adopt(o, grant))(t)
+	wantNotice(t, l, "broken by bob")
+	d.expect(0, `(?s)is ending.*Broken: c.*is not held`, "lockctl why c; lockctl break --now c; lockctl why c")
+	must(t, waiting.Wait())
+	wantErrorIs(t, l.Move(ctx, os.Getpid()), client.ErrLost)
+	wantErrorIs(t, l.Unlock(ctx), client.ErrLost)
+}
+
+func TestAnchorComesFromTheAgentThoughOnlyServersAreNamed(t *testing.T) {
+	d := newDesk(t)
+	f := d.start(farm.Options{Servers: 3, Agents: 1, Wrap: serversOnOtherHosts(t)})
+	awaitLatestFormat(t, f)
+	ctx, server, agent := limited(t, 3*time.Minute), f.Nodes[0], f.Nodes[3]
+	d.use(server)
+	d.expect(0, "^$", "lockersh --lock shell --for $$")
+	for _, key := range []string{"", d.path("client.key")} {
+		first, second := sleeper(t, agent), sleeper(t, agent)
+		o := noticeOptions("a", server)
+		o.PID, o.KeyFile = first.Process.Pid, key
+		l := holdWith(t, o)
+		anchor := must1(l.Anchor(ctx))(t)
+		first.kill()
+		d.awaitOutput(fmt.Sprintf("kept by processes that pid %d has left behind", o.PID), "lockctl why a")
+		must(t, l.Move(ctx, second.Process.Pid))
+		must(t, anchor.Close())
+
+		agent.Kill()
+		wantErrorIs(t, l.CheckAnchor(ctx, l.Fence()), client.ErrElsewhere)
+		must(t, agent.Start())
+		ready(t, f)
+		anchor = must1(l.Anchor(ctx))(t)
+		second.kill()
+		d.awaitOutput(fmt.Sprintf("kept by processes that pid %d has left behind", second.Process.Pid), "lockctl why a")
+		must(t, anchor.Close())
+		wantNotice(t, l, "process")
+	}
+}
+
+func TestHostWithoutNodeNeitherLosesNorBlocksLocks(t *testing.T) {
+	d := newDesk(t)
+	f := d.start(farm.Options{Wrap: serversOnOtherHosts(t), Args: []string{"--pidstat-port", "0"}})
+	awaitLatestFormat(t, f)
+	ctx, server := limited(t, 3*time.Minute), f.Nodes[0]
+	first, second := sleeper(t, server), sleeper(t, server)
+	o := noticeOptions("a", server)
+	o.PID = first.Process.Pid
+	l := holdWith(t, o)
+	_, err := l.Anchor(ctx)
+	wantErrorIs(t, err, client.ErrElsewhere)
+
+	// A rival reports the death before the holder has moved.
+	o.PID, o.User, o.Try = 0, "rival", true
+	rival := must1(client.New(o))(t)
+	first.kill()
+	result := make(chan error, 1)
+	go func() { result <- rival.Lock(ctx) }()
+	time.Sleep(200 * time.Millisecond) // a head start; the outcome must be the same without it
+	must(t, l.Move(ctx, second.Process.Pid))
+	wantErrorIs(t, <-result, client.ErrBusy)
+
+	// Without a move, one try is enough to get the lock of a dead process.
+	second.kill()
+	must(t, rival.Lock(ctx))
+	wantNotice(t, l, "process")
+
+	// A waiter that does not run is passed over, and gets the lock when it runs again.
+	stopped, resume := make(chan struct{}), make(chan struct{})
+	o.User, o.Try, o.Hooks.Waiting = "stopped", false, func(string) { close(stopped); <-resume }
+	waiter := must1(client.New(o))(t)
+	go func() { result <- waiter.Lock(ctx) }()
+	<-stopped
+	must(t, rival.Unlock(ctx))
+	d.expect(0, "", "lockersh --lock a --timeout 60 true")
+	close(resume)
+	must(t, <-result)
+	must(t, waiter.Close())
+}
+
+func TestNoticeTakesEffectWhenTheUpgradeFromFormat5IsComplete(t *testing.T) {
+	old, err := buildCommit(releasedWithFormat5, "format5")
+	if errors.Is(err, errNoHistory) {
+		t.Skip(err)
+	}
+	must(t, err)
+	d := newDesk(t)
+	f := d.start(farm.Options{Binary: filepath.Join(old, "lockerd"), Servers: 3, Agents: 1})
+	ctx := limited(t, 3*time.Minute)
+	d.expect(0, "", "lockersh --lock nightly --once 1h true")
+	kept := holdWith(t, noticeOptions("kept", f.Nodes...))
+	for _, next := range slices.Backward(f.Nodes) {
+		for _, option := range []string{"", "--now"} {
+			l := holdWith(t, noticeOptions("a", f.Nodes[3]))
+			wantErrorIs(t, l.Move(ctx, os.Getpid()), client.ErrUnsupported)
+			wantErrorIs(t, l.KeptBy(ctx, "cc1"), client.ErrUnsupported)
+			d.expect(0, `(?s)is not held.*lost: broken`, "lockctl break --by bob a "+option+"; lockctl why a; lockctl runs a")
+			wantNotice(t, l, "broken by bob")
+		}
+		must1(next.Terminate(ctx))(t)
+		next.SetBinary(lockerd)
+		must(t, next.Start())
+		ready(t, f)
+	}
+	awaitLatestFormat(t, f)
+	must(t, kept.Move(ctx, os.Getpid()))
+	d.expect(0, "", filepath.Join(old, "lockersh")+" --lock nightly --once 1h false")
+	o := noticeOptions("a", f.Nodes[3])
+	o.HoldLimit = time.Millisecond
+	holdWith(t, o)
+	d.awaitOutput("the hold is ending", "lockctl why a")
+}
