@@ -8,9 +8,9 @@ import (
 
 // rounds returns how many of the n rounds of a simulation are run. Under the race detector a
 // simulation has one processor and takes several times as long, so only a fifth of the rounds
-// is run. A few rounds are enough to find races.
+// is run. A few rounds are enough to find races, and for the quick tier.
 func rounds(n int) int {
-	if raceDetector {
+	if raceDetector || testing.Short() {
 		return n / 5
 	}
 	return n

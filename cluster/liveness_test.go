@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -470,9 +470,7 @@ func (n *Node) lastFence() (f fsm.Fence) {
 // returns the Boot value of such a process: the boot id and the namespace.
 func startInNamespace(t *testing.T, pid int32) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("a pid namespace needs root")
-	}
+	testenv.NeedRoot(t, "a pid namespace needs root")
 	cmd := exec.Command("unshare", "--pid", "--fork", "--mount-proc", "--kill-child", "sh", "-c", `
 		echo $(($1-1)) >/proc/sys/kernel/ns_last_pid; sleep 1000 & test $! = $1 && stat -L -c %i /proc/self/ns/pid && wait`, "sh", fmt.Sprint(pid))
 	out, err := cmd.StdoutPipe()

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"golang.org/x/sys/unix"
 )
@@ -43,6 +45,7 @@ func TestMain(m *testing.M) {
 	testsig.Default()
 	stage, outside, _ := strings.Cut(os.Getenv(stageVariable), " ")
 	fuzzing := slices.ContainsFunc(os.Args, func(a string) bool { return strings.HasPrefix(a, "-test.fuzz") })
+	flag.Parse()
 	switch {
 	case stage == "init":
 		os.Exit(initMain(outside))
@@ -54,7 +57,7 @@ func TestMain(m *testing.M) {
 		isolated = true
 		unix.CloseOnExec(rescueSocket)
 		os.Exit(m.Run())
-	case os.Geteuid() != 0 || fuzzing:
+	case os.Geteuid() != 0 || fuzzing || testing.Short():
 		os.Exit(m.Run())
 	}
 	os.Exit(enterNamespace())
@@ -137,6 +140,7 @@ func initMain(outside string) int {
 // root. When the test ends, all its processes are killed.
 func needIsolation(tb testing.TB) {
 	tb.Helper()
+	testenv.Slow(tb)
 	if !isolated {
 		tb.Skip("this test freezes processes: run it as root, so that it gets its own pid namespace")
 	}

@@ -9,14 +9,13 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"golang.org/x/sys/unix"
 )
 
 // TestLocate finds the init of a pid namespace from outside.
 func TestLocate(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("run this test as root: it needs a new pid namespace")
-	}
+	testenv.NeedRoot(t, "run this test as root: it needs a new pid namespace")
 	cmd := exec.Command("sleep", "1000")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

@@ -13,14 +13,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // A process that reuses the pid of an ended process does not count as the ended one. The test
 // needs a pid namespace of its own, where it can choose pids.
 func TestReusedPIDIsAnotherProcess(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("run this test as root: it needs a new pid namespace")
-	}
+	testenv.NeedRoot(t, "run this test as root: it needs a new pid namespace")
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), "PIDPROBE_TEST_MAIN=reuse")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS}

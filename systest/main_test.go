@@ -23,6 +23,12 @@ func TestMain(m *testing.M) {
 		os.Exit(rescue())
 	}
 	testsig.Default()
+	testenv.QuickOnly(
+		TestAgentServesClients, TestWaiterSurvivesTheLeadersDeath, TestQueueKeepsItsOrderWhenTheLeaderDies,
+		TestSingleServerKeepsItsHoldsOverARestart, TestLockershOptionsWorkAcrossHosts, TestCommandsBehaveAsWithoutALock,
+		TestLocalLocksOutliveTheirServer, TestTranscriptsInDocsMatchARealNode, TestEveryVerbHasATranscriptInDocs,
+		TestExamplesInDocsPrintWhatTheyShow, TestExamplesOfTheManuals, TestBackupRestoresToTheSameDigest,
+	)
 	run := func(dir string) int {
 		lockerd, lockersh, lockctl = filepath.Join(dir, "lockerd"), filepath.Join(dir, "lockersh"), filepath.Join(dir, "lockctl")
 		return testenv.Isolated(m).Run()

@@ -46,7 +46,7 @@ func TestScripts(t *testing.T) {
 		Condition: func(cond string) (bool, error) {
 			switch cond {
 			case "criu":
-				return missing == nil, nil
+				return missing == nil && !testing.Short(), nil
 			case "users":
 				return !lacksResource() || asRoot("true").Run() == nil, nil
 			}

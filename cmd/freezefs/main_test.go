@@ -61,9 +61,7 @@ func must(t *testing.T, argv ...string) {
 // a separate process thaws the file system every 240 s. It ends when it finds nothing to thaw.
 func newFS(t *testing.T) (point string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can freeze file systems")
-	}
+	testenv.NeedRoot(t, "only root can freeze file systems")
 	// Only this thread and the processes that it starts are in the new namespace. The thread
 	// ends with the test.
 	runtime.LockOSThread()
@@ -301,9 +299,7 @@ dd if=/dev/zero bs=65536 count=1 >&5 2>/dev/null; "$@" >&5 & p=$!
 
 // The name of the file system contains a newline.
 func TestErrorsAreOneLine(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root may see what is frozen")
-	}
+	testenv.NeedRoot(t, "only root may see what is frozen")
 	freezefs, thawfs := programs()
 	name := t.TempDir() + "/a\nb"
 	if err := os.Mkdir(name, 0o700); err != nil {
@@ -355,9 +351,7 @@ func TestUsage(t *testing.T) {
 }
 
 func TestOtherUsersThanRootAreRefused(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can start a program as another user")
-	}
+	testenv.NeedRoot(t, "only root can start a program as another user")
 	freezefs, thawfs := programs()
 	for _, argv := range [][]string{{freezefs, "/x"}, {freezefs, "-q", "/"}, {freezefs, "--dry-run", "/"}, {thawfs, "/"}} {
 		program, err := os.Open(argv[0])

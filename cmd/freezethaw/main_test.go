@@ -57,7 +57,7 @@ func TestScripts(t *testing.T) {
 		Dir: "testdata",
 		Condition: func(cond string) (bool, error) {
 			if cond == "root" {
-				return os.Getuid() == 0, nil
+				return os.Getuid() == 0 && !testing.Short(), nil
 			}
 			return false, errors.New("unknown condition " + cond)
 		},

@@ -187,9 +187,7 @@ func TestHandoffLeavesTheLockFree(t *testing.T) {
 }
 
 func TestFailoverWithLeaderCutOff(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
+	testenv.NeedRoot(t, "network namespaces need root")
 	code, out, errs := lockbench(t, "failover", "--cut", "--runs", "1", "--clients", "2", "--no-goals", "--json")
 	if code != 0 {
 		t.Fatalf("exit %d, want 0: %s", code, errs)
@@ -200,9 +198,7 @@ func TestFailoverWithLeaderCutOff(t *testing.T) {
 func TestInterruptLeavesNoServersOrFiles(t *testing.T) {
 	t.Run("pairs", func(t *testing.T) { interrupt(t, syscall.SIGTERM, "pairs", "--keys", "--servers", "3", "--for", "60s") })
 	t.Run("failover --cut", func(t *testing.T) {
-		if os.Geteuid() != 0 {
-			t.Skip("network namespaces need root")
-		}
+		testenv.NeedRoot(t, "network namespaces need root")
 		interrupt(t, syscall.SIGINT, "failover", "--cut")
 	})
 }

@@ -41,7 +41,7 @@ func TestScripts(t *testing.T) {
 		Dir: "testdata",
 		Condition: func(cond string) (bool, error) {
 			if cond == "criu" {
-				return missing == nil, nil
+				return missing == nil && !testing.Short(), nil
 			}
 			return false, errors.New("unknown condition " + cond)
 		},

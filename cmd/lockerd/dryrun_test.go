@@ -10,13 +10,12 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/freezer"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // A dry run goes through the same steps as a freeze, but the process runs on.
 func TestDryRunOrderStopsNothing(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create an executor")
-	}
+	testenv.NeedRoot(t, "only root can create an executor")
 	dir, err := os.MkdirTemp("/dev/shm", "dryrun")
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -107,9 +108,7 @@ func without(cmd *exec.Cmd, option string) *exec.Cmd {
 // The host may already run a pidstatd. So if the port is in use, lockerd only warns, unless
 // --pidstat-port is given.
 func TestPidstatPortInUseIsAnErrorOnlyIfGiven(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create a network namespace, in which the default port is free")
-	}
+	testenv.NeedRoot(t, "only root can create a network namespace, in which the default port is free")
 	if !strings.HasSuffix(pidprobe.Here(), hostNamespace) {
 		t.Skip("in a container, lockerd answers pidstat only with --pidstat-port")
 	}

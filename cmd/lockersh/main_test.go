@@ -103,9 +103,9 @@ func TestScripts(t *testing.T) {
 		Condition: func(cond string) (bool, error) {
 			switch cond {
 			case "root":
-				return os.Getuid() == 0, nil
+				return os.Getuid() == 0 && !testing.Short(), nil
 			case "criu":
-				return missing == nil, nil
+				return missing == nil && !testing.Short(), nil
 			case "host": // in the first pid namespace, so not in a container
 				namespace, err := os.Readlink("/proc/self/ns/pid")
 				return namespace == "pid:[4026531836]", err

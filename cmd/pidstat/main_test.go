@@ -94,9 +94,7 @@ func TestExists(t *testing.T) {
 }
 
 func TestPortMayBeAServiceName(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount another file over /etc/services")
-	}
+	testenv.NeedRoot(t, "only root can mount another file over /etc/services")
 	port := serve(t)
 	services := t.TempDir() + "/services"
 	if err := os.WriteFile(services, []byte("pidstatd "+port+"/udp\nstat2 "+port+"/udp\n"), 0o644); err != nil {

@@ -25,9 +25,7 @@ type remote struct {
 
 func newRemote(t *testing.T) *remote {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create a network namespace")
-	}
+	testenv.NeedRoot(t, "only root can create a network namespace")
 	// A random id makes it unlikely that another remote, even in another process, has the same
 	// names or addresses. The pid would not do: with testns, it is the same in every run.
 	id := rand.Int32()

@@ -19,6 +19,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // exampleContext returns a small context file with invented images.
@@ -760,9 +762,7 @@ func TestSwappedPrivateDirectoryDoesNoHarm(t *testing.T) {
 // A directory can have the name of a private directory without being one of ours. Nothing in it
 // is removed.
 func TestForeignPrivateDirectoriesAreKept(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can change the owner of a file")
-	}
+	testenv.NeedRoot(t, "only root can change the owner of a file")
 	dir := t.TempDir()
 	emptyForeign, openToAll, withoutLock := filepath.Join(dir, ".checkpoint-1"), filepath.Join(dir, ".checkpoint-2"), filepath.Join(dir, ".checkpoint-3")
 	withLock := filepath.Join(t.TempDir(), ".checkpoint-5")
@@ -804,9 +804,7 @@ func TestForeignPrivateDirectoriesAreKept(t *testing.T) {
 // TestUnfinishedRemovalIsFinishedLater removes a private directory that cannot be emptied at
 // first. A later Sweep removes the rest.
 func TestUnfinishedRemovalIsFinishedLater(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount")
-	}
+	testenv.NeedRoot(t, "only root can mount")
 	dir := t.TempDir()
 	d, err := newPrivateDir(dir)
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testns"
 )
 
@@ -88,6 +89,7 @@ func needCRIU(tb testing.TB) *CRIU {
 	if os.Getenv("LOCKERD_REQUIRE_CRIU") != "" {
 		skip = tb.Fatal
 	}
+	testenv.Slow(tb)
 	if os.Geteuid() != 0 {
 		skip("only root can checkpoint processes")
 	}

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // A user who can write a context file can run programs as root. So a file is refused if other
 // users could have written or replaced it.
 func TestUntrustedFilesAreRefused(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can change the owner of a file")
-	}
+	testenv.NeedRoot(t, "only root can change the owner of a file")
 	const other = 65534
 	mkdir := func(mode os.FileMode, uid int) func(string) error {
 		return func(path string) error {

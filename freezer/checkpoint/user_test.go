@@ -10,14 +10,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // Several checkpoints to the same path begin at once, and find the unfinished file of a killed
 // process. At most one of them may replace this file.
 func TestOnlyOneCheckpointWritesTheUnfinishedFile(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can write files for other users")
-	}
+	testenv.NeedRoot(t, "only root can write files for other users")
 	u := &User{}
 	path := filepath.Join(t.TempDir(), "x")
 	for range 200 {
@@ -53,9 +53,7 @@ func TestOnlyOneCheckpointWritesTheUnfinishedFile(t *testing.T) {
 // If the sync of the directory fails, discard is called for a file that already has its final
 // name. By then, the name of the unfinished file can belong to the next checkpoint.
 func TestDiscardKeepsTheFileOfTheNextCheckpoint(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can write files for other users")
-	}
+	testenv.NeedRoot(t, "only root can write files for other users")
 	u := &User{}
 	path := filepath.Join(t.TempDir(), "x")
 	first, err := u.create(path)
@@ -90,9 +88,7 @@ func dirForAll(t *testing.T) string {
 // On NFS, an exclusive lock needs a file that is open for writing (flock(2)). A local file system
 // accepts any mode, so this test asks inotify(7) how the leftover file was opened.
 func TestLeftoverFileIsOpenedForWritingIfPossible(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can write files for other users")
-	}
+	testenv.NeedRoot(t, "only root can write files for other users")
 	u := &User{UID: 65534, GID: 65534}
 	for mode, want := range map[os.FileMode]uint32{0o600: unix.IN_CLOSE_WRITE, 0o400: unix.IN_CLOSE_NOWRITE} {
 		path := filepath.Join(dirForAll(t), "x")
@@ -123,9 +119,7 @@ func TestLeftoverFileIsOpenedForWritingIfPossible(t *testing.T) {
 // With root_squash, root's files on NFS belong to another user. User.do has the same effect: our
 // euid stays 0, and new files belong to that user.
 func TestSweepWorksIfRootIsMappedToAnotherUser(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can write files for other users")
-	}
+	testenv.NeedRoot(t, "only root can write files for other users")
 	dir := dirForAll(t)
 	err := (&User{UID: 65534, GID: 65534}).do(func() error {
 		d, err := newPrivateDir(dir)
@@ -146,9 +140,7 @@ func TestSweepWorksIfRootIsMappedToAnotherUser(t *testing.T) {
 // Two checkpoints for users overlap, and the first one ends first. The process must be dumpable
 // again afterwards, and no earlier.
 func TestOverlappingUsersLeaveTheProcessDumpable(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("only root can write files for other users")
-	}
+	testenv.NeedRoot(t, "only root can write files for other users")
 	dumpable := func() bool {
 		n, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 		return err == nil && n == 1

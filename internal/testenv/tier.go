@@ -1,6 +1,13 @@
 package testenv
 
-import "testing"
+import (
+	"flag"
+	"os"
+	"reflect"
+	"runtime"
+	"strings"
+	"testing"
+)
 
 // Slow leaves a test to make test-all: go test -short skips it. It is for tests that take more than
 // about a second, or that need more than Go and the base system.
@@ -8,5 +15,29 @@ func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("not in the quick tier")
+	}
+}
+
+// NeedRoot skips a test, with the given reason, unless root runs the full tier. So the quick tier
+// passes also for the root of a container, which may not mount or create namespaces.
+func NeedRoot(t testing.TB, why string) {
+	t.Helper()
+	Slow(t)
+	if os.Geteuid() != 0 {
+		t.Skip(why)
+	}
+}
+
+// QuickOnly makes go test -short run only the given tests, unless -run selects others. It is for the
+// TestMain of a package in which most tests are slow.
+func QuickOnly(tests ...func(*testing.T)) {
+	var names []string
+	for _, test := range tests {
+		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		names = append(names, name[strings.LastIndex(name, ".")+1:])
+	}
+	flag.Parse()
+	if run := flag.Lookup("test.run").Value; testing.Short() && run.String() == "" {
+		_ = run.Set("^(" + strings.Join(names, "|") + ")$") // a string flag takes any value
 	}
 }

@@ -9,14 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // Another mount namespace may keep the old file system alive after a power failure or a wipe. When
 // the old file system finally goes away, its cached blocks must not reach the new one.
 func TestOldMountCannotDamageTheDisk(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount")
-	}
+	testenv.NeedRoot(t, "only root can mount")
 	for name, restart := range map[string]func(*Disk) error{"PowerOn": (*Disk).PowerOn, "Wipe": (*Disk).Wipe} {
 		t.Run(name, func(t *testing.T) {
 			must := func(errs ...error) {
@@ -64,9 +63,7 @@ func TestFailedEmptyLeavesNothingOpen(t *testing.T) {
 }
 
 func TestSecondFillAddsToTheFirst(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount")
-	}
+	testenv.NeedRoot(t, "only root can mount")
 	d, err := New(t.TempDir(), "d")
 	if err != nil {
 		t.Fatal(err)

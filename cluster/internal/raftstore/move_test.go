@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/jepsen/disk"
 )
 
@@ -287,9 +288,7 @@ func TestMain(m *testing.M) {
 // TestPowerFailsDuringTheMove moves a log to segments and back. At random moments the power
 // fails, and all that was not synced is lost. The log is whole each time.
 func TestPowerFailsDuringTheMove(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can mount")
-	}
+	testenv.NeedRoot(t, "only root can mount")
 	cuts := 20
 	if v := os.Getenv(cutsVariable); v != "" {
 		var err error

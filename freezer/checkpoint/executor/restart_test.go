@@ -24,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // If fileVariable is set, the test program begins to carry out one order, and then hangs.
@@ -171,6 +172,7 @@ func needCRIU(t *testing.T) {
 	if os.Getenv("LOCKERD_REQUIRE_CRIU") != "" {
 		skip = t.Fatal
 	}
+	testenv.Slow(t)
 	if os.Geteuid() != 0 {
 		skip("only root can checkpoint processes")
 	}
@@ -573,9 +575,7 @@ func TestRecoverRemovesFilesOfAKilledCheckpoint(t *testing.T) {
 
 // The job's environment names the fence file of another lock. A restart leaves that file alone.
 func TestFenceFileOfAnotherLockIsUntouched(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create fence files")
-	}
+	testenv.NeedRoot(t, "only root can create fence files")
 	other := fencefile.Path(lockName + "-other")
 	if err := fencefile.Replace(other, 5); err != nil {
 		t.Fatal(err)
@@ -600,9 +600,7 @@ func TestFenceFileOfAnotherLockIsUntouched(t *testing.T) {
 // In its new pid namespace, a restarted job has its old pid. In our namespace, the job's parent
 // can have the same pid. placeFenceOf must still read the job's environment, not the parent's.
 func TestFenceFileIsFoundIfTheParentHasTheJobsPID(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create fence files")
-	}
+	testenv.NeedRoot(t, "only root can create fence files")
 	path := fencefile.Path(lockName)
 	defer os.Remove(path)
 	parent := exec.Command("sh", "-c", fencefile.Variable+`="$0" cat; exit`, path)
@@ -632,9 +630,7 @@ func TestFenceFileIsFoundIfTheParentHasTheJobsPID(t *testing.T) {
 }
 
 func TestJobDoesNotRunWithItsOldFence(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create fence files")
-	}
+	testenv.NeedRoot(t, "only root can create fence files")
 	path := fencefile.Path(lockName)
 	if err := fencefile.Replace(path, 3); err != nil {
 		t.Fatal(err)
@@ -663,9 +659,7 @@ func TestJobDoesNotRunWithItsOldFence(t *testing.T) {
 // A checkpoint waits while the job's fence file is locked. If the fence file is missing, a
 // restart creates it again, and writes the new fence to it.
 func TestJobIsNotSavedWhileItLocksItsFenceFile(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can create fence files")
-	}
+	testenv.NeedRoot(t, "only root can create fence files")
 	path := fencefile.Path(lockName)
 	if err := fencefile.Place(path); err != nil {
 		t.Fatal(err)

@@ -71,6 +71,7 @@ func needCRIU(t *testing.T) {
 	if os.Getenv("LOCKERD_REQUIRE_CRIU") != "" {
 		skip = t.Fatal
 	}
+	testenv.Slow(t)
 	if os.Geteuid() != 0 {
 		skip("only root can checkpoint processes")
 	}

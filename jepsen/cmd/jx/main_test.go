@@ -10,6 +10,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
@@ -75,9 +76,7 @@ func TestCommandLines(t *testing.T) {
 }
 
 func TestCrashedRunIsNotAPass(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("a sandbox needs root")
-	}
+	testenv.NeedRoot(t, "a sandbox needs root")
 	dir := t.TempDir()
 	copyRun(t, "../../testdata/regressions/last-come", dir) // the run has stored its results before it crashes
 	if err := run.SaveResults(dir, nil, run.Summary{Runs: 1}); err != nil {

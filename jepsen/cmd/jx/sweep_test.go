@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/run"
 )
@@ -20,9 +21,7 @@ import (
 // TestSweepThawsAbandonedFileSystem: a run and its parent were killed while a disk was frozen.
 // Its file system has lost its mount, but keeps its loop device until the sweep thaws it.
 func TestSweepThawsAbandonedFileSystem(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("creating file systems needs root")
-	}
+	testenv.NeedRoot(t, "creating file systems needs root")
 	dir, err := os.MkdirTemp("", run.Prefix)
 	if err != nil {
 		t.Fatal(err)
@@ -96,9 +95,7 @@ func freezeAndDie(trigger string) error {
 
 // A sandbox may freeze a disk and die while its parent gets no processor time.
 func TestSlowParentThawsTheDiskOfADeadSandbox(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("creating file systems needs root")
-	}
+	testenv.NeedRoot(t, "creating file systems needs root")
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
