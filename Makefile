@@ -1,5 +1,6 @@
 # make        builds every program into bin/
-# make test   is what a change has to pass
+# make test   runs the quick tests of every package; it needs only Go, and no root
+# make test-all runs the linters and all tests: see docs/testing.md
 # make jepsen breaks real clusters on purpose, for about two minutes, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
@@ -19,7 +20,7 @@ BIN         := bin
 PROGRAMS    := ./cmd/...
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test lint race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build test test-all lint race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -27,7 +28,12 @@ build: programs
 programs:
 	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o $(BIN)/ $(PROGRAMS)
 
-test: lint race sim browser fuzz
+# Most tests wait more than they compute, so more packages run at a time than a small machine has
+# processors. The longest begin first. For -count and -vet, see the target race.
+test:
+	go test -short -vet=off -count=1 -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
+
+test-all: lint race sim browser fuzz
 
 # The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:

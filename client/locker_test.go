@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -418,6 +419,7 @@ func TestHoldLimitIsNoticedAfterAReconnect(t *testing.T) {
 }
 
 func TestClientLeavesASilentServer(t *testing.T) {
+	testenv.Slow(t)
 	shared := newTable()
 	a, b := newFake(t, 2, shared), newFake(t, 2, shared)
 	l := newLocker(t, Options{Locks: []string{"x"}}, a, b)
@@ -783,6 +785,7 @@ func TestQueries(t *testing.T) {
 // Other programs may listen at the address. A load balancer whose servers are down accepts
 // connections and resets them. A web server or an SSH server answers in its own protocol.
 func TestPingFailsWithoutALockServer(t *testing.T) {
+	testenv.Slow(t)
 	for name, serve := range map[string]func(*net.TCPConn){
 		"reset": func(c *net.TCPConn) { _ = c.SetLinger(0) },
 		"HTTP":  func(c *net.TCPConn) { fmt.Fprint(c, "HTTP/1.1 400 Bad Request\r\n\r\n") },

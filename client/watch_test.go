@@ -6,11 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // Until a RENEW has confirmed the start of a run, other hosts wait for the run instead of skipping it.
 func TestStartOfARunIsConfirmedAgainAfterAnError(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	f := newFake(t, 2, nil)
 	var renewals atomic.Int64

@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestCostOfAPair limits what a lock and its release cost, in units that do not depend on the
 // speed of the machine. The figures are for the client and a cluster of one server together.
 func TestCostOfAPair(t *testing.T) {
+	testenv.Slow(t)
 	if raceDetector {
 		t.Skip("the race detector allocates memory of its own")
 	}

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestRemoveByNameAfterARestart stops all three servers, and starts two of them again. The
 // third one can still be removed by its name.
 func TestRemoveByNameAfterARestart(t *testing.T) {
+	testenv.Slow(t)
 	f := newFarm(t, 3)
 	f.leader()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

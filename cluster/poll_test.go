@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -33,6 +34,7 @@ func (r aliasRemote) Lookup(_ context.Context, host string) ([]netip.Addr, error
 // TestPidstatdReportsDeathsWithoutANode uses processes of a host that runs an old pidstatd, but
 // no node. It kills a holder and a waiter, and a second holder lives on.
 func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
+	testenv.Slow(t)
 	conn, err := pidprobe.Listen(t.Context(), "127.0.0.2", 0)
 	must(t, err)
 	server, err := pidprobe.NewServer(conn, pidprobe.ServerConfig{Name: "far.example"})
@@ -175,6 +177,7 @@ func (e *fakeRemote) since(from time.Time) (list []question) {
 // processes, it asks about each once a second. If there are many, it asks about them in turn,
 // 100 a second in all. Nodes that do not lead ask nothing.
 func TestSimulatedPollRateIsBounded(t *testing.T) {
+	testenv.Slow(t)
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 0)
 		remotes := make(map[string][]*fakeRemote)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestSimulatedDeadWaiterBlocksNobody releases a lock after the node of the first waiter has
@@ -99,6 +100,7 @@ func TestSimulatedReconnectedWaiterIsFirst(t *testing.T) {
 // TestSimulatedIdleClusterWritesNothing counts the log entries of an idle cluster. The leader
 // writes an entry about connected nodes only when a node connects or disconnects.
 func TestSimulatedIdleClusterWritesNothing(t *testing.T) {
+	testenv.Slow(t)
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
@@ -432,6 +433,7 @@ func runChaos(t *testing.T, seed uint64, servers, agents, clients int, d time.Du
 // seed sets the faults and the requests, but not how goroutines are scheduled. So a rare
 // failure may need several runs (-count).
 func TestSimulatedChaos(t *testing.T) {
+	testenv.Slow(t)
 	shapes := []struct {
 		name                     string
 		servers, agents, clients int

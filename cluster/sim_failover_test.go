@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // simWaiter waits for one lock at one node, and records its events.
@@ -195,6 +196,7 @@ func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 // connections. The others elect a new leader at once, long before a heartbeat is missed. A
 // client at a follower gets its lock from the new leader.
 func TestSimulatedCrashIsNoticedAtOnce(t *testing.T) {
+	testenv.Slow(t)
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()

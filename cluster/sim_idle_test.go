@@ -8,11 +8,13 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestSimulatedIdleNodeStays has a node join a leader that has led for a while. The node sends
 // no requests. It must keep its incarnation.
 func TestSimulatedIdleNodeStays(t *testing.T) {
+	testenv.Slow(t)
 	tests := []struct {
 		name string
 		come func(s *sim) *Node
@@ -144,6 +146,7 @@ func TestDeadNodesAreKeptForTheirWaiters(t *testing.T) {
 // less often, but stays in the cluster. It serves a new client at once. If the leader is cut
 // off during the rest, a client of the agent gets its lock within 10 s.
 func TestIdleAgentsPingSeldom(t *testing.T) {
+	testenv.Slow(t)
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // nearby stands in for gossip, and sorts the servers by name like gossip. It lists every server
@@ -113,6 +114,7 @@ func (c *chaos) runClients(ctx context.Context, clients int) (stop func()) {
 // that a correct lock service would never send. In some rounds all nodes crash, so that they
 // must read from disk which servers were removed.
 func TestSimulatedServersAreReplaced(t *testing.T) {
+	testenv.Slow(t)
 	bubble(t, func(t *testing.T) {
 		c := newChaos(t, 1, 3, 1)
 		defer c.close()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // clockError is how far the wall clock of a simulated host is ahead: less than a second.
@@ -25,6 +26,7 @@ func clockError(host string) time.Duration {
 // must run it. At every tenth firing, the leader is killed. LOCKERD_SIM_FIRINGS=1000 runs that many
 // firings, and makes the idle times of the last case three hours long.
 func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
+	testenv.Slow(t)
 	firings, idle := 20, time.Minute
 	if n, err := strconv.Atoi(os.Getenv("LOCKERD_SIM_FIRINGS")); err == nil {
 		firings, idle = n, 3*time.Hour

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
@@ -350,6 +351,7 @@ func TestOrderEndsWhenANodeIsCutOff(t *testing.T) {
 // case, the leader hands over to another server while the nodes freeze. The order does not
 // include the leader, and all nodes that it includes stay alive. So the order goes on.
 func TestOrderSurvivesALeaderChange(t *testing.T) {
+	testenv.Slow(t)
 	for fault, phases := range map[string][]fsm.OrderState{
 		"crash":    {fsm.OrderPreparing, fsm.OrderFreezing, fsm.OrderFrozen, fsm.OrderThawing},
 		"transfer": {fsm.OrderFreezing},

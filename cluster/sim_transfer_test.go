@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // transfer asks a node to make a server the leader, and checks the answer. The parameter "to" is
@@ -34,6 +35,7 @@ func (c *chaos) transfer(n *Node, to string) {
 // Meanwhile clients lock and release, and a checker looks for answers and events that a
 // correct lock service would never send.
 func TestSimulatedTransfers(t *testing.T) {
+	testenv.Slow(t)
 	rounds := 60
 	if raceDetector {
 		rounds = 12 // the race detector is slow in a bubble

@@ -25,9 +25,8 @@ func TestMain(m *testing.M) {
 	testsig.Default()
 	testenv.QuickOnly(
 		TestAgentServesClients, TestWaiterSurvivesTheLeadersDeath, TestQueueKeepsItsOrderWhenTheLeaderDies,
-		TestSingleServerKeepsItsHoldsOverARestart, TestLockershOptionsWorkAcrossHosts, TestCommandsBehaveAsWithoutALock,
-		TestLocalLocksOutliveTheirServer, TestTranscriptsInDocsMatchARealNode, TestEveryVerbHasATranscriptInDocs,
-		TestExamplesInDocsPrintWhatTheyShow, TestExamplesOfTheManuals, TestBackupRestoresToTheSameDigest,
+		TestSingleServerKeepsItsHoldsOverARestart, TestBackupRestoresToTheSameDigest, TestLocalLocksOutliveTheirServer,
+		TestTranscriptsInDocsMatchARealNode, TestEveryVerbHasATranscriptInDocs, TestExamplesInDocsPrintWhatTheyShow,
 	)
 	run := func(dir string) int {
 		lockerd, lockersh, lockctl = filepath.Join(dir, "lockerd"), filepath.Join(dir, "lockersh"), filepath.Join(dir, "lockctl")

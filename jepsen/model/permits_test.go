@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // step is one operation of a sequential history.
@@ -234,6 +236,7 @@ func randomHistory(seed uint64, n int, slots bool) (ops []porcupine.Operation) {
 
 // Legal and illegal histories of 2000 operations are judged within ten seconds.
 func TestLongHistoriesAreJudgedQuickly(t *testing.T) {
+	testenv.Slow(t)
 	for name, slots := range map[string]bool{"slots": true, "any of two": false} {
 		m := JointLocks
 		if slots {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // clientRequests is what the clients send, in turn: nothing, half a request, and a LOCK that
@@ -51,6 +52,7 @@ func TestManyClientsProcess(t *testing.T) {
 // KiB of memory, and another client is still served within a second. When they all end at once,
 // nothing is left of them.
 func TestTenThousandClientsCostLittleMemory(t *testing.T) {
+	testenv.Slow(t)
 	size := 10_000
 	var r syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err == nil && r.Cur < 2*uint64(size) {

@@ -110,6 +110,7 @@ func TestLogMovesBothWays(t *testing.T) {
 // TestSegmentsSupportRaftsOperations does to a log what Raft does: it appends, deletes both ends, and
 // begins again after a snapshot. After each step, the log is opened again.
 func TestSegmentsSupportRaftsOperations(t *testing.T) {
+	testenv.Slow(t)
 	for _, bolt := range []bool{true, false} {
 		t.Run(fmt.Sprint("bolt=", bolt), func(t *testing.T) {
 			dir := t.TempDir()
@@ -184,6 +185,7 @@ func tailOf(t testing.TB, dir string) string {
 // the end of the log with zeros, from many offsets. If a damaged log still opens, it must have all
 // entries. Only after a power failure (powerFailed) may the last append be missing.
 func TestDamagedSegmentsAreRefused(t *testing.T) {
+	testenv.Slow(t)
 	dir := t.TempDir()
 	s, closeStores := mustOpen(t, dir, false)
 	const last = 6
