@@ -58,12 +58,19 @@ func (l lineage) inTurn() lineage {
 // waitsOnlyFor reports whether a shell has one child, and waits for the child's end or output.
 func waitsOnlyFor(shell, child int32) bool {
 	dir := procfs.Of(shell)
+	// state returns where the shell sleeps ("0" if it runs), and how often it has gone to sleep.
+	state := func() [2]string {
+		wchan, _ := os.ReadFile(dir.Path("wchan"))
+		sleeps, _ := dir.Status("voluntary_ctxt_switches")
+		return [2]string{string(wchan), sleeps}
+	}
 	for range 50 {
+		before := state()
 		if !slices.Equal(dir.Children(), []int{int(child)}) {
 			return false
 		}
-		if wchan, _ := os.ReadFile(dir.Path("wchan")); string(wchan) != "0" {
-			return string(wchan) == "do_wait" || strings.HasSuffix(string(wchan), "pipe_read")
+		if wchan := before[0]; wchan != "0" && state() == before {
+			return wchan == "do_wait" || strings.HasSuffix(wchan, "pipe_read")
 		}
 		time.Sleep(10 * time.Millisecond) // the shell has just forked, and has not gone to sleep yet
 	}
