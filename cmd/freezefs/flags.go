@@ -127,7 +127,7 @@ func parse(args []string) (*options, error) {
 	o.order = freezer.Order{Detach: !o.wait}
 	timeout, err := timespan.Parse(o.timeout)
 	if err != nil {
-		return nil, fmt.Errorf("--timeout %s: %w", o.timeout, err)
+		return nil, fmt.Errorf("--timeout %s: want seconds up to 1e9, or a time like 5m", o.timeout)
 	}
 	o.order.Timeout = max(timeout, -time.Second)
 	if timeout == 0 {

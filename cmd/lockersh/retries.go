@@ -25,7 +25,7 @@ func (s *settings) readRetries(r *raw, fs *pflag.FlagSet) {
 	case r.list || o.ConnectDelay > 0 || isUsableTerminal(syscall.Stderr):
 		o.ConnectTries = 1
 	default:
-		o.ConnectTries = 1
+		o.ConnectPatience = shortOutage
 	}
 }
 
