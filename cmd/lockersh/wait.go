@@ -67,6 +67,7 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 // such process. If awaitLock gives up, it releases a grant that has already arrived. It keeps a hold
 // that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
 func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
+	defer awaitWithdrawal()
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -137,6 +138,18 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			return 0, signalled(sig)
 		}
 		return exitInternal, errors.New("the process that waited to execute the command has been killed")
+	}
+}
+
+// settleTime is how long lockersh stays after a failed request, so that the client can withdraw it.
+const settleTime = 2 * time.Second
+
+// awaitWithdrawal returns at once unless the cluster has yet to confirm a withdrawal.
+func awaitWithdrawal() {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+	defer cancel()
+	if client.Settle(ctx) != nil {
+		fmt.Fprintln(os.Stderr, "lockersh: no server has confirmed that the request is withdrawn; if the lock stays busy, see lockctl why")
 	}
 }
 
