@@ -38,6 +38,10 @@ var bans = []ban{
 		"lockersh starts with every job, so it must stay small",
 	},
 	{
+		"./freezer ./cmd/freezefs ./cmd/freezethaw ./cmd/thawfs", criu,
+		"a freeze needs no checkpoint, and thawfs must start on a host that is in trouble",
+	},
+	{
 		"./cluster/api", "./... net",
 		"a program can use the types of the HTTP API without linking anything else",
 	},

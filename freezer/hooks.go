@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/freezer/internal/trust"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -102,45 +103,19 @@ func (h *hooks) list() (paths []string, err error) {
 	return paths, nil
 }
 
-// maxLinks is how many symbolic links the kernel follows in a path (path_resolution(7)).
-const maxLinks = 40
-
-// checkTrusted refuses a path that a user other than root could have changed. It follows the
-// path as the kernel does, and checks each directory and each symbolic link on the way. There is
-// one exception: other users may write to a directory on the way if it has the sticky bit
-// (inode(7)). That bit keeps them from removing or renaming the entries that root owns.
+// checkTrusted refuses a path that a user other than root could have changed.
 func checkTrusted(path string) error {
-	at, names, links := "/", strings.Split(path, "/"), 0 // at is the part resolved so far, without symbolic links
-	for len(names) > 0 {
-		next := filepath.Join(at, names[0])
-		names = names[1:]
-		st, err := os.Lstat(next)
-		if err != nil {
-			return fmt.Errorf("%w: %w", ErrHook, err)
-		}
-		owner, safe := st.Sys().(*syscall.Stat_t).Uid, len(names) > 0 && st.Mode()&os.ModeSticky != 0
-		switch {
-		case owner != 0:
-			return fmt.Errorf("%w: %s must be owned by root, and is owned by user %d", ErrHook, next, owner)
-		case st.Mode()&os.ModeSymlink != 0:
-			target, err := os.Readlink(next)
-			if links++; err == nil && links > maxLinks {
-				err = fmt.Errorf("%s: %w", path, syscall.ELOOP)
-			}
-			if err != nil {
-				return fmt.Errorf("%w: %w", ErrHook, err)
-			}
-			if filepath.IsAbs(target) {
-				at = "/"
-			}
-			names = append(strings.Split(target, "/"), names...)
-		case st.Mode()&0o022 != 0 && !safe:
-			return fmt.Errorf("%w: users other than root may write to %s (mode %04o): run chmod go-w on it", ErrHook, next, st.Mode().Perm())
-		default:
-			at = next
-		}
+	err := trust.Path(path, 0)
+	switch e, refused := errors.AsType[*trust.Error](err); {
+	case err == nil:
+		return nil
+	case !refused:
+		return fmt.Errorf("%w: %w", ErrHook, err)
+	case e.Foreign:
+		return fmt.Errorf("%w: %s must be owned by root, and is owned by user %d", ErrHook, e.Path, e.Owner)
+	default:
+		return fmt.Errorf("%w: users other than root may write to %s (mode %04o): run chmod go-w on it", ErrHook, e.Path, e.Mode)
 	}
-	return nil
 }
 
 // hookRun tracks the hooks that were run with "freeze" for one order. They must be run again

@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/freezer/internal/trust"
 )
 
 // save writes the context file to Writer or File. File is synced, unless NoSync is set.
@@ -87,7 +89,7 @@ func checkReplaceable(path string) error {
 // leadsIntoProc reports whether an absolute path is an entry of a proc file system, or a chain of
 // symbolic links to such an entry.
 func leadsIntoProc(path string) bool {
-	for range maxLinks {
+	for range trust.MaxLinks {
 		dir, _ := filepath.Split(path) // not cleaned, because ".." may follow a link
 		var fs unix.Statfs_t
 		if unix.Statfs(dir, &fs) == nil && fs.Type == unix.PROC_SUPER_MAGIC {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -153,12 +154,12 @@ func descends(pid, ancestor int) bool {
 }
 
 // request reads the caller's request.
-func (c *caller) request() (r request, err error) {
-	line, err := readLine(c.in)
+func (c *caller) request() (r selfwire.Request, err error) {
+	line, err := selfwire.ReadLine(c.in)
 	if err != nil {
 		return r, fmt.Errorf("read the request: %w", err)
 	}
-	return parseRequest(line)
+	return selfwire.ParseRequest(line)
 }
 
 // rememberPipe checks that the descriptor is a pipe, and remembers its inode.
@@ -185,7 +186,7 @@ func (c *caller) pipeInode() (uint64, error) {
 
 // awaitClose tells the caller that its request is accepted, and waits until it has closed the connection.
 func (c *caller) awaitClose() error {
-	_, err := io.WriteString(c.conn, accepted)
+	_, err := io.WriteString(c.conn, selfwire.Accepted)
 	if err == nil {
 		var n int
 		if n, err = c.in.Read(make([]byte, 1)); n > 0 {

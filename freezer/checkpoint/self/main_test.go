@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 	"github.com/lockerd/lockerd/internal/testenv"
 )
 
@@ -153,9 +154,9 @@ func connects(lines []string) {
 		fmt.Fprintln(conn, strings.ReplaceAll(line, "PIPE", fmt.Sprint(r.Fd())))
 	}
 	fmt.Println("connected")
-	line, err := readLine(lineReader(conn))
+	line, err := selfwire.ReadLine(selfwire.LineReader(conn))
 	fmt.Printf("said %q %v\n", line, err)
-	line, _ = readLine(lineReader(r))
+	line, _ = selfwire.ReadLine(selfwire.LineReader(r))
 	fmt.Printf("then %q\n", line)
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 )
 
 func touch(t *testing.T, path string) {
@@ -154,7 +155,7 @@ func TestServerDropsInvalidClients(t *testing.T) {
 		{"path of a directory", []string{"ckpt PIPE /tmp/"}, syscall.EINVAL, "said \"failed 22"},
 		{"descriptor that is not a pipe", []string{"ckpt 0 /tmp/never"}, syscall.EBADF, "said \"failed 9"},
 		{"descriptor that is not open", []string{"ckpt 4000 /tmp/never"}, syscall.ENOENT, "said \"failed 2"},
-		{"line that is too long", []string{"ckpt PIPE /" + strings.Repeat("x", maxLine)}, nil, "said \"failed"},
+		{"line that is too long", []string{"ckpt PIPE /" + strings.Repeat("x", selfwire.MaxLine)}, nil, "said \"failed"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := Options{Patience: time.Hour}
@@ -248,7 +249,7 @@ func TestCatchesReportsSignalHandlers(t *testing.T) {
 				_ = c.cmd.Process.Kill()
 				_ = c.cmd.Wait()
 			}()
-			if line, err := readLine(lineReader(out)); line != "ready" {
+			if line, err := selfwire.ReadLine(selfwire.LineReader(out)); line != "ready" {
 				t.Fatalf("got the line %q, error %v; want %q", line, err, "ready")
 			}
 			got, err := Catches(c.cmd.Process.Pid, SIGCKPT)
@@ -260,35 +261,4 @@ func TestCatchesReportsSignalHandlers(t *testing.T) {
 	if _, err := Catches(4194303, SIGCKPT); err == nil {
 		t.Error("got no error for a missing process")
 	}
-}
-
-func FuzzRequest(f *testing.F) {
-	f.Add("ckpt 5 /a b")
-	f.Add("ckpt exit 0 /x")
-	f.Add("ckpt exit exit /x")
-	f.Fuzz(func(t *testing.T, line string) {
-		r, err := parseRequest(line)
-		if err == nil && r.line() != line+"\n" {
-			t.Errorf("%q, read and written again, is %q", line, r.line())
-		}
-		if err == nil && (!filepath.IsAbs(r.path) || len(r.line()) > maxLine) {
-			t.Errorf("%q was accepted, but its path is relative, or the line is too long", line)
-		}
-	})
-}
-
-func FuzzAnswer(f *testing.F) {
-	f.Add("running")
-	f.Add("restored X")
-	f.Add("failed 5 no disk")
-	f.Fuzz(func(t *testing.T, line string) {
-		o, err := parseAnswer(line)
-		if o.Restored && (err != nil || o.Restart == "") {
-			t.Errorf("%q: got %+v, error %v; want a word for a restarted program", line, o, err)
-		}
-		var e *Error
-		if errors.As(err, &e) && strings.ContainsAny(refusal(err)[:len(refusal(err))-1], "\n") {
-			t.Errorf("%q: got the refusal %q, want one line", line, refusal(err))
-		}
-	})
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 )
 
 // Options says whose requests a server answers, and how.
@@ -126,18 +127,18 @@ func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 	_ = conn.SetDeadline(time.Now().Add(s.Patience))
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	c := &caller{conn: conn, in: lineReader(conn)}
+	c := &caller{conn: conn, in: selfwire.LineReader(conn)}
 	defer c.close()
 	err := c.identify(s.Root)
 	e.PID, e.UID = c.pid, c.uid
-	var r request
+	var r selfwire.Request
 	if err == nil {
 		e.Root = c.root
 		r, err = c.request()
-		e.Path, e.Mode = r.path, Mode(r.exit)
+		e.Path, e.Mode = r.Path, Mode(r.Exit)
 	}
 	if err == nil {
-		err = c.rememberPipe(r.pipe)
+		err = c.rememberPipe(r.Pipe)
 	}
 	if err != nil {
 		e.Err = err
@@ -154,7 +155,7 @@ func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 		e.Err = err
 		line = refusal(err)
 	}
-	if r.exit && err == nil {
+	if r.Exit && err == nil {
 		return e // the caller was killed, as it asked
 	}
 	if tellErr := c.tell(line); tellErr != nil && !errors.Is(tellErr, os.ErrNotExist) && !errors.Is(tellErr, syscall.EPIPE) && !errors.Is(tellErr, syscall.ESRCH) {
@@ -164,7 +165,7 @@ func (s *server) answer(ctx context.Context, conn *net.UnixConn) (e Event) {
 }
 
 // checkpoint makes the checkpoint that the caller has asked for.
-func (s *server) checkpoint(ctx context.Context, c *caller, r request, e Event) (*checkpoint.Report, error) {
+func (s *server) checkpoint(ctx context.Context, c *caller, r selfwire.Request, e Event) (*checkpoint.Report, error) {
 	select {
 	case s.busy <- struct{}{}:
 		defer func() { <-s.busy }()
@@ -178,14 +179,26 @@ func (s *server) checkpoint(ctx context.Context, c *caller, r request, e Event) 
 	if s.Order != nil {
 		o = s.Order()
 	}
-	o.Target, o.File, o.Writer, o.User = checkpoint.Tree(c.root), filepath.Clean(r.path), nil, c.user
-	o.Asker = &checkpoint.Asker{PID: c.pid, Pipe: r.pipe}
+	o.Target, o.File, o.Writer, o.User = checkpoint.Tree(c.root), filepath.Clean(r.Path), nil, c.user
+	o.Asker = &checkpoint.Asker{PID: c.pid, Pipe: r.Pipe}
 	o.Signal = 0
-	if r.exit {
+	if r.Exit {
 		o.Signal = syscall.SIGKILL
 	}
 	if s.Checkpoint != nil {
 		return s.Checkpoint(ctx, e, o)
 	}
 	return checkpoint.Checkpoint(ctx, o)
+}
+
+// refusal returns the line that reports an error.
+func refusal(err error) string {
+	errno := syscall.EIO
+	var e *checkpoint.Error
+	if errors.As(err, &e) {
+		errno = e.Errno
+	} else {
+		errors.As(err, &errno)
+	}
+	return selfwire.Refusal(errno, err)
 }
