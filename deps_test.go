@@ -62,6 +62,10 @@ var bans = []ban{
 		"the parts of a node call it through interfaces, so their tests need no cluster",
 	},
 	{
+		"./cluster/internal/orders", "./cluster/internal/adminhttp net/http",
+		"an order does not depend on the port at which it arrived",
+	},
+	{
 		"./internal/...", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
 		"every package may use these leaves; code that joins the main packages belongs in cmd/internal",
 	},
