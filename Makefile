@@ -7,6 +7,12 @@
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
 # make install, make deb, make dist and make distcheck: see docs/install.md
 
+# The programs take their version from Go's build information, unless you give VERSION or build
+# packages or archives, whose names have it.
+ifneq ($(VERSION)$(filter deb debtest dist distcheck,$(MAKECMDGOALS)),)
+STAMP = -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)"
+endif
+
 VERSION     ?= 1.0.0
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -26,7 +32,7 @@ build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
 
 programs:
-	CGO_ENABLED=0 go build -trimpath -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)" -o $(BIN)/ $(PROGRAMS)
+	CGO_ENABLED=0 go build -trimpath $(STAMP) -o $(BIN)/ $(PROGRAMS)
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first. For -count and -vet, see the target race.
