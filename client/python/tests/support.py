@@ -1,0 +1,118 @@
+"""Helpers of the tests. systest/python_test.go starts a node, sets IPCLOCKER_HOST, and runs the tests."""
+
+import contextlib
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+import threading
+import time
+import unittest
+from concurrent.futures import Future
+
+PATIENCE = 60  # only a test that fails waits this long
+NODE = os.environ["IPCLOCKER_HOST"]
+
+
+def connect():
+    host, port = NODE.split(":")
+    return socket.create_connection((host, int(port)), PATIENCE)
+
+
+def ask(request):
+    """Returns the lines of the node's answer, without help from the client under test."""
+    with connect() as conn, conn.makefile() as answer:
+        conn.sendall(f"proto 2\nuser judge\n{request}\nEOF\n".encode())
+        return [line.rstrip("\n").partition(" ")[::2] for line in answer]
+
+
+def wait_for(condition):
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline, "the condition never came true"
+        time.sleep(0.005)
+
+
+def in_thread(function):
+    future = Future()
+
+    def run():
+        try:
+            future.set_result(function())
+        except BaseException as e:
+            future.set_exception(e)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.name = f"{self.id()}.{os.getpid()}"
+
+    def table(self):
+        """Returns "hold" or "waiter" for each request whose lock begins with this test's name."""
+        lines = [(kind, json.loads(text)) for kind, text in ask("HOLDS") if kind in ("hold", "waiter")]
+        return [kind for kind, entry in lines if entry["locks"][0].startswith(self.name)]
+
+    def await_table(self, *kinds):
+        wait_for(lambda: self.table() == list(kinds))
+
+    def break_lock(self):
+        ask(f"locks {self.name}\nBREAK_LOCK")
+
+    def program(self, text):
+        """Starts a Python program, in which lockerd and name are defined."""
+        text = f"import lockerd, os, sys\nname = {self.name!r}\n{textwrap.dedent(text)}"
+        pipe = subprocess.PIPE
+        process = subprocess.Popen([sys.executable, "-c", text], stdin=pipe, stdout=pipe, text=True)
+        self.addCleanup(process.__exit__, None, None, None)
+        self.addCleanup(process.send_signal, signal.SIGKILL)
+        return process
+
+    def relay(self, **options):
+        relay = Relay(**options)
+        self.addCleanup(relay.close)
+        return relay
+
+
+class Relay:
+    """Another address of the node. While it hangs, it delivers nothing, not even the end of a connection."""
+
+    def __init__(self, hang_at=None, delay=lambda: 0):
+        self.running = threading.Event()
+        self.running.set()
+        self.accepted = self.finished = 0
+        self._hang_at, self._delay = hang_at, delay
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        in_thread(self._accept)
+
+    def close(self):
+        self.running.set()
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+
+    def _accept(self):
+        while True:
+            client, _ = self._listener.accept()
+            self.accepted += 1
+            threading.Thread(target=self._copy, args=(client,), daemon=True).start()
+
+    def _copy(self, client):
+        with client, connect() as node, contextlib.suppress(OSError):
+            data = True
+            while data:
+                source = select.select([client, node], [], [])[0][0]
+                data = source.recv(65536)
+                if self._hang_at and self._hang_at in data:
+                    self._hang_at = None
+                    self.running.clear()
+                self.running.wait()
+                time.sleep(self._delay())
+                (node if source is client else client).sendall(data)
+        self.finished += 1

@@ -1,0 +1,67 @@
+"""systest/languages_test.go has the cases that all clients must read alike."""
+
+import os
+import pathlib
+import random
+import tempfile
+import unittest
+from unittest import mock
+
+import lockerd
+
+SAMPLE = """# the farm
+servers = ["lock1:1", 'lock2:2', # "lock9"
+  "\\u006cock3:3", '''[::1]:4''',
+]
+http = "lock1"
+[lockersh]
+timeout = 1.5
+quiet = true
+"""
+
+
+class Config(unittest.TestCase):
+    def setUp(self):
+        home = tempfile.TemporaryDirectory()
+        self.addCleanup(home.cleanup)
+        self.system, self.own = pathlib.Path(home.name, "system.toml"), pathlib.Path(home.name, ".config/lockerd/client.toml")
+        self.own.parent.mkdir(parents=True)
+        environment = mock.patch.dict(os.environ, HOME=home.name, clear=True)
+        for patch in (environment, mock.patch.object(lockerd, "_SYSTEM_CONFIG", str(self.system))):
+            patch.start()
+            self.addCleanup(patch.stop)
+
+    def servers(self, option=None):
+        return lockerd._find_cluster(option).servers
+
+    def test_later_sources_win(self):
+        self.system.write_text(SAMPLE)
+        self.own.write_text("lockersh = { quiet = true }")
+        self.assertEqual(self.servers(), [("lock1", 1), ("lock2", 2), ("lock3", 3), ("::1", 4)])
+        self.own.write_text('servers = "own:1"')
+        self.assertEqual(self.servers(), [("own", 1)])
+        os.environ["IPCLOCKER_HOST"] = "variable:1"
+        self.assertEqual(self.servers(), [("variable", 1)])
+        os.environ["IPCLOCKER_PORT"] = "/socket"
+        self.assertEqual(self.servers(), ["/socket"])
+        self.assertEqual(self.servers("option:1"), [("option", 1)])
+
+    def test_damaged_files_are_read_as_tomllib_does_or_refused_with_one_line(self):
+        try:
+            import tomllib
+        except ImportError:
+            self.skipTest("tomllib needs Python 3.11")
+        choose = random.Random(1)
+        for _ in range(1500):
+            text = SAMPLE
+            for _ in range(choose.randint(1, 3)):
+                at = choose.randrange(len(text))
+                text = text[:at] + choose.choice(["", *"\"'[]{},.=#\\\n\0 a1\xa0"]) + text[at + choose.randint(0, 2) :]
+            self.own.write_bytes(text.encode())
+            try:
+                got, _ = lockerd._read_config(str(self.own))
+                self.assertEqual(got, tomllib.loads(text).get("servers", []), text)
+            except tomllib.TOMLDecodeError:
+                pass  # the client does not check the numbers for lockersh
+            except ValueError as e:
+                self.assertRegex(str(e), r"\A.*client.toml, line \d+: .*\Z", text)

@@ -1,0 +1,118 @@
+"""Servers that hang at a chosen point of the conversation."""
+
+import random
+import socket
+import time
+from unittest import mock
+
+from support import NODE, PATIENCE, Case, in_thread, wait_for
+
+import lockerd
+from lockerd import Busy, Error, Lock, Lost, Unavailable
+
+
+class Servers(Case):
+    def setUp(self):
+        super().setUp()
+        lockerd._failures.clear()
+
+    def resume(self, relay):
+        relay.running.set()
+        wait_for(lambda: relay.finished == relay.accepted)
+
+    @mock.patch.multiple(lockerd, _CONNECT_TIME=1000, _ANSWER_TIME=1000)
+    def test_hung_server_is_passed_over_and_does_no_harm_later(self):
+        for point in (b"VERSION", b"\nLOCK", b"locked 1", b"UNLOCK", b"locked 0"):
+            lockerd._failures.clear()
+            relay = self.relay(hang_at=point)
+            with self.subTest(point), Lock(self.name, PATIENCE, servers=[relay.address, NODE]):
+                if not relay.running.is_set():
+                    self.resume(relay)
+                self.assertEqual(self.table(), ["hold"])
+            self.resume(relay)
+            self.assertEqual(self.table(), [])
+
+    def test_failed_server_goes_to_the_end(self):
+        relay = self.relay(hang_at=b"VERSION")
+        Lock(self.name, servers=[relay.address, NODE])(self.table)()
+        before = relay.accepted
+        with mock.patch.object(lockerd, "_STAGGER", 5):
+            Lock(self.name, servers=[relay.address, NODE])(self.table)()
+        self.assertEqual(relay.accepted, before)
+
+    def test_slow_servers_grant_one_hold(self):
+        relays = [self.relay(delay=lambda: random.uniform(0, 0.03)) for _ in range(3)]
+        with mock.patch.object(lockerd, "_STAGGER", 0.002):
+            for _ in range(5):
+                with Lock(self.name, 0, servers=[r.address for r in relays]):
+                    wait_for(lambda: sum(r.accepted - r.finished for r in relays) == 1)
+                    self.assertEqual(self.table(), ["hold"])
+        self.assertEqual(self.table(), [])
+
+    def test_waiter_leaves_a_hung_server_and_keeps_its_place(self):
+        relay = self.relay()
+        first, second = Lock(self.name, servers=[relay.address, NODE]), Lock(self.name)
+        with Lock(self.name):
+            early = in_thread(first(lambda: first.fence))
+            self.await_table("hold", "waiter")
+            late = in_thread(second(lambda: second.fence))
+            self.await_table("hold", "waiter", "waiter")
+            relay.running.clear()
+        self.assertLess(early.result(PATIENCE), late.result(PATIENCE))
+
+    @mock.patch.object(lockerd, "_SHORT_PATIENCE", 0.1)
+    def test_withdrawal_goes_on_after_the_error(self):
+        relay = self.relay(hang_at=b"locked 1")
+        while relay.running.is_set():
+            self.assertRaises(Unavailable, Lock(self.name, 0.1, servers=relay.address).acquire)
+        self.assertEqual(self.table(), ["hold"])
+        relay.running.set()
+        self.await_table()
+
+    def test_release_goes_on_after_the_error(self):
+        relay = self.relay()
+        lock = Lock(self.name, servers=relay.address)
+        lock.acquire()
+        relay.running.clear()
+        with mock.patch.object(lockerd, "_PATIENCE", 0.1):
+            self.assertRaises(Unavailable, lock.release)
+            self.assertRaises(Unavailable, lock.release)
+        relay.running.set()
+        self.await_table()
+        lock.release()
+
+    def test_lease_survives_one_server_but_not_all(self):
+        relay = self.relay()
+        with Lock(self.name + "a", lease=5, servers=[relay.address, NODE]) as lucky:
+            with self.assertRaisesRegex(Lost, "lease"), Lock(self.name + "b", lease=5, servers=relay.address) as cut_off:
+                relay.running.clear()
+                with Lock(cut_off.name, PATIENCE):
+                    self.assertTrue(cut_off.lost.is_set())
+            self.assertRaises(Busy, Lock(lucky.name, 0).acquire)
+
+    def test_delayed_grant_of_an_expired_lease_is_not_used(self):
+        relay = self.relay(hang_at=b"print_obtained")
+        lock = Lock(self.name, lease=3, servers=relay.address)
+        with Lock(self.name):
+            waiter = in_thread(lock(lambda: lock.fence))
+            self.await_table("hold", "waiter")
+        with Lock(self.name) as later:
+            fence = later.fence
+            relay.running.set()
+        self.assertGreater(waiter.result(PATIENCE), fence)
+
+    def test_slow_name_does_not_delay_the_next_server(self):
+        real = socket.getaddrinfo
+
+        def lookup(host, *args, **kwargs):
+            return time.sleep(10 * PATIENCE) if host == b"slow.invalid" else real(host, *args, **kwargs)
+
+        with mock.patch("socket.getaddrinfo", lookup), Lock(self.name, PATIENCE, servers=["slow.invalid", NODE]):
+            self.assertEqual(self.table(), ["hold"])
+
+    def test_server_of_ipc_locker_is_refused(self):
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            call = in_thread(Lock(self.name, servers=f"127.0.0.1:{server.getsockname()[1]}").acquire)
+            with server.accept()[0] as conn:
+                conn.sendall(b"version 1.502 1\n\n")
+                self.assertRaisesRegex(Error, "IPC::Locker", call.result, PATIENCE)
