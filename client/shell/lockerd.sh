@@ -18,6 +18,8 @@ ld_repeat_time=15   # interval for resending a queued LOCK, and for renewing a h
 ld_long_patience=30 # how long to retry without a usable server; the cluster keeps a waiter's place this long
 ld_short_patience=5 # the same with -n, and for withdrawing a request; enough for an election
 
+ld_system_config=/etc/lockerd/client.toml
+
 lockerd_lock() {
 	ld_stat self || { ld_fail 71 "cannot read /proc/self/stat; this client needs Linux"; return; }
 	if [ -n "${lockerd_fence-}" ] && [ "${ld_pid-}" = "$ld_stat_pid" ]; then
@@ -103,8 +105,9 @@ ld_check() {
 		ld_fail 64 "-s needs the name of a signal, such as USR1"
 		return
 	fi
+	ld_configure || return
 	ld_servers=$(ld_list_servers) ||
-		ld_fail 64 "IPCLOCKER_HOST needs HOST, HOST:PORT or [IPV6]:PORT, and IPCLOCKER_PORT a number; this client has no UNIX sockets" || return
+		ld_fail 64 "$ld_source needs HOST, HOST:PORT or [IPV6]:PORT, and IPCLOCKER_PORT a number; this client has no UNIX sockets" || return
 	for ld_tool in bash socat nc ''; do
 		if command -v "$ld_tool" >/dev/null; then break; fi
 	done
@@ -113,8 +116,93 @@ ld_check() {
 		ld_boot=$(cat /proc/sys/kernel/random/boot_id)/$(stat -L -c %i /proc/self/ns/pid) &&
 		ld_request=$(tr -d - </proc/sys/kernel/random/uuid) ||
 		ld_fail 71 "cannot identify this process; this client needs /proc, awk, stat and tr" || return
-	ld_user=${ld_host}_${ld_pid}_${USER-}
-	ld_is_word "$ld_user" || ld_fail 64 "USER or the host name has a blank or a control character"
+	ld_user=${ld_host}_${ld_pid}_$(printf %s "${USER:-${LOGNAME:-$(ld_account 1)}}" | tr '\001-\040\177' _)
+	ld_is_word "$ld_user" || ld_fail 64 "USER is too long, or the host name has a blank or a control character"
+}
+
+# ld_account FIELD prints a field of this user's entry in passwd(5). Without an entry, the name is the uid.
+ld_account() (
+	ld_uid=$(awk '$1 == "Uid:" { print $3 }' /proc/self/status)
+	{ getent passwd "$ld_uid" || cat /etc/passwd || :; echo "$ld_uid::$ld_uid"; } 2>/dev/null |
+		awk -F: -v uid="$ld_uid" -v field="$1" '$3 == uid && !found++ { print $field }'
+)
+
+# ld_configure sets ld_hosts and ld_source from client.toml and the environment, as the other clients do.
+# shellcheck disable=SC3067,SC2088
+ld_configure() {
+	ld_hosts=localhost ld_source=IPCLOCKER_HOST ld_home=${HOME-}
+	if [ "$ld_home" = / ] || [ ! -O "$ld_home" ]; then # as in some system crontabs, or under sudo -E
+		ld_text=$(ld_account 6)
+		[ ! -O "$ld_text" ] || ld_home=$ld_text
+	fi
+	case ${LOCKERD_CLIENT_CONFIG-} in
+	[Oo][Ff][Ff]) ;;
+	'~/'*) ld_read_config "$ld_home/${LOCKERD_CLIENT_CONFIG#??}" || return ;;
+	?*) ld_read_config "$LOCKERD_CLIENT_CONFIG" || return ;;
+	*)
+		for ld_file in "$ld_system_config" "${ld_home:+$ld_home/.config/lockerd/client.toml}"; do
+			if [ -e "$ld_file" ] || [ -L "$ld_file" ]; then ld_read_config "$ld_file" || return; fi
+		done
+		;;
+	esac
+	case ${IPCLOCKER_HOST-} in *[![:space:]]*) ld_hosts=$IPCLOCKER_HOST ld_source=IPCLOCKER_HOST ;; esac
+}
+
+# ld_read_config FILE reads the usual forms of TOML. It refuses all others, because a line that it
+# skipped might name the servers.
+ld_read_config() {
+	[ -r "$1" ] && [ ! -d "$1" ] || ld_fail 64 "cannot read the client configuration $1" || return
+	ld_text=$(tr '\000' '\001' <"$1" | LC_ALL=C awk -v q="'" '
+	function fail(cause) { printf "line %d: %s", line, cause; failed = 1; exit 1 }
+	function take(pattern,    copy) {
+		sub(/^[ \t]+/, "", text)
+		if (!match(text, "^(" pattern ")")) return 0
+		copy = token = substr(text, 1, RLENGTH); text = substr(text, RLENGTH + 1)
+		line += gsub(/\n/, "", copy)
+		return 1
+	}
+	function gap() { while (take("\n|#[^\n]*")) continue; return 1 }
+	function string() {
+		if (!take("\"[^\"\\\\\n]*\"|" q "[^" q "\n]*" q)) return 0
+		token = substr(token, 2, length(token) - 2)
+		return 1
+	}
+	function address() {
+		if (!string()) fail(key " wants addresses in plain quotes, as in [\"lock1\", \"lock2\"]")
+		value = value " " token
+	}
+	{
+		sub(/\r$/, ""); gsub(/\r/, "\n"); text = text $0 "\n"; line = NR
+		if (length(text) > 65537) fail("the file is longer than 65536 bytes")
+		if (index($0, "\001")) fail("the file is binary or UTF-16: save it as UTF-8")
+	}
+	END {
+		if (failed) exit 1
+		line = 1; usual = "this client needs lines of the form key = \"text\", with plain blanks and quotes"
+		take("\357\273\277")
+		while (gap() && text != "") {
+			if (take("\\[[ \t]*lockersh[ \t]*\\]")) { table = 1; continue }
+			if (!take("[-A-Za-z0-9_.]+") && !string()) fail(usual)
+			key = token; value = ""; gsub(/[^ -~]/, "?", key)
+			if (!take("=")) fail(usual)
+			known = key ~ /^(servers|http|key-file|tls-cert|tls-key|tls-ca)$/
+			if (table && known) fail(key " is not an option of lockersh: move it above [lockersh]")
+			if (table || key ~ /^lockersh(\.|$)/) { take("[^\n]+"); continue }
+			if (!known) fail("unknown key \"" key "\"")
+			if (key ~ /-/) fail(key " is set, but this client has no TLS; use lockersh")
+			if (seen[key]++) fail(key " is given twice")
+			if (!take("\\[")) address()
+			else while (gap() && !take("\\]")) {
+				address(); gap()
+				if (!take(",") && text !~ /^\]/) fail("expected a comma or ]")
+			}
+			if (value !~ /[^ ,]/) fail(key " names no host")
+			if (!take("\n|#[^\n]*")) fail(usual)
+			if (key == "servers") servers = value
+		}
+		print servers
+	}') || ld_fail 64 "$1, $ld_text" || return
+	[ -z "$ld_text" ] || ld_hosts=$ld_text ld_source=$1
 }
 
 ld_is_signal() (
@@ -122,14 +210,14 @@ ld_is_signal() (
 	trap '' "$1" 2>/dev/null
 )
 
-# ld_list_servers prints "HOST/PORT " for each server that the environment names.
+# ld_list_servers prints "HOST/PORT " for each server in ld_hosts.
 ld_list_servers() {
-	LC_ALL=C awk 'BEGIN {
+	LC_ALL=C ld_list=$ld_hosts awk 'BEGIN {
 		port = ENVIRON["IPCLOCKER_PORT"]
 		gsub(/^[ \t]*(tcp:\/\/.*:)?|[ \t]+$/, "", port) # Kubernetes sets tcp://ADDRESS:PORT
 		if (port ~ /\//) exit 1
 		if (port == "") port = 1751
-		list = ENVIRON["IPCLOCKER_HOST"] == "" ? "localhost" : ENVIRON["IPCLOCKER_HOST"]
+		list = ENVIRON["ld_list"]
 		while (sub(/^[ \t\n,]*:?/, "", list) >= 0 && list != "") {
 			if (!match(list, /^(\[[0-9A-Za-z:.%]+\]|[0-9A-Za-z_][-0-9A-Za-z_.]*)/)) exit 1
 			host = substr(list, 1, RLENGTH); list = substr(list, RLENGTH + 1); own = port
@@ -307,7 +395,7 @@ ld_next() {
 	elif [ "$ld_verb" = RENEW ] || [ $((ld_now - ld_since)) -lt "$ld_patience" ]; then
 		ld_untried=$ld_servers ld_due=$ld_now
 	else
-		ld_give_up "69 no lock server is available; check IPCLOCKER_HOST. The last was $ld_why"
+		ld_give_up "69 no lock server is available; check $ld_source. The last was $ld_why"
 	fi
 }
 
