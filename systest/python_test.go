@@ -1,0 +1,132 @@
+package systest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// oldPythonEnv names an interpreter of the oldest version that the client supports.
+const oldPythonEnv = "SYSTEST_OLD_PYTHON"
+
+// pythonDesk returns a desk whose $PYTHON can import the modules. $SOURCE is client/python.
+func pythonDesk(t *testing.T, modules string) *desk {
+	t.Helper()
+	testenv.Slow(t)
+	first, _ := pythonPath()
+	for _, python := range []string{first, "/usr/bin/python3"} {
+		if exec.Command(python, "-c", "import "+modules).Run() == nil {
+			d := newDesk(t)
+			d.env = append(d.env, "PYTHON="+python, "SOURCE="+must1(filepath.Abs("../client/python"))(t), "PYTHONPATH=")
+			return d
+		}
+	}
+	if os.Getenv(requireInterpretersEnv) != "" {
+		t.Fatal("no python3 has ", modules)
+	}
+	t.Skip("no python3 has ", modules)
+	return nil
+}
+
+// unittest is the start of a command that runs tests of client/python/tests on a copy of the one file.
+const unittest = `cp "$SOURCE/lockerd.py" "$SOURCE"/tests/*.py .; exec "$PYTHON" -m unittest -v `
+
+func TestPythonLibrary(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"Usual", "Oldest"} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			d := pythonDesk(t, "unittest")
+			if version == "Oldest" {
+				if os.Getenv(oldPythonEnv) == "" {
+					t.Skip(oldPythonEnv, " is not set")
+				}
+				d.env = append(d.env, "PYTHON="+os.Getenv(oldPythonEnv))
+			}
+			d.use(start(t, farm.Options{}).Nodes[0])
+			d.expect(0, `Ran [1-9]\d+ tests`, unittest)
+		})
+	}
+}
+
+const useCertificate = "export IPCLOCKER_TLS_CERT=client.pem IPCLOCKER_TLS_KEY=client.pem IPCLOCKER_TLS_CA=client.pem; "
+
+// IPCLOCKER_HOST names only the server, so the client has to find the agent of its own host.
+func TestPythonWorkersKeepTheLockBesideAnAgent(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "unittest")
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Hosts: true, Agents: 1})
+	d.use(f.Nodes[0])
+	var out strings.Builder
+	c := d.command(unittest + "-k killed_holder test_lock")
+	c.Stdout, c.Stderr = &out, &out
+	must(t, f.Nodes[1].Within(c.Start))
+	if err := c.Wait(); err != nil || !strings.Contains(out.String(), "Ran 2 tests") {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+func TestPythonWithTLS(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "ssl, unittest")
+	// The nodes are in the middle of a rotation, and the certificate is from their second key.
+	d.expect(0, "", "lockctl keygen --cert client.key >client.pem; lockctl keygen >both; cat server.key >>both; mv both server.key")
+	d.use(d.start(farm.Options{}).Nodes[0])
+	d.expect(0, "Ran 3 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
+
+	d.use(d.start(farm.Options{Args: []string{"--plaintext", "off"}}).Nodes[0])
+	const lock = `"$PYTHON" -c 'import lockerd; print(lockerd.Lock("a").acquire())'`
+	d.expect(0, `^\d+\n$`, `mkdir etc; { echo 'key-file = "../client.key"'; printf 'tls-%s = "../client.pem"\n' cert key ca; } >etc/client.toml
+		export LOCKERD_CLIENT_CONFIG=etc/client.toml; lockersh --lock a true; `+lock)
+	d.expect(1, `lockerd.Error: cannot use the lock server .*refused`, lock)
+	d.expect(1, `lockerd.Error: .*lockctl keygen --cert`, "IPCLOCKER_KEY_FILE=client.key "+lock)
+	d.expect(1, `lockerd.Error: cannot load the certificate from .*client.key`, useCertificate+"IPCLOCKER_TLS_CERT=client.key "+lock)
+	d.expect(0, "", "lockctl keygen >other.key; lockctl keygen --cert other.key >other.pem")
+	d.expect(1, `lockerd.Error: .*CERTIFICATE_VERIFY_FAILED`, useCertificate+"IPCLOCKER_TLS_CA=other.pem "+lock)
+}
+
+func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "setuptools, wheel, pip")
+	d.use(start(t, farm.Options{}).Nodes[0])
+	d.expect(0, "", `export HOME=$PWD GIT_CONFIG_NOSYSTEM=1 PIP_CONFIG_FILE=/dev/null
+		pip() { "$PYTHON" -m pip --isolated --disable-pip-version-check "$@" --no-index --no-build-isolation; }
+		mkdir -p checkout/client/python
+		cp -RP "$SOURCE/lockerd.py" "$SOURCE/pyproject.toml" "$SOURCE/src" checkout/client/python
+		(cd checkout; git init -q; git add .; git -c user.name=test -c user.email=test@example.org commit -qm test)
+		pip install --target from-git "git+file://$PWD/checkout#subdirectory=client/python"
+		pip wheel checkout/client/python
+		pip install --target from-wheel lockerd-`+product.Version+`-py3-none-any.whl
+		rm -rf checkout
+		for dir in from-git from-wheel; do
+			cmp "$SOURCE/lockerd.py" $dir/lockerd/__init__.py
+			test -f $dir/lockerd/py.typed
+		done`)
+
+	page := string(must1(os.ReadFile("../docs/clients.md"))(t))
+	examples := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(page, -1)
+	outputs := []string{
+		`^(export \w+ with fence [1-9]\d*\n){2}$`,
+		`^rotating\ntraining on gpu0\nsending\n$`,
+		`^(simulating \w+\n){3}$`,
+		`^\[1, 2, 6\]\n$`,
+	}
+	if len(examples) != len(outputs) {
+		t.Fatalf("docs/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))
+	}
+	for i, example := range examples {
+		must(t, os.WriteFile(d.path("example.py"), []byte(example[1]), 0o600))
+		d.expect(0, outputs[i], `PYTHONPATH=from-wheel "$PYTHON" example.py`)
+	}
+}
