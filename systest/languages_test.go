@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	osuser "os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -83,7 +85,7 @@ func newScriptRunner(t *testing.T, l language) (*scriptRunner, error) {
 	must(t, err)
 	bin := t.TempDir()
 	r := &scriptRunner{language: l, env: []string{
-		"PATH=" + bin, "TMPDIR=" + scriptTempDir(t), "USER=tester", "CLIENT=" + clients + "/shell/lockerd.sh",
+		"PATH=" + bin, "TMPDIR=" + scriptTempDir(t), "USER=tester", "CLIENT=" + clients + "/shell/lockerd.sh", testenv.NoConfig,
 		"PYTHONPATH=" + clients + "/python", "PYTHONPYCACHEPREFIX=" + filepath.Join(filepath.Dir(lockerd), "pycache"),
 	}}
 	if l.name == "python" {
@@ -339,6 +341,60 @@ func TestScriptsOnOneNode(t *testing.T) {
 			r.start(t, n, lock, "IPCLOCKER_KEY_FILE=client.key").refuses("64", "no TLS")
 			r.start(t, n, lock, "IPCLOCKER_TLS_CA=ca.pem").refuses("64", "no TLS")
 			r.start(t, n, lock, "IPCLOCKER_HOST="+n.Host+";exit").refuses("64", "IPCLOCKER_HOST")
+		})
+	})
+
+	t.Run("ConfigurationNamesTheCluster", func(t *testing.T) {
+		inEachLanguage(t, func(t *testing.T, r *scriptRunner, lock string) {
+			if r.interpreter == "dash" && r.socketTool != "bash" {
+				return
+			}
+			with := func(text string, env ...string) *script {
+				path := filepath.Join(t.TempDir(), "client.toml")
+				text = strings.NewReplacer("NODE", n.Client(), "NOBODY", n.Host+":1").Replace(text)
+				must(t, os.WriteFile(path, []byte(text), 0o600))
+				return r.start(t, n, lock, append([]string{"IPCLOCKER_HOST=", "LOCKERD_CLIENT_CONFIG=" + path}, env...)...)
+			}
+			home := t.TempDir()
+			must(t, os.MkdirAll(home+"/.config/lockerd", 0o700))
+			must(t, os.WriteFile(home+"/.config/lockerd/client.toml", []byte("servers = '"+n.Client()+"'"), 0o600))
+			for _, s := range []*script{
+				with("", "LOCKERD_CLIENT_CONFIG=", "HOME="+home),
+				with(`servers = "NODE"`),
+				with("\ufeff# ours\r\n\"servers\"=[ # ]\r\n\t'NOBODY',\r\n\"NODE\",\r\n]\r\nhttp = 'NOBODY'\r\n[lockersh]\r\nquiet = true\r\n"),
+				with(`servers = "NOBODY"`, "IPCLOCKER_HOST="+n.Client()),
+			} {
+				s.lock(0)
+				s.do("unlock", "unlocked")
+			}
+			for text, want := range map[string]string{
+				"\nserver = 'NODE'":                  "client.toml, line 2: unknown key",
+				"servers = NODE":                     "client.toml, line 1",
+				"servers = []":                       "names no host",
+				"servers = 'NODE'\nservers = 'NODE'": "twice",
+				"[lockersh]\nservers = 'NODE'":       "move it above",
+				"servers = 'NODE'\nkey-file = 'a'":   "no TLS",
+			} {
+				with(text).refuses("64", want)
+			}
+			r.start(t, n, lock, "LOCKERD_CLIENT_CONFIG="+t.TempDir()+"/missing").refuses("64", "cannot read")
+		})
+	})
+
+	t.Run("OwnerHasTheUsersName", func(t *testing.T) {
+		me, err := osuser.LookupId(strconv.Itoa(os.Geteuid()))
+		if err != nil {
+			t.Skip(err)
+		}
+		inEachLanguage(t, func(t *testing.T, r *scriptRunner, lock string) {
+			for variable, want := range map[string]string{"USER=ann lee": "_ann_lee", "USER=": "_" + me.Username} {
+				s := r.start(t, n, lock, variable)
+				s.lock(0)
+				if owner, err := tryLock(n.Client(), "stranger", lock); !strings.HasSuffix(owner, want) {
+					t.Errorf("with %s, the owner is %q, %v; want it to end with %s", variable, owner, err, want)
+				}
+				s.do("unlock", "unlocked")
+			}
 		})
 	})
 

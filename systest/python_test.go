@@ -59,19 +59,19 @@ func TestPythonLibrary(t *testing.T) {
 
 const useCertificate = "export IPCLOCKER_TLS_CERT=client.pem IPCLOCKER_TLS_KEY=client.pem IPCLOCKER_TLS_CA=client.pem; "
 
-// IPCLOCKER_HOST names only the server, so the client has to find the agent of its own host.
+// IPCLOCKER_HOST names only a server, so the client has to find the agent of its own host.
 func TestPythonWorkersKeepTheLockBesideAnAgent(t *testing.T) {
 	t.Parallel()
 	d := pythonDesk(t, "unittest")
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	f := start(t, farm.Options{Hosts: true, Agents: 1})
+	f := start(t, farm.Options{Hosts: true, Servers: 2, Agents: 1})
 	d.use(f.Nodes[0])
 	var out strings.Builder
 	c := d.command(unittest + "-k killed_holder test_lock")
 	c.Stdout, c.Stderr = &out, &out
-	must(t, f.Nodes[1].Within(c.Start))
+	must(t, f.Nodes[2].Within(c.Start))
 	if err := c.Wait(); err != nil || !strings.Contains(out.String(), "Ran 2 tests") {
 		t.Errorf("%v\n%s", err, &out)
 	}

@@ -5,6 +5,7 @@ import threading
 
 import lockerd
 
+lockerd._SYSTEM_CONFIG = os.devnull
 STATUS = {ValueError: 64, lockerd.Error: 64, lockerd.Unavailable: 69, lockerd.Busy: 75, lockerd.Lost: 76}
 
 

@@ -3,6 +3,7 @@
 set -euC
 IFS=:
 . "$CLIENT"
+ld_system_config=/dev/null
 ld_repeat_time=${REPEAT:-$ld_repeat_time}
 
 lost=''
