@@ -11,7 +11,7 @@ import (
 
 // WaitsForUs checks whether the process ancestor is blocked until this process exits. That is the
 // case if each process from our parent up to ancestor has one thread and one child, and sleeps in
-// wait(2). It is also the case if ancestor is this process itself.
+// wait(2). It is also the case if ancestor is this process itself. A shepherd stands for its command.
 //
 // If the ancestor is blocked, the result is an opaque text with the context switch counts of these
 // processes. Otherwise it is "". The files of proc(5) cannot be read atomically, so the caller
@@ -20,6 +20,9 @@ func WaitsForUs(ancestor int) (state string) {
 	read := func(pid int, name string) string {
 		b, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/%s", pid, name)) // without the file, nothing is proved
 		return strings.TrimSpace(string(b))
+	}
+	if isShepherd(ancestor) {
+		ancestor = askShepherd(ancestor).Command
 	}
 	state = "waits"
 	for child := os.Getpid(); child != ancestor; {

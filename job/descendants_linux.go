@@ -13,28 +13,16 @@ import (
 )
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It
-// recognises a descendant by any of three ties to the command:
+// recognises a descendant by either of two ties to the command:
 //   - Its parent is the command or a descendant.
 //   - Its environment contains the command's mark (see [Mark]).
-//   - It has a file open that the command inherited.
 //
 // Once descendantFinder has signalled a process, it keeps finding that process, even if the process
 // loses its ties.
-//
-// A daemon has none of these ties once its parent has ended, if it has its own environment and no
-// inherited descriptors. It can be found only through the wrapper, the program that runs the command.
-// The wrapper is a subreaper, so every process of the command stays below the wrapper. This works as
-// long as the wrapper lives and its pidfd is known.
 type descendantFinder struct {
-	wrapperFD  int // pidfd of the program that runs the command, or -1; find does not return this program
-	wrapperPID int
-
-	root       int    // pid of the command
-	rootFD     int    // pidfd of the command; shows whether root is still its pid
-	mark       string // a mark in the command's environment variable LOCKER_ID (see markName)
-	secondMark string // another mark; may be empty
-	file       string // the inherited file as /proc/PID/fd shows it, such as "socket:[123]"; may be empty
-	since      uint64 // no descendant has started before this time, in clock ticks since boot
+	root   int    // pid of the command
+	rootFD int    // pidfd of the command; shows whether root is still its pid
+	mark   string // a mark in the command's environment variable LOCKER_ID (see markName)
 
 	mu     sync.Mutex
 	pidfds map[int]int // by pid: the pidfds of signalled processes that have not ended
@@ -62,12 +50,8 @@ func (k *descendantFinder) find() []process {
 }
 
 // findLocked is like find, but the caller has locked mu. The caller sets stop if it is about to
-// kill the processes. The search then has these side effects:
-//
-//   - If the wrapper lives, its descendants are killed before the search for the others begins.
-//   - A process found by a mark or by the file gets SIGSTOP, so that it cannot escape by forking
-//     and exiting.
-//   - Before the slow search for the file, all processes found so far get SIGSTOP.
+// kill the processes. A process found by its mark then gets SIGSTOP, so that it cannot escape by
+// forking and exiting.
 func (k *descendantFinder) findLocked(stop bool) (found []process) {
 	for i := range emptySearches {
 		if i > 0 {
@@ -90,24 +74,6 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
-	// The search for the file is slow, and a lease may run out before it ends. So it comes last. It is
-	// left out if the wrapper is known and still lives, because all descendants are then found
-	// below the wrapper.
-	searchFile := k.file != ""
-	if !exited(k.wrapperFD) {
-		seen[k.wrapperPID] = true
-		if all := descendantsOf(k.wrapperPID); !exited(k.wrapperFD) {
-			add(all...)
-			searchFile = false
-			if stop {
-				// Kill these processes now. The searches below read the process table several more
-				// times, and on a host with thousands of processes the lease would be over before
-				// they finish. Killing early loses no children: the wrapper adopts them, so they
-				// can be found as long as it lives.
-				k.send(found, syscall.SIGKILL)
-			}
-		}
-	}
 	if k.root > 0 && !exited(k.rootFD) {
 		if p, ok := readProcess(k.root); ok && !exited(k.rootFD) {
 			add(p)
@@ -127,40 +93,25 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 		}
 	}
 	addTrees(k.signalled())
-	ties := []func(pid int) bool{k.hasMark}
-	if searchFile {
-		ties = append(ties, k.hasMarkOrFile)
-	}
-	for _, hasTie := range ties {
-		if stop && searchFile {
-			// Stop the processes found so far, so that they do no work during the slow search. Do
-			// not kill them yet. Suppose a killed process shares a pipe with a process P that we
-			// have not found. The pipe closes, and P exits. A child of P that has neither the mark
-			// nor the file could then no longer be found.
-			for _, p := range found {
-				p.signal(syscall.SIGSTOP)
-			}
-		}
-		checked := maps.Clone(seen)
-		for fresh, passes := true, 0; fresh && passes < maxPasses; passes++ {
-			var tied []process
-			tied, fresh = k.pass(checked, hasTie, stop)
-			addTrees(tied)
-		}
+	checked := maps.Clone(seen)
+	for fresh, passes := true, 0; fresh && passes < maxPasses; passes++ {
+		var tied []process
+		tied, fresh = k.pass(checked, stop)
+		addTrees(tied)
 	}
 	return found
 }
 
-// pass calls hasTie for each process that is not yet in the map checked, and adds it to that map.
-// It returns the processes that have a tie, and whether there was any process to check.
-func (k *descendantFinder) pass(checked map[int]bool, hasTie func(pid int) bool, stop bool) (tied []process, fresh bool) {
+// pass looks at each process that is not yet in the map checked, and adds it to that map. It returns
+// the processes that have the mark, and whether there was any process to check.
+func (k *descendantFinder) pass(checked map[int]bool, stop bool) (tied []process, fresh bool) {
 	all, _ := procfs.PIDs()
 	for _, pid := range all {
 		if checked[pid] {
 			continue
 		}
 		fresh, checked[pid] = true, true
-		if !hasTie(pid) {
+		if !k.hasMark(pid) {
 			continue
 		}
 		if stop {
@@ -187,22 +138,20 @@ func (k *descendantFinder) signalled() (list []process) {
 	return list
 }
 
-func (k *descendantFinder) hasMarkOrFile(pid int) bool { return k.hasMark(pid) || k.hasFileOpen(pid) }
-
-// stop sends SIGSTOP to a process if it has the command's mark or file.
+// stop sends SIGSTOP to a process if it has the command's mark.
 func (k *descendantFinder) stop(pid int) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return
 	}
 	defer unix.Close(fd)
-	if k.hasMarkOrFile(pid) { // the pid may have been reused before PidfdOpen
+	if k.hasMark(pid) { // the pid may have been reused before PidfdOpen
 		_ = unix.PidfdSendSignal(fd, syscall.SIGSTOP, nil, 0)
 	}
 }
 
 func (k *descendantFinder) hasMark(pid int) bool {
-	if k.mark == "" && k.secondMark == "" {
+	if k.mark == "" {
 		return false
 	}
 	env, _ := procfs.Of(pid).Environ()
@@ -212,28 +161,9 @@ func (k *descendantFinder) hasMark(pid int) bool {
 			continue
 		}
 		for mark := range strings.SplitSeq(value, ",") {
-			if mark != "" && (mark == k.mark || mark == k.secondMark) {
+			if mark == k.mark {
 				return true
 			}
-		}
-	}
-	return false
-}
-
-// hasFileOpen reports whether a process has k.file open. This costs a system call for each
-// descriptor, and a busy server process may have a million. So hasFileOpen skips processes that are
-// too old to be descendants.
-func (k *descendantFinder) hasFileOpen(pid int) bool {
-	if k.file == "" {
-		return false
-	}
-	if s, err := procfs.Read(pid); err == nil && s.Start < k.since {
-		return false
-	}
-	files, _ := procfs.Of(pid).OpenFiles()
-	for _, name := range files {
-		if name == k.file {
-			return true
 		}
 	}
 	return false
@@ -266,7 +196,7 @@ func (k *descendantFinder) send(found []process, s syscall.Signal) {
 }
 
 // pidfdOf returns the pidfd of a process that was found, and keeps it in pidfds. ok is false if
-// the process has ended, or if it has another parent now and neither the mark nor the file.
+// the process has ended, or if it has another parent now and lacks the mark.
 func (k *descendantFinder) pidfdOf(p process) (fd int, ok bool) {
 	if fd, ok := k.pidfds[p.pid]; ok {
 		return fd, true
@@ -276,7 +206,7 @@ func (k *descendantFinder) pidfdOf(p process) (fd int, ok bool) {
 		return -1, false
 	}
 	// The pid may have been reused, so check the process again now that the pidfd is open.
-	if now, ok := readProcess(p.pid); !ok || now.parent != p.parent && !k.hasMarkOrFile(p.pid) {
+	if now, ok := readProcess(p.pid); !ok || now.parent != p.parent && !k.hasMark(p.pid) {
 		_ = unix.Close(fd)
 		return -1, false
 	}
@@ -301,14 +231,4 @@ func endsWithin(fd, ms int) bool {
 			return err != nil || n > 0
 		}
 	}
-}
-
-// fileLink returns the text of a socket's or pipe's link in /proc/PID/fd, such as "socket:[123]".
-// For other files it returns "".
-func fileLink(f *os.File) string {
-	text, err := os.Readlink(procfs.Self.FDPath(int(f.Fd())))
-	if err != nil || !strings.HasPrefix(text, "socket:") && !strings.HasPrefix(text, "pipe:") {
-		return "" // an ordinary file is no tie: unrelated processes may have it open too
-	}
-	return text
 }

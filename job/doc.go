@@ -14,21 +14,31 @@
 // we keep an idle process in the group, the witness. If the witness has received a signal too, that
 // signal was sent to the group.
 //
+// # The shepherd
+//
+// A job is more than its first process. With Options.Shepherd, a second process of this program
+// stands between us and the command:
+//
+//	wrapper ─► job-shepherd ─► command ─► ...
+//
+// The shepherd is a subreaper (prctl(2), PR_SET_CHILD_SUBREAPER). No descendant can leave its tree,
+// whatever session, user or environment it has. So the kernel says which processes are the job, and
+// when the last one has ended. The shepherd exists from [Prepare] until [Job.Close], so a lock can be
+// tied to its pid.
+//
+// Each of the two covers the other's death, which also kills the command. If we are killed, the
+// shepherd goes on as the wrapper ([AtShepherd]). It has a session of its own, so that a kill of our
+// group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too.
+//
+// The rule for the end of a job is in herd.go, and the rule for daemons in census.go.
+//
 // # The gate
 //
-// A lock can be tied to the pid of the command. Then that process must exist before the lock is
-// granted, but it must not execute the command before the grant. [Prepare] starts the process,
-// which then waits. This package calls that "waiting at the gate". [Job.Open] lets it execute the
-// command. The program that uses this package calls [AtGate] first in main.
+// Without a shepherd, [Prepare] starts the command's own process, which then waits. This package calls
+// that "waiting at the gate". [Job.Open] lets it execute the command. The program that uses this
+// package calls [AtGate] first in main.
 //
-// # Ending the command
-//
-// We are a subreaper (prctl(2), PR_SET_CHILD_SUBREAPER): processes that the command leaves
-// behind become our children. So as long as we live, we can find every descendant, even in
-// another session or group. If we are killed, the kernel kills the command (PR_SET_PDEATHSIG).
-//
-// A command can also be ended from outside its wrapper. A [Guard] is a process that kills the command
-// at a deadline, even if we hang. A [Foreign] watches and ends a command that is not our child.
+// A [Foreign] watches and ends a command that is not our descendant.
 //
 // # macOS and FreeBSD
 //
@@ -37,14 +47,14 @@
 // orphan is our descendant, unless we saw it before its parent ended. If an unknown orphan is in
 // our session, it counts as a running descendant, but gets no signal.
 //
-// Neither system has a [Guard] or pidfds. To detect a reused pid, we compare start times.
+// Neither system has a shepherd or pidfds. To detect a reused pid, we compare start times.
 //
 // # Invariants
 //
 // We never send a signal to our whole process group. We signal a process only while it is certain
-// to be the command or a descendant. When [Job.Done] is closed, the Job's goroutines have ended.
-// There is one exception: if some processes have survived SIGKILL (Exit.Left is above 0), two
-// goroutines run until these processes end.
+// to be the command or a descendant. The Job's goroutines end with [Job.Done], or with a shepherd at
+// [Job.Close]. If some processes have survived SIGKILL (Exit.Left is above 0), two goroutines run
+// until these processes end.
 //
 // The command is executed only after Open, and only while we live.
 //

@@ -21,7 +21,7 @@ func Watch(pid int, id string) (*Foreign, error) {
 		_ = unix.Close(fd)
 		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
 	}
-	return &Foreign{descendants: descendantFinder{root: pid, rootFD: fd, mark: id, wrapperFD: -1}, session: session}, nil
+	return &Foreign{descendants: descendantFinder{root: pid, rootFD: fd, mark: id}, session: session}, nil
 }
 
 // Ended returns a channel that is closed when the process has ended.
@@ -30,8 +30,8 @@ func (f *Foreign) Ended() <-chan struct{} {
 }
 
 // Over returns a channel that is closed when the command has finished. If the watched process exits
-// normally, the channel is closed at once. If a signal kills the process, the channel stays open
-// until the processes that it started in its own session have ended too: see Exit.Remains.
+// normally, the channel is closed at once. If a signal kills the process, or it exits with 128+n,
+// the channel stays open until the processes that it started in its own session have ended too: see Exit.Remains.
 //
 // For a process that is not our child, only Linux 6.15 and later report how it ended. On older kernels,
 // Over assumes that a signal killed the process.
@@ -59,7 +59,7 @@ func endedByItself(fd int) bool {
 		info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
 		err := unix.IoctlPidfdInfo(fd, &info)
 		if err == nil && info.Mask&unix.PIDFD_INFO_EXIT != 0 {
-			return !syscall.WaitStatus(info.Exit_code).Signaled()
+			return !bySignal(syscall.WaitStatus(info.Exit_code))
 		}
 		if err != nil && err != unix.EINTR || time.Now().After(until) {
 			return false

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file implements the gate. A lock belongs to the command's process, which therefore has to
-// exist before the lock is granted. The process is a child that runs this same program again, and
+// This file implements the gate. The caller may need the command's pid before the command runs, for
+// example to spare it in a freeze. The process is a child that runs this same program again, and
 // waits on a socket. When we tell it to, it executes the command, and keeps its pid. If we die
 // first, the socket closes and the child exits.
 //
@@ -66,8 +66,6 @@ func AtGate() {
 		os.Exit(waitAtGate(sock, parent, args[2], args[3:]))
 	case name == launchName:
 		os.Exit(launch(sock, args[1:]))
-	case name == standbyName:
-		os.Exit(standbyMain(sock))
 	case name == guardName:
 		os.Exit(guardMain(sock, args[1]))
 	}
@@ -245,3 +243,9 @@ func openGate(gate *os.File, changes []string, inherited *os.File, takeOver func
 var ErrGateEnded = errors.New("the process that waited to execute the command has ended")
 
 func gateEnded(err error) error { return fmt.Errorf("%w: %w", ErrGateEnded, err) }
+
+// forkGate starts the process that waits at the gate. It inherits the socket sock.
+func forkGate(sock int, path string, argv []string) (pid int, err error) {
+	argv = append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, argv...)
+	return syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+}

@@ -16,7 +16,6 @@ import (
 // our descendants do not reach it. We send it these lines over a socket:
 //
 //	root PID        the command's process
-//	file TEXT       the inherited file (see [Job.Open]); TEXT is the target of its link in /proc/PID/fd
 //	mark ID         a mark (see [Mark]) of the command's processes, besides the one given to [StartGuard]
 //	until NANOS     the deadline, on CLOCK_BOOTTIME, which keeps counting while the host sleeps
 //	done            the guard exits, and kills nothing
@@ -24,11 +23,9 @@ import (
 // At the deadline, or when the socket closes without "done", the guard kills the command and
 // all its descendants, and repeats this until there are none. While our process exists, even
 // if it is stopped, the guard kills all our descendants. When our process has ended, the guard
-// kills the processes that a descendantFinder finds.
+// kills the processes that have a mark, and their descendants.
 //
-// In lockersh, the inherited file is an anchor: a connection that keeps the lock held while any
-// process has it open. The guard keeps a copy open until it exits, and we keep one until Dismiss.
-// So the lock stays held until the guard has killed the command's last process.
+// Deprecated: use Options.Shepherd and [Job.Extend]. A shepherd also finds the processes without a mark.
 type Guard struct {
 	mu   sync.Mutex
 	file *os.File
@@ -47,9 +44,6 @@ func (g *Guard) Watch(pid int, inherited *os.File) error {
 	text := "root " + strconv.Itoa(pid) + "\n"
 	if inherited == nil {
 		return g.send(text, nil)
-	}
-	if link := fileLink(inherited); link != "" {
-		text = "file " + link + "\n" + text
 	}
 	fd, err := unix.FcntlInt(inherited.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

@@ -47,6 +47,3 @@ func startTether(pid int) (*os.File, error) {
 	}
 	return Detach(guardName, fmt.Sprintf(tetherRole, p.PID, p.Start))
 }
-
-// fileLink returns "": on these systems, the open files of other processes are not searched.
-func fileLink(*os.File) string { return "" }

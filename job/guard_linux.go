@@ -1,27 +1,23 @@
 package job
 
 import (
-	"bufio"
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
-
-// maxGuardLine is the longest line that a guard reads, in bytes.
-const maxGuardLine = 256
 
 // StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its
 // mark; see [Mark]. The id is a word without commas. The guard's name in the process table ends
 // with title. Call StartGuard before Prepare. Prepare makes us a subreaper, so we would adopt a
 // guard that starts later, and the guard must not be our child: see [Detach].
+//
+// Deprecated: see [Guard].
 func StartGuard(id, title string) (*Guard, error) {
 	file, err := Detach(guardName, id, title)
 	if err != nil {
@@ -37,104 +33,63 @@ func StartGuard(id, title string) (*Guard, error) {
 
 // guardMain is the main function of the guard.
 func guardMain(sock int, id string) int {
-	for s := syscall.Signal(1); s < 32; s++ {
-		if s != syscall.SIGCHLD && s != syscall.SIGURG {
-			signal.Ignore(s)
-		}
-	}
+	_ = Notify() // signals must not end the guard
 	_ = os.Chdir("/")
-	unix.CloseOnExec(sock)
-	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
-	if err != nil {
+	until, err := newDeadline()
+	peer, peerErr := unix.GetsockoptUcred(sock, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	if err != nil || peerErr != nil {
 		return 1
 	}
-	alarm := os.NewFile(uintptr(timer), "timer")
-	k := &descendantFinder{rootFD: -1, mark: id, wrapperFD: -1}
-	if self, err := procfs.Read(os.Getpid()); err == nil {
-		k.since = self.Start // the guard starts before the command
-	}
-	k.findWrapper(sock)
-	over := make(chan bool, 2) // true if the wrapper has sent "done", false if the command has to be killed
+	lines, expired := make(chan string), until.watch()
 	go func() {
-		var ticks [8]byte
-		_, _ = io.ReadFull(alarm, ticks[:])
-		over <- false
+		defer close(lines)
+		for l := newLink(os.NewFile(uintptr(sock), "wrapper")); l.lines.Scan(); { // a received file stays open
+			lines <- l.lines.Text()
+		}
 	}()
-	go func() { over <- k.serve(sock, timer) }()
-	if <-over {
-		return 0
+	finders, wrapper := []*descendantFinder{{rootFD: -1, mark: id}}, int(peer.Pid)
+	wrapperFD, _ := unix.PidfdOpen(wrapper, 0)
+	for open := true; open; {
+		var line string
+		select {
+		case line, open = <-lines:
+		case <-expired:
+			open = false
+		}
+		word, rest, _ := strings.Cut(line, " ")
+		number, _ := strconv.ParseInt(rest, 10, 64)
+		switch word {
+		case "done":
+			return 0
+		case "mark":
+			finders = append(finders, &descendantFinder{rootFD: -1, mark: rest})
+		case "root":
+			finders[0].root = int(number)
+			finders[0].rootFD, _ = unix.PidfdOpen(int(number), 0) // -1 if it has ended
+		case "until":
+			until.set(time.Duration(number))
+		}
 	}
 	pause := killInterval // killed processes need some time to end
-	for until := time.Now().Add(killPatience); k.signal(syscall.SIGKILL) > 0; time.Sleep(pause) {
-		if time.Now().After(until) {
+	for giveUp := time.Now().Add(killPatience); killGuarded(wrapper, wrapperFD, finders) > 0; time.Sleep(pause) {
+		if time.Now().After(giveUp) {
 			pause = time.Second // the remaining processes belong to another user, or are in uninterruptible sleep
 		}
 	}
 	return 0
 }
 
-// findWrapper finds the wrapper, the program that runs the command. It is the process that made
-// the socket (SO_PEERCRED, unix(7)). The wrapper may have ended, and its pid may have been
-// reused. So findWrapper first opens a pidfd, and then checks that the wrapper's end of the
-// socket is still open. If so, the pidfd belongs to the right process.
-func (k *descendantFinder) findWrapper(sock int) {
-	peer, err := unix.GetsockoptUcred(sock, unix.SOL_SOCKET, unix.SO_PEERCRED)
-	if err != nil {
-		return
-	}
-	fd, err := unix.PidfdOpen(int(peer.Pid), 0)
-	if err != nil {
-		return
-	}
-	state := []unix.PollFd{{Fd: int32(sock)}}
-	if _, err := unix.Poll(state, 0); err != nil && err != unix.EINTR || state[0].Revents&unix.POLLHUP != 0 {
-		_ = unix.Close(fd)
-		return
-	}
-	k.wrapperFD, k.wrapperPID = fd, int(peer.Pid)
-}
-
-// socketReader is an io.Reader for a socket. It never closes a descriptor that arrives on the socket.
-// So the guard keeps its copy of the command's inherited file open until the guard exits: see [Guard].
-type socketReader int
-
-func (m socketReader) Read(p []byte) (int, error) {
-	n, _, err := receive(int(m), p)
-	if n == 0 && err == nil {
-		err = io.EOF
-	}
-	return n, err
-}
-
-// serve reads and carries out the lines from the wrapper (see [Guard]). It returns true after
-// "done", and false if the socket closes without "done".
-func (k *descendantFinder) serve(sock, timer int) bool {
-	lines := bufio.NewScanner(socketReader(sock))
-	lines.Buffer(nil, maxGuardLine)
-	for lines.Scan() {
-		word, rest, _ := strings.Cut(lines.Text(), " ")
-		if word == "done" {
-			return true
-		}
-		k.carryOut(word, rest, timer)
-	}
-	return false
-}
-
-func (k *descendantFinder) carryOut(word, rest string, timer int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	switch word {
-	case "file":
-		k.file = rest
-	case "mark":
-		k.secondMark = rest
-	case "root":
-		k.root, _ = strconv.Atoi(rest)
-		k.rootFD, _ = unix.PidfdOpen(k.root, 0) // -1 if it has ended
-	case "until":
-		if at, err := strconv.ParseInt(rest, 10, 64); err == nil {
-			_ = unix.TimerfdSettime(timer, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(max(at, 1))}, nil)
+// killGuarded sends one round of SIGKILL, and returns how many processes it has found.
+func killGuarded(wrapper, wrapperFD int, finders []*descendantFinder) (found int) {
+	standby := descendantFinder{mark: standbyMark}
+	for _, p := range below(wrapper, func(pid int) bool { return pid == os.Getpid() || standby.hasMark(pid) }) {
+		if !exited(wrapperFD) { // otherwise another process may have the wrapper's pid
+			p.signal(syscall.SIGKILL)
+			found++
 		}
 	}
+	for _, k := range finders {
+		found += k.signal(syscall.SIGKILL)
+	}
+	return found
 }

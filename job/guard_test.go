@@ -82,7 +82,7 @@ func guardedMain(id string, argv []string) int {
 }
 
 // memberMain prints its name and pid, and sleeps for ten times testTimeout. With closeFiles, it
-// closes all inherited descriptors, so it cannot be found by the inherited file.
+// closes all inherited descriptors.
 func memberMain(name string, closeFiles bool) int {
 	shut := func(from, to int) {
 		for fd := from; closeFiles && fd < to; fd++ {
@@ -198,10 +198,10 @@ func (g *guarded) living() (names []string) {
 }
 
 // traceable is a script that starts three processes, and then becomes the command. After the
-// wrapper and the command have died, the guard can find each of the three in a different way.
-// "marked" has only the mark, "holding" has only the inherited file open, and "child" has both.
+// wrapper and the command have died, the guard finds them by their mark. "marked" has closed the
+// inherited file.
 const traceable = `setsid -f "$1" member marked closefiles
-setsid -f env -i "$1" member holding
+setsid -f "$1" member holding
 "$1" member child &
 exec "$1" member command`
 
@@ -368,91 +368,10 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	if _, err := io.Copy(io.Discard, g.far); err != nil {
 		t.Fatalf("the inherited socket is still open: %v", err)
 	}
-	k := &descendantFinder{rootFD: -1, wrapperFD: -1, mark: g.id}
+	k := &descendantFinder{rootFD: -1, mark: g.id}
 	for range 10 {
 		if left := k.find(); len(left) > 0 {
 			t.Fatalf("the processes %v still run", left)
 		}
-	}
-}
-
-// The guard has only a tenth of a lease to kill everything. Reading the descriptors of other
-// processes may take longer than that, so the guard skips this search where it can. In this test,
-// withFile can be recognized only by its open file. So if that process is found, its
-// descriptors were read.
-func TestSlowSearchForTheFileIsAvoided(t *testing.T) {
-	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	link := fileLink(w)
-	wrapper, withFile := exec.Command("sleep", "1000"), exec.Command("sleep", "1000")
-	withFile.ExtraFiles = []*os.File{w}
-	for _, c := range []*exec.Cmd{wrapper, withFile} {
-		if err := c.Start(); err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			_ = c.Process.Kill()
-			_ = c.Wait()
-		}()
-	}
-	_, _ = r.Close(), w.Close()
-	stat, err := procfs.Read(withFile.Process.Pid)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pidfd, err := unix.PidfdOpen(wrapper.Process.Pid, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Close(pidfd)
-	for _, tc := range []struct {
-		name    string
-		wrapper int
-		since   uint64
-		want    bool
-	}{
-		{"as old as the guard", -1, stat.Start, true},
-		{"older than the guard", -1, stat.Start + 1, false},
-		{"the wrapper lives", pidfd, stat.Start, false},
-	} {
-		k := &descendantFinder{rootFD: -1, wrapperFD: tc.wrapper, wrapperPID: wrapper.Process.Pid, file: link, since: tc.since}
-		if got := slices.ContainsFunc(k.find(), func(p process) bool { return p.pid == withFile.Process.Pid }); got != tc.want {
-			t.Errorf("%s: the process was found: %v, want %v", tc.name, got, tc.want)
-		}
-	}
-}
-
-// The searches for marks and files are slow on a host with thousands of processes. So the
-// descendants of a living wrapper must die during the search, and not only after it.
-func TestDescendantsOfTheWrapperDieDuringTheSearch(t *testing.T) {
-	wrapper := exec.Command("sh", "-c", "sleep 1000 & echo $!; wait $!; echo $?")
-	wrapper.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	out, err := wrapper.StdoutPipe()
-	if err == nil {
-		err = wrapper.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = syscall.Kill(-wrapper.Process.Pid, syscall.SIGKILL)
-		_ = wrapper.Wait()
-	}()
-	var child, status int
-	if _, err := fmt.Fscanln(out, &child); err != nil {
-		t.Fatal(err)
-	}
-	pidfd, err := unix.PidfdOpen(wrapper.Process.Pid, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Close(pidfd)
-	k := &descendantFinder{rootFD: -1, wrapperFD: pidfd, wrapperPID: wrapper.Process.Pid}
-	k.findOnce(true)
-	await(t, "the wrapper's child to end", func() bool { return hasEnded(child) })
-	if _, err := fmt.Fscanln(out, &status); err != nil || status != 128+int(syscall.SIGKILL) {
-		t.Errorf("the child ended with the status %d, %v; want that of SIGKILL", status, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // So we read which signals our parent ignores, and assume that we inherited them. This assumption
 // is wrong if the parent is a shell with job control, which ignores some signals only for itself.
 // Such a shell puts each job in its own process group, so we look at the parent only if it is in
-// our group.
+// our group, or is a shepherd.
 
 // shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}
@@ -33,7 +33,7 @@ var inheritIgnored = sync.OnceFunc(func() {
 		mask |= 1 << (syscall.SIGQUIT - 1)
 	}
 	parent := unix.Getppid()
-	if group, err := unix.Getpgid(parent); err == nil && group == unix.Getpgrp() {
+	if group, err := unix.Getpgid(parent); err == nil && group == unix.Getpgrp() || isShepherd(parent) {
 		inherited := ignoredBy(procfs.Of(parent))
 		if !slices.Contains(shells, procfs.Of(parent).Name()) {
 			// Python, Node and others ignore SIGPIPE and SIGXFSZ only for themselves, not for

@@ -3,8 +3,10 @@ package job
 import (
 	"errors"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -25,7 +27,31 @@ type Options struct {
 	Grace time.Duration
 	// WaitAll lets the job last until the last descendant of the command has ended.
 	WaitAll bool
+	// Rest says what happens to the other processes if the command is cut short.
+	Rest Rest
+	// Shepherd puts a shepherd between us and the command, so that the job stays in hand if we are
+	// killed. The program must then call [AtShepherd] in main, and [Job.Close] after the job. Systems
+	// other than Linux ignore this option.
+	Shepherd bool
 }
+
+func (o *Options) terms() terms { return terms{o.LostSignal, o.Grace, o.WaitAll, o.Rest} }
+
+// Rest says what happens to the processes that a command leaves running when it is cut short. A
+// command is cut short if a signal kills it, if it exits with the status 128+n, if it exits after we
+// got SIGHUP, SIGINT, SIGQUIT or SIGTERM, or if we or the shepherd are killed.
+//
+// A daemon that had left its parent and its session three seconds earlier is not part of the rest.
+type Rest int
+
+const (
+	LeaveRest Rest = iota // the job is done, and they run on: see Exit.Remains
+	AwaitRest             // the job lasts until they have ended
+	EndRest               // like AwaitRest, but they get SIGTERM, and SIGKILL after Options.Grace
+	// KillRest is like AwaitRest, but they get SIGKILL at once, and the daemons with them. With
+	// Options.WaitAll, that happens only if we or the shepherd are killed.
+	KillRest
+)
 
 // Exit says how a command ended.
 type Exit struct {
@@ -41,13 +67,16 @@ type Exit struct {
 	// Lost says that the command was still running when [Job.Lost] was called. With
 	// Options.WaitAll, it is also set if only descendants of the command were still running.
 	Lost bool
+	// Expired says that the shepherd has killed the job at the deadline of [Job.Extend]. Lost is then
+	// set too.
+	Expired bool
 	// Left is the number of descendants that still exist 5 s after SIGKILL. They are in
-	// uninterruptible sleep, or belong to another user. It is set only after Lost.
+	// uninterruptible sleep, or belong to another user. [Job.Running] names them.
 	Left int
 	// Remains is the number of processes that the command started and that still run after a
 	// signal has ended the command. Only processes in our session count: the others have left
 	// it on purpose. Remains is 0 if no signal ended the command, if Lost was called, or if
-	// WaitAll is set.
+	// WaitAll or Rest is set.
 	Remains int
 }
 
@@ -57,35 +86,64 @@ func Shell(words []string) []string {
 	return []string{"/bin/sh", "-c", strings.Join(words, " ")}
 }
 
-// killPatience is how long we wait for killed processes to end.
-const killPatience = 5 * time.Second
-
-// killInterval is the pause between two rounds of SIGKILL. One round is not enough, because a
-// process can fork after we have read the process table, and before it gets the signal.
-const killInterval = 20 * time.Millisecond
-
 // Job is a command that runs, or that will run after [Job.Open].
 type Job struct {
 	opts    Options
-	pid     int
-	gate    *os.File // our end of the socket to the process at the gate
+	path    string
+	pid     int      // the process at the gate, or the shepherd
+	command int      // with a shepherd, Open sets it
+	gate    *os.File // our end of the socket to the process pid
 	tty     bool     // there is a controlling terminal
-	changes chan change
-	resume  chan bool     // the supervisor's answer to each change: true if the method wait must go on
+
+	changes chan change   // closed when no child is left
+	resume  chan bool     // the answer to each change: true if the reaping must go on
 	opened  chan struct{} // Open sends on it just before the command runs
 	running chan *witness // Open sends the witness once, when the command runs or has failed to start
 	lost    chan struct{}
 	once    sync.Once
+	latest  atomic.Pointer[progress]
+	lingers chan Exit
 	ended   chan struct{}
 	done    chan struct{}
 	exit    Exit
+
+	link           *link         // nil without a shepherd
+	deadline       *deadline     // nil without a shepherd
+	leave, dismiss chan struct{} // Leave and Close send on them
+	left           chan struct{} // closed when the shepherd has been told of Leave
+	alone          chan struct{}
+	shepherdGone   chan struct{} // closed when there is no shepherd
+}
+
+func newJob(o Options) *Job {
+	j := &Job{
+		opts: o, changes: make(chan change), resume: make(chan bool), running: make(chan *witness), lingers: make(chan Exit, 1),
+		opened: make(chan struct{}), lost: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
+		leave: make(chan struct{}), dismiss: make(chan struct{}), left: make(chan struct{}),
+		alone: make(chan struct{}), shepherdGone: make(chan struct{}),
+	}
+	j.latest.Store(&progress{})
+	if !o.Shepherd {
+		close(j.shepherdGone)
+	}
+	return j
 }
 
 // change is one result of wait4(2).
 type change struct {
 	pid    int
 	status syscall.WaitStatus
-	err    error
+}
+
+func (c change) ended() bool { return c.status.Exited() || c.status.Signaled() }
+
+// deliver passes a change to the reader of j.changes, and reports whether the reaping must go on.
+func (j *Job) deliver(c change) bool {
+	if c.ended() {
+		outsiders.reaped(c.pid, c.status)
+	}
+	j.changes <- c
+	return <-j.resume
 }
 
 // Prepare starts the process that will execute the command, so that its pid is known. That process
@@ -112,17 +170,14 @@ func Prepare(o Options) (*Job, error) {
 	}
 	adoptOrphans()
 
-	j := &Job{
-		opts:    o,
-		gate:    gate,
-		tty:     HasTerminal(),
-		changes: make(chan change),
-		resume:  make(chan bool),
-		opened:  make(chan struct{}),
-		running: make(chan *witness),
-		lost:    make(chan struct{}),
-		ended:   make(chan struct{}),
-		done:    make(chan struct{}),
+	o.Shepherd = o.Shepherd && runtime.GOOS == "linux"
+	j := newJob(o)
+	j.path, j.gate, j.tty = path, gate, HasTerminal()
+	if o.Shepherd {
+		j.link = newLink(gate)
+		// A shell that executes us in its own process leaves us its children, such as the tee of
+		// "exec > >(tee log)". We must not wait for them if we take the shepherd's place.
+		outsiders.add(children())
 	}
 	started := make(chan error)
 	go j.wait(path, sock, started)
@@ -130,7 +185,10 @@ func Prepare(o Options) (*Job, error) {
 		_ = gate.Close()
 		return nil, &StartError{Name: o.Argv[0], Err: err}
 	}
-	go j.supervise()
+	if !o.Shepherd {
+		j.command = j.pid
+	}
+	go newSupervisor(j).run()
 	return j, nil
 }
 
@@ -156,11 +214,19 @@ func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) erro
 	}
 	_ = syscall.Kill(j.pid, syscall.SIGCONT) // it may have been stopped while we waited
 	var w *witness
-	err := openGate(j.gate, changes, inherited, func() { w = j.takeOver() })
+	var err error
+	if j.link != nil {
+		w, err = j.openShepherd(changes, inherited)
+	} else {
+		err = openGate(j.gate, changes, inherited, func() { w = j.takeOver() })
+	}
 	if err != nil && !errors.Is(err, ErrGateEnded) {
 		undo()
+		_ = syscall.Kill(j.pid, syscall.SIGKILL)
 	}
-	_ = j.gate.Close() // after an error, this ends the process at the gate if it still runs
+	if j.link == nil {
+		_ = j.gate.Close()
+	}
 	select {
 	case j.running <- w:
 	case <-j.done:
@@ -192,7 +258,7 @@ func (j *Job) takeOver() *witness {
 
 // Abandon ends a job that has not been opened.
 func (j *Job) Abandon() {
-	_ = j.gate.Close()
+	defer j.gate.Close()
 	select {
 	case <-j.done:
 	default:
@@ -213,14 +279,19 @@ func Start(o Options) (*Job, error) {
 	return j, nil
 }
 
-// PID returns the process id of the command.
+// PID returns the process that stands for the job: the shepherd if there is one, and otherwise the
+// command.
 func (j *Job) PID() int { return j.pid }
+
+// CommandPID returns the process id of the command. With a shepherd, it is 0 until the command runs.
+func (j *Job) CommandPID() int { return j.command }
 
 // Ended is closed when the command's own process has ended. It is never closed later than Done.
 func (j *Job) Ended() <-chan struct{} { return j.ended }
 
 // Done is closed when the command has ended. After Lost, or with Options.WaitAll, it is closed
-// when everything that the command started has ended too. Before Open, it is closed if the
+// when everything that the command started has ended too; see also Options.Rest.
+// Before Open, it is closed if the
 // process that waits to run the command is killed.
 func (j *Job) Done() <-chan struct{} { return j.done }
 
@@ -234,41 +305,6 @@ func (j *Job) Wait() Exit {
 // has passed. Lost returns at once. Any goroutine may call it, also more than once. It does
 // nothing when Done is closed.
 func (j *Job) Lost() { j.once.Do(func() { close(j.lost) }) }
-
-// EndRemaining ends the processes that the command has left running, in the same way as Lost. Use
-// it after Done is closed, when Lost does nothing. It returns how many have survived SIGKILL.
-func (j *Job) EndRemaining() (left int) {
-	j.askToEnd()
-	for until := time.Now().Add(j.opts.Grace); time.Now().Before(until) && len(descendants()) > 0; {
-		time.Sleep(killInterval)
-	}
-	return KillBelow()
-}
-
-// askToEnd sends LostSignal to the command and its descendants, unless they are to be killed at once.
-func (j *Job) askToEnd() {
-	if j.opts.Grace > 0 {
-		signalDescendants(j.opts.LostSignal)
-		signalDescendants(syscall.SIGCONT) // a stopped process acts on a signal only when it is continued
-	}
-}
-
-// StopWithRemaining stops this process if the terminal has stopped a process that the command has
-// left in our group, as a Job does with Options.WaitAll. It also reaps our children in that group
-// that have ended. Call it regularly while you wait for such processes after Done is closed.
-// SIGTSTP itself no longer stops us then, because signal.Stop leaves the runtime's handler in place.
-func (j *Job) StopWithRemaining() {
-	for {
-		var status syscall.WaitStatus
-		pid, _ := syscall.Wait4(0, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
-		if pid <= 0 {
-			return
-		}
-		if status.Stopped() && status.StopSignal() != syscall.SIGSTOP {
-			j.stopToo(pid)
-		}
-	}
-}
 
 // stopToo stops this process after its child pid has stopped. The shell that waits for us then sees a
 // stopped job, as if it had started the command itself.

@@ -30,12 +30,25 @@ var ownPIDs bool
 //
 //   - "wrap GRACE ARGV..." runs a command as cmd/lockersh does. If WRAP_NO_PIDFD is set,
 //     pidfd_open(2) fails as in a container whose seccomp profile forbids it. If WRAP_LOST is
-//     set, the program calls Lost when the other end of descriptor 3 is closed.
+//     set, the program calls Lost when the other end of descriptor 3 is closed. WRAP_REST is
+//     Options.Rest, and WRAP_GATE turns the shepherd off.
 //   - "prepare ARGV..." prepares a command, and never runs it.
 //   - "end" calls EndBy, "stop" calls stopAndCount, and "signals" calls printSignals.
-//   - "awaited" calls awaitInit.
+//   - "awaited" calls awaitInit, and "getenv NAME" prints the result of Getenv.
 func TestMain(m *testing.M) {
 	AtGate()
+	if os.Getenv("WRAP_NO_PIDFD") != "" {
+		pidfdOpen = func(int, int) (int, error) { return -1, syscall.EPERM }
+	}
+	AtShepherd(func(j *Job, _ []byte) {
+		if j != nil {
+			j.Wait()
+		}
+	})
+	if len(os.Args) > 2 && os.Args[1] == "getenv" {
+		fmt.Println(Getenv(os.Args[2]))
+		os.Exit(0)
+	}
 	if len(os.Args) > 1 && os.Args[1] == "wrap" {
 		os.Exit(wrap(os.Args[2], os.Args[3:]))
 	}
@@ -64,13 +77,18 @@ func wrap(graceText string, argv []string) int {
 	if err != nil {
 		panic(err)
 	}
-	j, err := Start(Options{Argv: argv, Grace: grace, Signals: Notify(), WaitAll: os.Getenv("WRAP_WAIT_ALL") != ""})
+	rest, _ := strconv.Atoi(os.Getenv("WRAP_REST"))
+	j, err := Prepare(Options{
+		Argv: argv, Grace: grace, Signals: Notify(), WaitAll: os.Getenv("WRAP_WAIT_ALL") != "",
+		Rest: Rest(rest), Shepherd: os.Getenv("WRAP_GATE") == "",
+	})
+	if err == nil {
+		j.Bequeath([]byte("will"))
+		err = j.Open([]string{"WRAPPED=yes"}, nil)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return StartCode(err)
-	}
-	if os.Getenv("WRAP_NO_PIDFD") != "" {
-		pidfdOpen = func(int, int) (int, error) { return -1, syscall.EPERM }
 	}
 	if os.Getenv("WRAP_LOST") != "" {
 		syscall.CloseOnExec(3)
@@ -80,6 +98,7 @@ func wrap(graceText string, argv []string) int {
 		}()
 	}
 	e := j.Wait()
+	j.Close()
 	if e.Lost {
 		fmt.Fprintf(os.Stderr, "lost: code %d, left %d\n", e.Code, e.Left)
 		return 76
@@ -333,6 +352,7 @@ func TestCommandGetsEachSignalOnce(t *testing.T) {
 			if got := l.next(); got != strconv.Itoa(lastSignal) {
 				t.Fatalf("after signal %d to the group: the command got %q, want the same signal", lastSignal, got)
 			}
+			time.Sleep(5 * groupSignalTime) // until then, a signal counts as a copy of the group's
 		}
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {

@@ -119,8 +119,11 @@ func ParseSignal(text string) (syscall.Signal, error) {
 // ignoreMask makes this program ignore the signals in a mask.
 func ignoreMask(mask uint64) {
 	for s := syscall.Signal(1); s <= lastSignal; s++ {
-		if mask>>(s-1)&1 == 1 {
+		if inMask(mask, s) {
 			signal.Ignore(s)
 		}
 	}
 }
+
+// inMask reports whether a mask of signals contains s.
+func inMask(mask uint64, s syscall.Signal) bool { return mask>>(s-1)&1 == 1 }

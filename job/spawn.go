@@ -41,6 +41,18 @@ func KillBelow() (left int) {
 	return left
 }
 
+// descendants lists all living descendants of this process, without the outsiders.
+func descendants() []process { return below(os.Getpid(), func(int) bool { return false }) }
+
+// signalDescendants signals our descendants, and returns their number.
+func signalDescendants(s syscall.Signal) int {
+	all := descendants()
+	for _, p := range all {
+		p.signal(s)
+	}
+	return len(all)
+}
+
 // The actions SIG_DFL and SIG_IGN of sigaction(2).
 const (
 	actionDefault = 0

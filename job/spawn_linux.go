@@ -22,14 +22,19 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 		Files: []uintptr{files[0].Fd(), files[1].Fd(), files[2].Fd()},
 		Sys:   &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
 	}
-	pid, err = syscall.ForkExec(path, argv, attr)
-	if err == syscall.ENOEXEC { // a script without an interpreter line, as in execute (gate.go)
-		pid, err = syscall.ForkExec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), attr)
-	}
-	if err != nil {
+	if pid, err = forkCommand(path, argv, attr); err != nil {
 		return 0, &StartError{Name: argv[0], Err: err}
 	}
 	return pid, nil
+}
+
+// forkCommand is syscall.ForkExec, but runs a script without a #! line with the shell, as execvp(3) does.
+func forkCommand(path string, argv []string, attr *syscall.ProcAttr) (pid int, err error) {
+	pid, err = syscall.ForkExec(path, argv, attr)
+	if err == syscall.ENOEXEC {
+		pid, err = syscall.ForkExec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), attr)
+	}
+	return pid, err
 }
 
 // EndBy kills this process with sig, so that our parent sees the same status as if it had run the

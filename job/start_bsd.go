@@ -20,9 +20,8 @@ import (
 var ownProgram, errOwnProgram = os.Executable()
 
 // receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. A received descriptor can therefore
-// leak into a child. That is harmless, because on these systems the only received descriptor is the
-// output of a [Standby]. A leaked anchor (see [Guard]) would keep a lock held, but anchors exist
-// only on Linux, because they need a node on the same host.
+// leak into a child. That is harmless: the only descriptor that matters is the anchor of a lock, and
+// anchors exist only on Linux.
 const receiveFlags = 0
 
 // dieWithParent makes the kernel kill this process when its parent dies. On macOS it does nothing.
@@ -50,24 +49,24 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 	if tether != nil {
 		defer tether.Close()
 	}
+	defer close(j.changes)
 	for {
 		c := change{}
-		c.pid, c.err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
+		c.pid, err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
 		switch {
-		case c.err == syscall.EINTR:
+		case err == syscall.EINTR:
 			continue
-		case c.err != nil:
-			// On macOS, descendants may live on when no child is left.
-			for len(descendants()) > 0 {
-				time.Sleep(killInterval)
-			}
-		case !c.status.Exited() && !c.status.Signaled():
+		case err != nil && len(descendants()) == 0:
+			return
+		case err != nil:
+			// On macOS, descendants may live on when no child is left. This change makes the herd look again.
+			time.Sleep(killInterval)
+		case !c.ended():
 			// Report every stop as one by SIGTSTP. On these systems, WaitStatus.Stopped returns false
 			// for a stop by SIGSTOP, so that stop would otherwise count as the command's end.
 			c.status = syscall.WaitStatus(syscall.SIGTSTP)<<8 | 0x7f
 		}
-		j.changes <- c
-		if c.err != nil || !<-j.resume {
+		if !j.deliver(c) {
 			return
 		}
 	}
@@ -86,8 +85,7 @@ func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
 		err = fmt.Errorf("macOS cannot wait for all descendants (Options.WaitAll): %w", errors.ErrUnsupported)
 	}
 	if err == nil {
-		argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
-		j.pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+		j.pid, err = forkGate(sock, path, j.opts.Argv)
 	}
 	_ = unix.Close(sock)
 	if err != nil || bsdproc.FollowsDescendants {

@@ -5,15 +5,14 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"strconv"
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
 
-// wait forks the child that will execute the command when [Job.Open] allows it (see gate.go).
-// Then wait sends every result of wait4(2) to j.changes, until it receives false from j.resume.
+// wait forks the shepherd, or the child that will execute the command (see gate.go). Then it reaps
+// our children.
 //
 // The kernel kills the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)). So
 // wait locks itself to its thread, which keeps that thread alive as long as the command runs.
@@ -21,25 +20,25 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	argv := append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, j.opts.Argv...)
-	pid, err := syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{0, 1, 2},
-	})
-	_ = unix.Close(sock)
-	j.pid = pid
-	started <- err
-	if err != nil {
-		return
+	var err error
+	if j.link != nil {
+		j.pid, j.deadline, err = forkShepherd(sock)
+	} else {
+		j.pid, err = forkGate(sock, path, j.opts.Argv)
 	}
+	_ = unix.Close(sock)
+	if started <- err; err == nil {
+		j.reapChildren()
+	}
+}
+
+// reapChildren delivers every result of wait4(2), until no child is left or no more are wanted.
+func (j *Job) reapChildren() {
+	defer close(j.changes)
 	for {
-		c := change{}
-		c.pid, c.err = syscall.Wait4(-1, &c.status, syscall.WUNTRACED, nil)
-		if c.err == syscall.EINTR {
-			continue
-		}
-		j.changes <- c
-		if c.err != nil || !<-j.resume {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
+		if err != syscall.EINTR && (err != nil || !j.deliver(change{pid, status})) {
 			return
 		}
 	}

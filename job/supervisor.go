@@ -7,14 +7,6 @@ import (
 	"time"
 )
 
-// groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
-// signals them one by one.
-const groupSignalTime = 100 * time.Millisecond
-
-// A signal to our process group may reach the [witness], an idle process in that group, before it
-// reaches us. noticeTime bounds that delay.
-const noticeTime = 20 * time.Millisecond
-
 // phase says how far the command has got. It only moves forward.
 type phase int
 
@@ -25,70 +17,162 @@ const (
 	phaseReaped                // the command has ended; its descendants may still run
 )
 
+// A signal that kills the command may kill its other processes a little later. dyingTime is how
+// long we wait for them to die, before the job counts as lingering.
+const dyingTime = 100 * time.Millisecond
+
 // supervisor is the state of the goroutine that follows a job from start to end. That goroutine
-// passes signals on, ends the job after [Job.Lost], and fills in Job.exit.
+// deals with signals and the terminal, gives orders to the herd, and fills in Job.exit.
 type supervisor struct {
 	*Job
+	herd        herd
 	phase       phase
+	reaping     bool  // the goroutine that sends to Job.changes runs
 	reapedEarly []int // other children that were reaped in phaseStarting; one may be the witness
+
+	shepherded bool          // a shepherd lives, and has the herd
+	reports    <-chan report // nil before phaseRunning, and without a shepherd
+	stops      int           // report.Stops of the last report
+	holding    bool          // we have stopped the command, because the shepherd was stopped
 
 	// These three are nil before phaseRunning.
 	witness *witness
 	signals <-chan os.Signal // signals to pass on
 	halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops)
 
-	late             chan lateSignal // signals that we passed on, and that the witness may receive late
-	groupInterrupted bool            // a SIGINT was sent to the whole group
-	stoppedToo       bool            // the command was stopped, and we have stopped ourselves
-	resumed          time.Time       // when we were last continued
+	late         chan lateSignal              // signals that we passed on, and that the witness may receive late
+	groupSignals map[syscall.Signal]time.Time // when each signal was last sent to the whole group
+	stoppedToo   bool                         // the command was stopped, and we have stopped ourselves
+	resumed      time.Time                    // when we were last continued
 
-	nextKill <-chan time.Time // when to send SIGKILL next; nil before Lost
-	giveUp   time.Time        // when to stop sending SIGKILL; zero before the first one
+	nextLinger <-chan time.Time // when to send to Job.lingers; stays set after it has fired
+	expired    <-chan struct{}  // in a shepherd that has lost its wrapper: receives at the deadline
 }
 
-// supervise handles the job's events until the job is done.
-func (j *Job) supervise() {
-	s := &supervisor{Job: j, late: make(chan lateSignal, lastSignal)}
-	defer s.finish()
-	for lost := j.lost; ; {
-		select {
-		case <-j.opened:
-			s.phase = max(s.phase, phaseStarting)
-		case w := <-j.running:
-			s.begin(w)
-		case c := <-j.changes:
-			if c.err != nil { // no child is left
-				return
-			}
-			done := s.childChanged(c)
-			j.resume <- !done
-			if done {
-				return
-			}
-		case sig := <-s.signals:
-			s.passOn(sig.(syscall.Signal))
-		case sig := <-s.halts:
-			if s.phase == phaseRunning {
-				s.forward(sig.(syscall.Signal))
-			}
-		case l := <-s.late:
-			s.checkWitness(l)
-		case <-lost:
-			lost, j.exit.Lost = nil, true
-			s.endWitness()
-			s.nextKill = time.After(j.opts.Grace)
-			j.askToEnd()
-		case <-s.nextKill:
-			if gaveUp := s.kill(); gaveUp {
-				return
-			}
-		}
+func newSupervisor(j *Job) *supervisor {
+	return &supervisor{
+		Job: j, herd: herd{terms: j.opts.terms(), progress: progress{Command: j.command}},
+		reaping: true, shepherded: j.link != nil,
+		late: make(chan lateSignal, lastSignal), groupSignals: make(map[syscall.Signal]time.Time),
 	}
+}
+
+// run handles the job's events until the job is done.
+func (s *supervisor) run() {
+	for s.reaping && !s.isDone() {
+		s.publish()
+		s.step()
+	}
+	s.publish()
+	s.finish()
+	for s.reaping {
+		s.stepAfterDone()
+	}
+}
+
+func (s *supervisor) isDone() bool { return s.herd.over() || s.herd.Lost && s.herd.Stuck }
+
+// publish makes the herd's progress known to [Job.Running] and [Job.Lingers].
+func (s *supervisor) publish() {
+	h := &s.herd
+	s.latest.Store(new(h.progress))
+	if s.nextLinger == nil && h.cutShort() && (h.Rest == AwaitRest && !h.WaitAll || h.Stuck) {
+		s.nextLinger = time.After(dyingTime)
+	}
+}
+
+// step handles one event.
+func (s *supervisor) step() {
+	select {
+	case <-s.opened:
+		s.phase = max(s.phase, phaseStarting)
+	case w := <-s.running:
+		s.begin(w)
+	case c, ok := <-s.changes:
+		if s.reaping = ok; ok {
+			s.childChanged(c)
+			s.reaping = s.shepherded || !s.herd.over()
+			s.resume <- s.reaping
+		}
+	case r, ok := <-s.reports:
+		if ok {
+			s.reported(r)
+		} else {
+			s.reports = nil
+		}
+	case sig := <-s.signals:
+		s.passOn(sig.(syscall.Signal))
+	case sig := <-s.halts:
+		if s.phase == phaseRunning {
+			s.passOnHalt(sig.(syscall.Signal))
+		}
+	case l := <-s.late:
+		s.checkWitness(l)
+	case <-when(!s.herd.Lost && (s.phase >= phaseRunning || !s.shepherded), s.lost):
+		s.endWitness()
+		s.tell(order{Lose: true})
+	case <-s.herd.wake:
+		s.herd.tick()
+	case <-s.expired:
+		s.herd.expire()
+	case <-s.nextLinger:
+		if !s.herd.Lost && len(s.lingers) == 0 {
+			s.lingers <- s.result()
+		}
+	case <-when(s.shepherded, s.leave):
+		s.leaveShepherd()
+	}
+}
+
+// stepAfterDone handles one event while the shepherd waits for [Job.Close], or while processes that
+// have survived SIGKILL are left.
+func (s *supervisor) stepAfterDone() {
+	select {
+	case c, ok := <-s.changes:
+		if s.reaping = ok; !ok {
+			return
+		}
+		if s.shepherded && c.pid == s.pid && c.ended() {
+			s.reaping = false
+			s.forgetShepherd()
+		}
+		s.resume <- s.reaping
+	case <-when(s.shepherded, s.leave):
+		s.leaveShepherd()
+	case <-when(s.shepherded, s.dismiss):
+		_ = syscall.Kill(s.pid, syscall.SIGKILL)
+	}
+}
+
+// when returns c if the condition holds, and otherwise a channel that is never ready.
+func when(condition bool, c <-chan struct{}) <-chan struct{} {
+	if condition {
+		return c
+	}
+	return nil
+}
+
+// tell gives an order to the herd.
+func (s *supervisor) tell(o order) {
+	if !s.shepherded {
+		s.herd.obey(o)
+		return
+	}
+	s.herd.Cancelled, s.herd.Lost = s.herd.Cancelled || o.Cancel, s.herd.Lost || o.Lose
+	if o.Lose {
+		_ = syscall.Kill(s.pid, syscall.SIGCONT) // a stopped shepherd would not end the job
+	}
+	s.link.send(request{Order: &o}, nil)
 }
 
 // begin enters phaseRunning.
 func (s *supervisor) begin(w *witness) {
 	s.phase, s.witness = phaseRunning, w
+	if s.shepherded {
+		s.herd.Command, s.reports = s.command, messages[report](s.link)
+	} else {
+		s.herd.start(s.command)
+	}
 	s.signals, s.halts = s.opts.Signals, notifyStops()
 	for _, pid := range s.reapedEarly {
 		s.dropWitness(pid)
@@ -102,163 +186,79 @@ func (s *supervisor) finish() {
 	}
 	signal.Stop(s.halts)
 	s.endWitness()
+	s.exit = s.result()
 	close(s.done)
 }
 
-// childChanged handles a child that has stopped or ended, and reports whether the job is done.
-func (s *supervisor) childChanged(c change) (done bool) {
-	isCommand := c.pid == s.pid && s.phase != phaseReaped // later, a descendant may reuse the pid
-	switch {
-	case s.phase == phaseAtGate:
-		return isCommand && !c.status.Stopped()
-	case c.status.Stopped():
-		// With WaitAll, the terminal may stop the processes that the command has left in our
-		// group. SIGSTOP does not count: it may be meant for just one of them.
-		leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
-		if (isCommand || leftBehind) && !s.exit.Lost {
-			s.stopWith(c.pid)
-		}
-	case isCommand:
-		return s.commandEnded(c.status)
-	case s.phase == phaseStarting:
-		s.reapedEarly = append(s.reapedEarly, c.pid)
-	default:
-		s.dropWitness(c.pid)
+func (s *supervisor) result() Exit {
+	h := &s.herd
+	status := h.Status
+	if !h.Ended { // the command has survived SIGKILL, and we no longer wait for it
+		status = syscall.WaitStatus(syscall.SIGKILL)
 	}
-	return false
+	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired}
+	e.Interrupted = (s.tty || !s.groupSignals[syscall.SIGINT].IsZero()) && e.Signaled && status.Signal() == syscall.SIGINT
+	switch {
+	case h.Stuck:
+		e.Left = len(s.Running())
+	case e.Signaled && h.Rest == LeaveRest && !h.Lost && !h.WaitAll:
+		e.Remains, _ = Remaining(nil)
+	}
+	return e
 }
 
-// commandEnded records the command's exit status, and reports whether the job is done.
-func (s *supervisor) commandEnded(status syscall.WaitStatus) (done bool) {
-	if s.phase == phaseStarting { // the witness must be ended too, so wait for it
-		s.begin(<-s.running)
+// childChanged handles one result of wait4(2).
+func (s *supervisor) childChanged(c change) {
+	switch {
+	case s.phase == phaseAtGate:
+		if c.pid == s.pid && c.ended() {
+			s.herd.Ended, s.herd.Empty = true, true
+			if s.shepherded {
+				s.forgetShepherd()
+			}
+		}
+	case s.shepherded && c.pid == s.pid:
+		s.shepherdChanged(c.status)
+	case c.status.Continued():
+	case c.status.Stopped():
+		s.childStopped(c)
+	case s.phase == phaseStarting && c.pid != s.pid:
+		s.reapedEarly = append(s.reapedEarly, c.pid)
+	case s.shepherded:
+		s.dropWitness(c.pid)
+	default:
+		if s.phase == phaseStarting { // the witness must be ended too, so wait for it
+			s.begin(<-s.running)
+		}
+		s.dropWitness(c.pid)
+		if s.herd.isCommand(c.pid) {
+			s.commandEnded()
+		}
+		s.herd.reaped(c)
 	}
-	s.exit.Code, s.exit.Signaled = exitCode(status), status.Signaled()
-	s.exit.Interrupted = (s.tty || s.groupInterrupted) && status.Signaled() && status.Signal() == syscall.SIGINT
+}
+
+// childStopped stops this process too, if the terminal has stopped the job. That includes the
+// processes that the command has left in our group. For these, SIGSTOP does not count: it may be
+// meant for just one of them.
+func (s *supervisor) childStopped(c change) {
+	leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
+	if (s.herd.isCommand(c.pid) || leftBehind) && !s.herd.Lost {
+		s.stopWith(c.pid)
+	}
+}
+
+// commandEnded enters phaseReaped. A signal to the group may have made the command exit before we
+// have read our own copy. The witness has that signal.
+func (s *supervisor) commandEnded() {
+	unread := s.witness.unreported()
 	s.endWitness()
-	done = !s.exit.Lost && !s.opts.WaitAll
-	if done && status.Signaled() {
-		s.exit.Remains, _ = Remaining(nil)
+	for _, sig := range cancelling {
+		if inMask(unread, sig) && !signal.Ignored(sig) {
+			s.groupSignals[sig] = time.Now()
+			s.tell(order{Cancel: true})
+		}
 	}
 	s.phase = phaseReaped
 	close(s.ended)
-	return done
-}
-
-// kill sends one round of SIGKILL. After killPatience, it gives up on the surviving processes instead.
-func (s *supervisor) kill() (gaveUp bool) {
-	now := time.Now() // the time from nextKill is stale if this process was stopped
-	if s.giveUp.IsZero() {
-		s.giveUp = now.Add(killPatience)
-	}
-	if now.Before(s.giveUp) {
-		s.nextKill = time.After(killInterval)
-		signalDescendants(syscall.SIGKILL)
-		return false
-	}
-	s.exit.Left = len(descendants())
-	if s.phase != phaseReaped { // the command survived SIGKILL, and we no longer wait for it
-		s.exit.Code, s.exit.Signaled = 128+int(syscall.SIGKILL), true
-	}
-	// Job.wait goes on calling wait4 until the remaining processes have ended. Start a goroutine
-	// that receives its results. Only these two goroutines outlive Done.
-	go func() {
-		for c := range s.changes {
-			if c.err != nil {
-				return
-			}
-			s.resume <- true
-		}
-	}()
-	return true
-}
-
-// passOn passes a signal on to the command, or, after its end, to the processes that it has left behind.
-func (s *supervisor) passOn(sig syscall.Signal) {
-	// hasEnded covers the moment when the command has exited, but s.changes has not reported it yet.
-	if s.phase == phaseReaped || s.opts.WaitAll && hasEnded(s.pid) {
-		signalDescendants(sig)
-	} else {
-		s.forward(sig)
-	}
-}
-
-// forward passes a signal on to the command if the signal was sent to us alone.
-func (s *supervisor) forward(sig syscall.Signal) {
-	switch {
-	case sig == syscall.SIGCONT && s.stoppedToo:
-		s.stoppedToo, s.resumed = false, time.Now()
-	case sig == syscall.SIGTSTP && (s.stoppedToo || time.Since(s.resumed) < groupSignalTime):
-		// Do not pass this SIGTSTP on. There are two ways to get here:
-		//   - Usually, Ctrl-Z stopped the command, and we stopped ourselves before we had read our
-		//     copy of the signal. Then fg continued both, and now we read that old copy. The
-		//     command is running, so stopWith does nothing.
-		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
-		//     pending SIGCONT (signal(7)). The command is stopped again, so stopWith stops us too.
-		s.stopWith(s.pid)
-		return
-	}
-	if s.witness.saw(sig) {
-		s.groupInterrupted = s.groupInterrupted || sig == syscall.SIGINT
-		return
-	}
-	_ = syscall.Kill(s.pid, sig)
-	s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
-}
-
-// lateSignal is a signal that we passed on to the command, and that the witness may have
-// received afterwards.
-type lateSignal struct {
-	signal syscall.Signal
-	seen   bool // the witness already had the signal at the last check
-}
-
-// checkWitnessLater sends l to s.late after the time d. The supervisor then calls checkWitness.
-func (s *supervisor) checkWitnessLater(d time.Duration, l lateSignal) {
-	time.AfterFunc(d, func() {
-		select {
-		case s.late <- l:
-		default: // the channel has room for one signal of each kind; more are not expected
-		}
-	})
-}
-
-// checkWitness runs a moment after forward has passed on a signal that the witness had not received.
-// If the witness has received the signal since, there are two possible causes:
-//   - The same signal reached the witness late. The witness must forget it, or the next such signal
-//     would count as sent to the group.
-//   - A new signal was sent to the group, and we have not read our copy yet. The witness must keep
-//     it, or forward would send the command a duplicate.
-//
-// In the second case our copy arrives within noticeTime. So checkWitness runs again after that time,
-// and makes the witness forget the signal only if we have no unread signals then.
-func (s *supervisor) checkWitness(l lateSignal) {
-	switch {
-	case !s.witness.has(l.signal):
-	case l.seen && len(s.signals)+len(s.halts) == 0:
-		s.witness.forget(l.signal)
-	default:
-		s.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
-	}
-}
-
-// stopWith calls stopToo, and remembers a stop for forward.
-func (s *supervisor) stopWith(pid int) {
-	if s.stopToo(pid) {
-		s.stoppedToo = true
-	}
-}
-
-func (s *supervisor) endWitness() {
-	s.witness.end()
-	s.witness = nil
-}
-
-// dropWitness forgets the witness if it is the child that has been reaped. Another process may get
-// that pid, and must not be killed in place of the witness.
-func (s *supervisor) dropWitness(reaped int) {
-	if s.witness != nil && s.witness.pid == reaped {
-		s.witness.close()
-		s.witness = nil
-	}
 }

@@ -124,13 +124,13 @@ func startShell(t *testing.T) *screen {
 	return s
 }
 
-// report is the start of a script. It prints "front" if the command's process group has the
+// showState is the start of a script. It prints "front" if the command's process group has the
 // terminal, and "own" if the command leads a group of its own.
-const report = `'set -- $(cat /proc/$$/stat); [ $5 = $8 ] && echo front || echo back; [ $5 = $1 ] && echo own || echo shared; echo begun; '`
+const showState = `'set -- $(cat /proc/$$/stat); [ $5 = $8 ] && echo front || echo back; [ $5 = $1 ] && echo own || echo shared; echo begun; '`
 
 func TestCommandHasTheTerminal(t *testing.T) {
 	s := startShell(t)
-	s.send("$W sh -c " + report + "'read line; echo \"<$line>\"; exit 6'\n")
+	s.send("$W sh -c " + showState + "'read line; echo \"<$line>\"; exit 6'\n")
 	s.expect("front\r\nshared\r\nbegun")
 	s.send("typed\n")
 	s.expect("<typed>")
@@ -140,7 +140,7 @@ func TestCommandHasTheTerminal(t *testing.T) {
 
 func TestCtrlCReachesTheCommand(t *testing.T) {
 	s := startShell(t)
-	s.send("$W sh -c " + report + "'exec sleep 1000'\n")
+	s.send("$W sh -c " + showState + "'exec sleep 1000'\n")
 	s.expect("begun\r\n")
 	s.send("\x03")
 	s.expect("$ ")
@@ -163,7 +163,7 @@ func TestCtrlCRunsTheCommandsTrapOnce(t *testing.T) {
 
 func TestCtrlZStopsBothAndFgContinues(t *testing.T) {
 	s := startShell(t)
-	s.send("$W sh -c " + report + "'read line; echo \"<$line>\"; exit 5'\n")
+	s.send("$W sh -c " + showState + "'read line; echo \"<$line>\"; exit 5'\n")
 	s.expect("begun\r\n")
 	for range 2 {
 		s.press("\x1a", "Stopped")
@@ -233,7 +233,7 @@ func TestPipelineKeepsTheTerminal(t *testing.T) {
 	s := startShell(t)
 	// The last command of the pipeline reads from the terminal. If the wrapper gave the
 	// terminal to another group, the kernel would stop that command.
-	s.send("$W sh -c " + report + ` | sh -c 'cat; read l </dev/tty; echo "<$l>"'` + "\n")
+	s.send("$W sh -c " + showState + ` | sh -c 'cat; read l </dev/tty; echo "<$l>"'` + "\n")
 	s.expect("front\r\nshared\r\nbegun")
 	s.send("pager\n")
 	s.expect("<pager>")

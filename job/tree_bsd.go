@@ -11,8 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockerd/lockerd/internal/bsdproc"
 )
 
@@ -151,15 +149,6 @@ func mayDescendFrom(self, orphan bsdproc.Process) bool {
 	return orphan.Start >= self.Start && (orphan.Group == self.Group || session > 1 && sessionOf(orphan.PID) == session)
 }
 
-// sessionOf returns the session of a process, or -1. The pid 0 means this process.
-func sessionOf(pid int) int {
-	session, err := unix.Getsid(pid)
-	if err != nil {
-		return -1
-	}
-	return session
-}
-
 func (k *descendantFinder) hasMark(pid int) bool {
 	return k.mark != "" && slices.ContainsFunc(bsdproc.Environ(pid), func(v string) bool {
 		marks, ok := strings.CutPrefix(v, markName+"=")
@@ -176,12 +165,21 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 	return len(found)
 }
 
-// descendants lists all living descendants of this process.
-func descendants() []process { return own.find() }
+// below lists the living descendants of this process, without the outsiders, and without those for
+// which skip returns true. These systems have no shepherd, so the root is always this process.
+func below(_ int, skip func(pid int) bool) []process {
+	return slices.DeleteFunc(own.find(), func(p process) bool { return outsiders.has(p.pid) || skip(p.pid) })
+}
 
-// signalDescendants signals the command and everything that it has started, and returns their
-// number.
-func signalDescendants(s syscall.Signal) int { return own.signal(s) }
+// children lists all descendants, because macOS gives our orphans to launchd.
+func children() (pids []int) {
+	for _, p := range descendants() {
+		pids = append(pids, p.pid)
+	}
+	return pids
+}
+
+func (process) name() string { return "process" }
 
 // Remaining counts the descendants of this process that are in its session. On macOS, all
 // orphans of the session that are younger than this process count too.

@@ -19,7 +19,7 @@ import (
 // macOS does not show the pending signals of a process. So the witness runs this same program,
 // catches the signals, and writes their numbers to a socket. It ends when we end.
 //
-// The methods saw, has and end accept a nil witness. Every signal then counts as sent to us alone.
+// The methods saw, unreported and end accept a nil witness. Every signal then counts as sent to us alone.
 type witness struct {
 	pid    int
 	socket *os.File
@@ -69,10 +69,11 @@ func witnessMain(socket *os.File) int {
 	return 0
 }
 
-// saw reports whether a signal that we received was sent to the whole group.
-func (w *witness) saw(s syscall.Signal) bool {
-	for until := time.Now().Add(groupSpread); w != nil; time.Sleep(pendingPause) {
-		if w.has(s) {
+// saw reports whether a signal that we received was sent to the whole group. It waits at most the
+// time spread for the signal to reach the witness.
+func (w *witness) saw(s syscall.Signal, spread time.Duration) bool {
+	for until := time.Now().Add(spread); w != nil; time.Sleep(pendingPause) {
+		if inMask(w.unreported(), s) {
 			w.forget(s)
 			return true
 		}
@@ -86,17 +87,17 @@ func (w *witness) saw(s syscall.Signal) bool {
 // forget removes a signal that the witness has reported.
 func (w *witness) forget(s syscall.Signal) { w.got &^= 1 << (s - 1) }
 
-// has reports whether the witness has received a signal that saw() has not reported.
-func (w *witness) has(s syscall.Signal) bool {
+// unreported returns the mask of the signals that the witness has received, and saw has not reported.
+func (w *witness) unreported() uint64 {
 	if w == nil {
-		return false
+		return 0
 	}
 	var numbers [64]byte
 	n, _, _ := unix.Recvfrom(int(w.socket.Fd()), numbers[:], unix.MSG_DONTWAIT)
 	for _, number := range numbers[:max(n, 0)] {
 		w.got |= 1 << (number - 1)
 	}
-	return w.got&(1<<(s-1)) != 0
+	return w.got
 }
 
 // end kills the witness and reaps it, unless Job.wait reaps it first. The pid must still belong to

@@ -18,7 +18,7 @@ import (
 // The witness is the program cat, which reads from a pipe of ours. It needs 1 MB of memory. It ends
 // when we end, even if we are killed.
 //
-// The methods saw, has and end accept a nil witness. Every signal then counts as sent to us alone.
+// The methods saw, unreported and end accept a nil witness. Every signal then counts as sent to us alone.
 type witness struct {
 	pid, pipe int
 	before    uint64 // signals that earlier witnesses got, and that saw() has not reported yet
@@ -65,13 +65,14 @@ func newWitness() *witness {
 	return &witness{pid: pid, pipe: w}
 }
 
-// saw reports whether a signal that we received was sent to the whole group.
-func (w *witness) saw(s syscall.Signal) bool {
+// saw reports whether a signal that we received was sent to the whole group. It waits at most the
+// time spread for the signal to reach the witness.
+func (w *witness) saw(s syscall.Signal, spread time.Duration) bool {
 	if w == nil {
 		return false
 	}
 	bit := uint64(1) << (s - 1)
-	for until := time.Now().Add(groupSpread); ; time.Sleep(pendingPause) {
+	for until := time.Now().Add(spread); ; time.Sleep(pendingPause) {
 		if w.pending()&bit != 0 {
 			w.replace(^bit)
 			return true
@@ -94,9 +95,12 @@ func (w *witness) saw(s syscall.Signal) bool {
 // there, the next signal with the same number would count as sent to the whole group.
 func (w *witness) forget(s syscall.Signal) { w.replace(^(uint64(1) << (s - 1))) }
 
-// has reports whether the witness has received a signal that saw() has not reported.
-func (w *witness) has(s syscall.Signal) bool {
-	return w != nil && (w.before|w.pending())&(uint64(1)<<(s-1)) != 0
+// unreported returns the mask of the signals that the witness has received, and saw has not reported.
+func (w *witness) unreported() uint64 {
+	if w == nil {
+		return 0
+	}
+	return w.before | w.pending()
 }
 
 // replace starts a new witness in place of this one, because the pending signals of another process

@@ -1,0 +1,22 @@
+package procfs
+
+// ShepherdName is the name of the process between lockersh and its command: see package job. A hold
+// of lockersh names this process. The name lacks "lockersh", so that a kill by that name spares it.
+const ShepherdName = "job-shepherd"
+
+// Worker returns the process that does the work of a holder. That is pid itself, unless pid is a
+// shepherd. Then it is the eldest child: the command, or after the command's end one of the
+// processes that keep the lock. It is 0 if the shepherd has no child.
+func Worker(pid int) int {
+	if Of(pid).Argv0() != ShepherdName {
+		return pid
+	}
+	var eldest Stat
+	for _, child := range Of(pid).Children() {
+		s, err := Read(child)
+		if err == nil && (eldest.PID == 0 || s.Start < eldest.Start || s.Start == eldest.Start && s.PID < eldest.PID) {
+			eldest = s
+		}
+	}
+	return int(eldest.PID)
+}

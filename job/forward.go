@@ -1,0 +1,123 @@
+package job
+
+import (
+	"syscall"
+	"time"
+)
+
+// groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
+// signals them one by one.
+const groupSignalTime = 100 * time.Millisecond
+
+// A signal to our process group may reach the [witness], an idle process in that group, before it
+// reaches us. noticeTime bounds that delay.
+const noticeTime = 20 * time.Millisecond
+
+// timeout(1) signals its child, and then its group. If the first signal takes the processor from it,
+// the second one comes some milliseconds later. So a signal that cancels the job is passed on only
+// if the group has not got it within cancelSpread.
+const cancelSpread = 50 * time.Millisecond
+
+// passOn passes a signal on to the command, or, after its end, to the processes that it has left behind.
+//
+// One signal can reach us several times: directly, through the group, and through the shepherd. Many
+// programs give up their clean shutdown at a second signal. So the copies that follow a signal to
+// the group within groupSignalTime are dropped.
+func (s *supervisor) passOn(sig syscall.Signal) {
+	isCopy, spread := time.Since(s.groupSignals[sig]) < groupSignalTime, groupSpread
+	if cancels(sig) && !isCopy {
+		s.tell(order{Cancel: true})
+		spread, s.nextLinger = cancelSpread, nil
+	}
+	switch {
+	case s.witness.saw(sig, spread):
+		s.groupSignals[sig] = time.Now()
+	case !isCopy:
+		s.forward(sig)
+	}
+}
+
+// passOnHalt passes one of the signals in stops on to the command, if it was sent to us alone.
+func (s *supervisor) passOnHalt(sig syscall.Signal) {
+	if sig == syscall.SIGCONT && s.shepherded {
+		_ = syscall.Kill(s.pid, sig) // a signal to the group does not reach the shepherd
+	}
+	switch {
+	case sig == syscall.SIGCONT && s.stoppedToo:
+		s.stoppedToo, s.resumed = false, time.Now()
+	case sig == syscall.SIGTSTP && (s.stoppedToo || time.Since(s.resumed) < groupSignalTime):
+		// Do not pass this SIGTSTP on. There are two ways to get here:
+		//   - Usually, Ctrl-Z stopped the command, and we stopped ourselves before we had read our
+		//     copy of the signal. Then fg continued both, and now we read that old copy. The
+		//     command is running, so stopWith does nothing.
+		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
+		//     pending SIGCONT (signal(7)). The command is stopped again, so stopWith stops us too.
+		s.stopWith(s.herd.Command)
+		return
+	}
+	if !s.witness.saw(sig, groupSpread) {
+		s.forward(sig)
+	}
+}
+
+func (s *supervisor) forward(sig syscall.Signal) {
+	s.tell(order{Signal: sig})
+	s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
+}
+
+// lateSignal is a signal that we passed on to the command, and that the witness may have
+// received afterwards.
+type lateSignal struct {
+	signal syscall.Signal
+	seen   bool // the witness already had the signal at the last check
+}
+
+// checkWitnessLater sends l to s.late after the time d. The supervisor then calls checkWitness.
+func (s *supervisor) checkWitnessLater(d time.Duration, l lateSignal) {
+	time.AfterFunc(d, func() {
+		select {
+		case s.late <- l:
+		default: // the channel has room for one signal of each kind; more are not expected
+		}
+	})
+}
+
+// checkWitness runs a moment after forward has passed on a signal that the witness had not received.
+// If the witness has received the signal since, there are two possible causes:
+//   - The same signal reached the witness late. The witness must forget it, or the next such signal
+//     would count as sent to the group.
+//   - A new signal was sent to the group, and we have not read our copy yet. The witness must keep
+//     it, or passOn would send the command a duplicate.
+//
+// In the second case our copy arrives within noticeTime. So checkWitness runs again after that time,
+// and makes the witness forget the signal only if we have no unread signals then.
+func (s *supervisor) checkWitness(l lateSignal) {
+	switch {
+	case !inMask(s.witness.unreported(), l.signal):
+	case l.seen && len(s.signals)+len(s.halts) == 0:
+		s.witness.forget(l.signal)
+	default:
+		s.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
+	}
+}
+
+// stopWith calls stopToo, and remembers a stop for passOnHalt.
+func (s *supervisor) stopWith(pid int) {
+	if s.stopToo(pid) {
+		s.stoppedToo = true
+	}
+}
+
+func (s *supervisor) endWitness() {
+	s.witness.end()
+	s.witness = nil
+}
+
+// dropWitness forgets the witness if it is the child that has been reaped. Another process may get
+// that pid, and must not be killed in place of the witness.
+func (s *supervisor) dropWitness(reaped int) {
+	if s.witness != nil && s.witness.pid == reaped {
+		s.witness.close()
+		s.witness = nil
+	}
+}

@@ -1,0 +1,120 @@
+package job
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// The wrapper and its shepherd exchange lines of JSON over a socket. The wrapper sends requests,
+// and the shepherd sends reports. Both run the same program file, so the format needs no version.
+
+// A request has one of its fields set.
+type request struct {
+	Will  []byte   `json:",omitempty"` // see [Job.Bequeath]
+	Open  *opening `json:",omitempty"`
+	Order *order   `json:",omitempty"`
+	Leave bool     `json:",omitempty"` // see [Job.Leave]
+}
+
+// An opening tells the shepherd to start the command. The inherited file comes with its first byte.
+//
+// The command is not among the shepherd's own arguments. Otherwise "pkill -9 -f COMMAND" would kill
+// the wrapper and the shepherd together.
+type opening struct {
+	terms
+	Command  words  // the path, and then the argument vector
+	Changes  words  // changes to the environment
+	Ignore   uint64 // the mask of the signals that the command ignores
+	Witness  int    // the pid of the wrapper's witness, or 0
+	Deadline bool   // the deadline is set
+}
+
+// A report contains all that the wrapper needs to know, so a later one can replace an earlier one.
+type report struct {
+	progress
+	Errno syscall.Errno // why the command could not be started
+
+	Stops      int // how often a child has stopped
+	Stopped    int // the last of these children
+	StopStatus syscall.WaitStatus
+}
+
+// words is a list of strings, each with a zero byte at its end. A JSON string could not carry
+// bytes that are not UTF-8.
+type words []byte
+
+func wordsOf(list ...string) (w words, err error) {
+	for _, s := range list {
+		if strings.Contains(s, "\x00") {
+			return nil, syscall.EINVAL
+		}
+		w = append(append(w, s...), 0)
+	}
+	return w, nil
+}
+
+func (w words) list() []string {
+	list := strings.Split(string(w), "\x00")
+	return list[:len(list)-1]
+}
+
+// link is one end of the socket. One goroutine at a time may read, and one may write.
+type link struct {
+	socket   *os.File
+	lines    *bufio.Scanner
+	received int // the last descriptor that has arrived, or -1
+}
+
+func newLink(socket *os.File) *link {
+	l := &link{socket: socket, received: -1}
+	l.lines = bufio.NewScanner(l)
+	l.lines.Buffer(nil, 2*maxOpening) // base64 makes words a third longer
+	return l
+}
+
+// Read implements io.Reader for l.lines.
+func (l *link) Read(p []byte) (int, error) {
+	n, fd, err := receive(int(l.socket.Fd()), p)
+	if fd >= 0 {
+		l.received = fd
+	}
+	if n == 0 && err == nil {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// next reads a message. It returns false when the other process has ended.
+func (l *link) next(message any) bool {
+	return l.lines.Scan() && json.Unmarshal(l.lines.Bytes(), message) == nil
+}
+
+// send writes a message. It fails only if the other process has ended, and the reader notices that.
+func (l *link) send(message any, file *os.File) {
+	text, err := json.Marshal(message)
+	if err != nil || send(l.socket, append(text, '\n'), file) != nil {
+		_ = unix.Shutdown(int(l.socket.Fd()), unix.SHUT_WR)
+	}
+}
+
+// messages reads from a link until the other process has ended, and then closes the channel.
+func messages[T any](l *link) <-chan T {
+	all := make(chan T)
+	go func() {
+		defer close(all)
+		for {
+			var message T
+			if !l.next(&message) {
+				return
+			}
+			all <- message
+		}
+	}()
+	return all
+}

@@ -1,0 +1,22 @@
+//go:build darwin || freebsd
+
+package job
+
+import (
+	"os"
+	"time"
+)
+
+// AtShepherd does nothing: shepherds run only on Linux.
+func AtShepherd(heir func(j *Job, will []byte)) {}
+
+// Getenv is os.Getenv. Only the Linux version also finds a variable that sudo has removed.
+func Getenv(name string) string { return os.Getenv(name) }
+
+func isShepherd(int) bool { return false }
+
+type deadline struct{}
+
+func (*deadline) extend(time.Duration) {}
+func (*deadline) isSet() bool          { return false }
+func (*deadline) close()               {}

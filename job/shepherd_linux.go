@@ -1,0 +1,295 @@
+package job
+
+import (
+	"errors"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"runtime"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,
+// and the name of its desk.
+func forkShepherd(sock int) (pid int, d *deadline, err error) {
+	if d, err = newDeadline(); err != nil {
+		return 0, nil, err
+	}
+	timer, err := inheritable(d.fd)
+	if err == nil {
+		defer unix.Close(timer)
+		argv := []string{procfs.ShepherdName, strconv.Itoa(sock), strconv.Itoa(timer), strconv.FormatUint(rand.Uint64(), 16)}
+		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+	}
+	if err != nil {
+		d.close()
+	}
+	return pid, d, err
+}
+
+func isShepherd(pid int) bool {
+	s, err := procfs.Read(pid)
+	return err == nil && s.Name() == procfs.ShepherdName
+}
+
+// AtShepherd must be called early in main by a program that uses Options.Shepherd. In a shepherd,
+// it does the shepherd's work, and does not return.
+//
+// If the wrapper is killed after [Job.Bequeath], or exits after [Job.Leave], the shepherd calls heir
+// with the job and the data of Bequeath. The shepherd exits when heir has returned. If the command
+// was never started, the job is nil.
+func AtShepherd(heir func(j *Job, will []byte)) {
+	if len(os.Args) != 4 || os.Args[0] != procfs.ShepherdName {
+		return
+	}
+	sock, sockErr := strconv.Atoi(os.Args[1])
+	timer, timerErr := strconv.Atoi(os.Args[2])
+	if sockErr != nil || timerErr != nil {
+		return
+	}
+	unix.CloseOnExec(sock)
+	unix.CloseOnExec(timer)
+	s := &shepherd{
+		wrapper: os.Getppid(), link: newLink(os.NewFile(uintptr(sock), "wrapper")), deadline: &deadline{fd: timer},
+		signals: Notify(),
+	}
+	_ = os.WriteFile(procfs.Self.Path("comm"), []byte(procfs.ShepherdName), 0) // until now it is "exe"
+	adoptOrphans()
+	s.desk = openDesk(os.Args[3])
+	if j := s.serve(); s.will != nil {
+		closeInherited()
+		heir(j, s.will)
+	}
+	os.Exit(0)
+}
+
+// shepherd is the state of a shepherd while its wrapper lives.
+type shepherd struct {
+	wrapper  int
+	link     *link
+	deadline *deadline
+	desk     *desk
+	signals  chan os.Signal
+	will     []byte
+
+	job     *Job // reaps the children; later the heir gets it
+	herd    herd
+	expired <-chan struct{}
+	halted  bool // SIGTSTP was passed on, and no SIGCONT since
+}
+
+// serve returns when the wrapper has ended. The result is nil if the command was not started.
+func (s *shepherd) serve() *Job {
+	// Until the start, the shepherd stays in the wrapper's group, so that it stops with the wrapper.
+	for {
+		var q request
+		switch {
+		case !s.link.next(&q):
+			return nil
+		case q.Will != nil:
+			s.will = q.Will
+		case q.Open != nil:
+			r := s.start(q.Open)
+			if s.link.send(r, nil); r.Command != 0 {
+				s.follow(r)
+				return s.succeed()
+			}
+		}
+	}
+}
+
+// start starts the command in the wrapper's group and session, and then leaves both.
+func (s *shepherd) start(o *opening) (r report) {
+	if r.Expired = o.Deadline && s.deadline.passed(); r.Expired {
+		return r
+	}
+	notifying.Wait()
+	for len(s.signals) > 0 { // the wrapper has decided what these signals mean for the wait
+		<-s.signals
+	}
+	s.job = newJob(Options{Signals: s.signals})
+	started := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the kernel kills the command when this thread ends
+		defer runtime.UnlockOSThread()
+		var err error
+		s.job.command, err = o.fork(s.link.received)
+		if started <- err; err == nil {
+			s.job.reapChildren()
+		}
+	}()
+	if err := <-started; err != nil {
+		r.Errno = syscall.EIO
+		errors.As(err, &r.Errno)
+		return r
+	}
+	s.herd.terms = o.terms
+	s.herd.start(s.job.command)
+	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
+	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay
+	// stopped for ever (POSIX.1-2024, _exit).
+	_, _ = unix.Setsid()
+	if o.Deadline {
+		s.expired = s.deadline.watch()
+	}
+	go s.desk.serve(answer{s.job.command, o.Changes})
+	return report{progress: s.herd.progress}
+}
+
+// fork starts the command. It inherits the descriptor inherited, unless that is -1.
+func (o *opening) fork(inherited int) (pid int, err error) {
+	if inherited >= 0 {
+		if _, err := inheritable(inherited); err != nil {
+			return 0, err
+		}
+	}
+	ignoresChildren = o.Ignore & (1 << (syscall.SIGCHLD - 1))
+	ignoreMask(o.Ignore &^ ignoresChildren)
+	command, w := o.Command.list(), witness{pid: o.Witness}
+	missed := w.pending()
+	if ignoresChildren != 0 {
+		pid, err = forkThroughGate(command[0], command[1:], o.Changes.list())
+	} else {
+		pid, err = forkCommand(command[0], command[1:], &syscall.ProcAttr{
+			Env: changeEnviron(os.Environ(), o.Changes.list()), Files: []uintptr{0, 1, 2},
+			Sys: &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL},
+		})
+	}
+	// The wrapper assumes that the command has got every signal that the witness has. So send those
+	// that came before the fork. One that came during the fork may have reached the command. A second
+	// copy is harmless, unless the command has already installed a handler.
+	if during := w.pending(); err == nil && during != 0 {
+		caught, _ := procfs.Of(pid).Signals("SigCgt")
+		for sig := range forwarded() {
+			if inMask(missed|during&^caught, sig) {
+				_ = syscall.Kill(pid, sig)
+			}
+		}
+	}
+	return pid, err
+}
+
+// forkThroughGate starts a command that must ignore SIGCHLD. It cannot inherit that from us: while we
+// ignore SIGCHLD, the kernel discards the exit statuses of our children.
+func forkThroughGate(path string, argv, changes []string) (pid int, err error) {
+	gate, sock, err := socketPair()
+	if err != nil {
+		return 0, err
+	}
+	defer gate.Close()
+	pid, err = forkGate(sock, path, argv)
+	_ = unix.Close(sock)
+	if err != nil {
+		return 0, err
+	}
+	return pid, openGate(gate, changes, nil, func() {})
+}
+
+// follow keeps the herd, and reports its progress, until the wrapper has ended.
+func (s *shepherd) follow(r report) {
+	// A stopped wrapper reads nothing. That must not block the herd, so another goroutine writes.
+	outbox := make(chan report)
+	defer close(outbox)
+	go func() {
+		for r := range outbox {
+			s.link.send(r, nil)
+		}
+	}()
+	requests, changes, halts := messages[request](s.link), s.job.changes, notifyStops()
+	for sent, left := r, false; ; {
+		var news chan<- report
+		if r.progress = s.herd.progress; !reflect.DeepEqual(r, sent) {
+			news = outbox
+		}
+		select {
+		case news <- r:
+			sent = r
+		case q, ok := <-requests:
+			if !ok {
+				if !left {
+					s.herd.survive()
+				}
+				return
+			}
+			if left = left || q.Leave; q.Order != nil {
+				s.herd.obey(*q.Order)
+			}
+		case c, ok := <-changes:
+			switch {
+			case !ok:
+				changes = nil
+				continue
+			case c.ended():
+				s.herd.reaped(c)
+			case c.status.Stopped() && (s.herd.isCommand(c.pid) || s.herd.Ended):
+				r.Stops, r.Stopped, r.StopStatus = r.Stops+1, c.pid, c.status
+			}
+			s.job.resume <- true
+		case sig := <-s.signals:
+			s.relay(sig.(syscall.Signal))
+		case sig := <-halts:
+			s.relay(sig.(syscall.Signal))
+		case <-s.herd.wake:
+			s.herd.tick()
+		case <-s.expired:
+			s.herd.expire()
+		}
+	}
+}
+
+// relay handles a signal that was sent to the shepherd. The wrapper gets it, because only the wrapper
+// can tell whether the command has got it too, as from a service manager that signals all processes.
+func (s *shepherd) relay(sig syscall.Signal) {
+	switch {
+	case sig == syscall.SIGCONT && !s.halted:
+		return // the end of a freeze must not continue a job that its user has stopped
+	case sig == syscall.SIGCONT || sig == syscall.SIGTSTP:
+		s.halted = sig == syscall.SIGTSTP
+	}
+	if os.Getppid() == s.wrapper && (sig == syscall.SIGCONT || !isStopped(s.wrapper)) {
+		_ = syscall.Kill(s.wrapper, sig)
+	} else {
+		s.herd.obey(order{Cancel: cancels(sig), Signal: sig})
+	}
+}
+
+// succeed makes the shepherd the job's wrapper.
+func (s *shepherd) succeed() *Job {
+	s.job.pid = os.Getpid()
+	next := newSupervisor(s.job)
+	next.herd, next.phase, next.signals, next.expired = s.herd, phaseRunning, s.signals, s.expired
+	if s.herd.Ended {
+		next.commandEnded()
+	}
+	next.publish()
+	go next.run()
+	return s.job
+}
+
+// closeInherited closes the descriptors that the shepherd has inherited for the command. The
+// wrapper's caller may be waiting for the end of a pipe. If standard error is a regular file, it
+// stays open for the heir's messages.
+func closeInherited() {
+	null, err := unix.Open(os.DevNull, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return
+	}
+	defer unix.Close(null)
+	log, err := os.Stderr.Stat()
+	keepsLog := err == nil && log.Mode().IsRegular()
+	fds, _ := procfs.Self.FDs()
+	for _, fd := range fds {
+		switch flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); {
+		case err != nil || flags&unix.FD_CLOEXEC != 0 || fd == 2 && keepsLog:
+		case fd <= 2:
+			_ = unix.Dup3(null, fd, 0)
+		default:
+			_ = unix.Close(fd)
+		}
+	}
+}

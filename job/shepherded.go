@@ -1,0 +1,198 @@
+package job
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// This file has the wrapper's side of a Job with Options.Shepherd. The other side is in
+// shepherd_linux.go.
+
+// ErrExpired is wrapped by the error of [Job.Open] if the deadline has already passed.
+var ErrExpired = errors.New("the deadline has passed")
+
+// openShepherd tells the shepherd to start the command, and waits for the result. It starts the
+// witness first, so that the witness gets every signal that the command gets through the group.
+func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, err error) {
+	o := &opening{terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet()}
+	if o.Command, err = wordsOf(append([]string{j.path}, j.opts.Argv...)...); err != nil {
+		return nil, err
+	}
+	if o.Changes, err = wordsOf(changes...); err != nil {
+		return nil, err
+	}
+	if w = newWitness(); w != nil {
+		o.Witness = w.pid
+	}
+	select {
+	case s := <-j.opts.Signals:
+		return w, startSignal(s.(syscall.Signal))
+	default:
+	}
+	j.link.send(request{Open: o}, inherited)
+	var r report
+	switch {
+	case !j.link.next(&r):
+		return w, gateEnded(io.EOF)
+	case r.Expired:
+		return w, ErrExpired
+	case r.Errno != 0:
+		return w, r.Errno
+	}
+	j.command = r.Command
+	return w, nil
+}
+
+// Bequeath gives the shepherd the data that it needs to go on without us: see [AtShepherd]. Call it
+// before Open. Without a shepherd, it does nothing.
+func (j *Job) Bequeath(will []byte) {
+	if j.link != nil {
+		j.link.send(request{Will: will}, nil)
+	}
+}
+
+// Extend sets the job's deadline, a time on CLOCK_BOOTTIME, or moves it forward. At the deadline the
+// shepherd kills the job, even if we are stopped or hang. The first call must come before Open. Any
+// goroutine may call Extend, and it never blocks. Without Options.Shepherd, it does nothing.
+func (j *Job) Extend(until time.Duration) { j.deadline.extend(until) }
+
+// Alone is closed if the shepherd is killed before the job is over. The command is then killed too,
+// and this process takes the shepherd's place.
+func (j *Job) Alone() <-chan struct{} { return j.alone }
+
+// Losing reports whether the job is being ended after [Job.Lost]. An heir uses it to learn whether the
+// wrapper knew of a loss.
+func (j *Job) Losing() bool {
+	p := j.latest.Load()
+	return p.Lost && !p.Expired
+}
+
+// Lingers receives the command's exit if the job goes on after the command was cut short: see
+// Options.Rest. It receives the exit again after each further signal that asks the job to end.
+func (j *Job) Lingers() <-chan Exit { return j.lingers }
+
+// Leave leaves the job to the shepherd, which goes on when this process has exited: see
+// [AtShepherd]. It returns false if there is no shepherd. After true, do not call it again.
+func (j *Job) Leave() bool {
+	select {
+	case j.leave <- struct{}{}:
+		<-j.left
+		return true
+	case <-j.shepherdGone:
+		return false
+	}
+}
+
+// Close ends the shepherd, unless Leave was called. Call it after Done is closed. Until then the
+// process [Job.PID] exists, so the caller can release a lock before a watcher sees that process end.
+func (j *Job) Close() {
+	select {
+	case <-j.left:
+		return
+	default:
+	}
+	select {
+	case j.dismiss <- struct{}{}:
+		<-j.shepherdGone
+	case <-j.shepherdGone:
+	}
+}
+
+// Running names the processes of the job, parents first, in the form "make (4711)". It leaves out
+// the daemons that the job does not wait for. A process can put any bytes into its name.
+func (j *Job) Running() (names []string) {
+	root := j.pid
+	select {
+	case <-j.shepherdGone:
+		root = os.Getpid()
+	default:
+	}
+	for _, p := range below(root, j.latest.Load().isDaemon) {
+		names = append(names, fmt.Sprintf("%s (%d)", p.name(), p.pid))
+	}
+	return names
+}
+
+// reported handles a report of the shepherd.
+func (s *supervisor) reported(r report) {
+	r.Cancelled, r.Lost = r.Cancelled || s.herd.Cancelled, r.Lost || s.herd.Lost // our order may still be on its way
+	s.herd.progress = r.progress
+	if r.Ended && s.phase != phaseReaped {
+		s.commandEnded()
+	}
+	if r.Stops != s.stops {
+		s.stops = r.Stops
+		s.childStopped(change{r.Stopped, r.StopStatus})
+	}
+}
+
+// shepherdChanged handles a shepherd that has stopped, continued or ended. The shepherd cannot pass on
+// SIGSTOP and SIGKILL, so we do that for it.
+func (s *supervisor) shepherdChanged(status syscall.WaitStatus) {
+	running := s.phase == phaseRunning
+	switch {
+	case status.Continued():
+		if s.holding && running {
+			_ = syscall.Kill(s.herd.Command, syscall.SIGCONT)
+		}
+		s.holding = false
+	case !status.Stopped():
+		s.replaceShepherd(status)
+	case !running || s.herd.Lost || status.StopSignal() != syscall.SIGSTOP:
+		// During the start, a stop of our group can hit the shepherd just before it leaves the group.
+		_ = syscall.Kill(s.pid, syscall.SIGCONT)
+	case !isStopped(s.herd.Command):
+		s.holding = true
+		_ = syscall.Kill(s.herd.Command, syscall.SIGSTOP)
+	}
+}
+
+// replaceShepherd is called when the shepherd has been reaped. Its children are now ours.
+func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
+	if s.phase == phaseStarting {
+		s.begin(<-s.running)
+	}
+	if s.reports != nil {
+		for r := range s.reports {
+			s.reported(r)
+		}
+	}
+	s.forgetShepherd()
+	if s.herd.over() {
+		return
+	}
+	if s.herd.Command == 0 { // Open has failed, so nothing may run
+		s.herd.Rest = KillRest
+	}
+	if !s.herd.Ended && !slices.Contains(children(), s.herd.Command) { // the shepherd has taken the command's status with it
+		s.herd.Ended, s.herd.Status = true, status
+		s.commandEnded()
+	}
+	s.herd.survive()
+	s.herd.reaped(change{})
+	close(s.alone)
+}
+
+func (s *supervisor) leaveShepherd() {
+	s.link.send(request{Leave: true}, nil)
+	close(s.left)
+}
+
+// forgetShepherd is called when the shepherd has been reaped.
+func (s *supervisor) forgetShepherd() {
+	if s.reports != nil {
+		for range s.reports { // ends at once, because the shepherd's end of the socket is closed
+		}
+	}
+	s.shepherded, s.reports = false, nil
+	if s.phase != phaseAtGate { // before that, the socket belongs to the caller of Open or Abandon
+		_ = s.gate.Close()
+	}
+	s.deadline.close()
+	close(s.shepherdGone)
+}
