@@ -17,12 +17,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
 const (
-	// lease is the tests' lease. The guard must kill everything within a tenth of the lease. On a busy
+	// lease is the tests' lease. The shepherd must kill everything within a tenth of the lease. On a busy
 	// machine, 0.2 s has been too short for that.
 	lease = 5 * time.Second
 	// maxTakeover is the longest time from the end of the lease until the next client has the
@@ -87,10 +88,10 @@ func TestCommandDiesBeforeItsLeaseEnds(t *testing.T) {
 			{name: "lockersh_stopped", on: other, waits: lead, act: func(h *holder) error { return h.Process.Signal(syscall.SIGSTOP) }},
 			{name: "lockersh_stopped_unseen", on: lead, waits: other, alone: true, act: func(h *holder) error { return syscall.Kill(h.pid, syscall.SIGSTOP) }},
 			{name: "lockersh_killed", on: other, waits: lead, act: func(h *holder) error { return h.Process.Kill() }, code: 137},
-			{name: "guard_killed", on: other, waits: lead, act: killGuard, code: 76, says: "the guard was killed"},
+			{name: "shepherd_killed", on: other, waits: lead, act: killShepherd, code: 137},
 			{name: "lockersh_stopped_untraceable", on: other, waits: lead, of: untraceable, act: func(h *holder) error { return h.Process.Signal(syscall.SIGSTOP) }},
 			{name: "lockersh_killed_untraceable", on: other, waits: lead, of: untraceable, act: func(h *holder) error { return h.Process.Kill() }, code: 137},
-			{name: "guard_killed_untraceable", on: other, waits: lead, of: untraceable, act: killGuard, code: 76, says: "the guard was killed"},
+			{name: "shepherd_killed_untraceable", on: other, waits: lead, of: untraceable, act: killShepherd, code: 137},
 		} {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()
@@ -132,9 +133,7 @@ func TestNoCommandOutlivesAKilledLockersh(t *testing.T) {
 			for i := range kills {
 				at, lock, dir := f.Nodes[i%3], fmt.Sprintf("%s%d-%d", c.name, i, os.Getpid()), t.TempDir()
 				args := []string{lockersh, "--dhost", at.Host, "--port", fmt.Sprint(at.Port), "--lock", lock}
-				// The script's child inherits the anchor, which is a connection to the node. The
-				// lock stays held while the anchor is open. The child must end by itself, since
-				// without a lease nothing kills it.
+				// The script's child must end by itself, since without a lease nothing kills it.
 				script := `setsid -f "$1" alive "$2/session" 0.1s; exec "$1" alive "$2/command" 60s`
 				if c.lease {
 					args = append(args, "--lease", lease.String())
@@ -278,13 +277,13 @@ func startProgram(t *testing.T, at *farm.Node, args ...string) *command {
 	return sh
 }
 
-// killGuard kills the guard of the lease.
-func killGuard(h *holder) error {
-	pid, err := search("job-guard", h.lock)
-	if err == nil {
-		err = syscall.Kill(pid, syscall.SIGKILL)
+func killShepherd(h *holder) error {
+	for _, pid := range procfs.Of(h.pid).Children() {
+		if procfs.Of(pid).Argv0() == procfs.ShepherdName {
+			return syscall.Kill(pid, syscall.SIGKILL)
+		}
 	}
-	return err
+	return fmt.Errorf("lockersh %d has no shepherd", h.pid)
 }
 
 func find(t *testing.T, name, text string) int {

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -197,25 +195,25 @@ func (b *batchCommand) status(code int) int {
 	return code
 }
 
-// mark returns the mark (see job.Mark) that all processes of the job have in their environment. The
-// mark depends only on the directory and the lock: restored processes keep their old environment, so
-// every lockersh of the job must use the same mark. Without --checkpoint the mark is empty, because
-// lockersh never restores such a command.  Waiters compute the same mark as the holder. So lockersh
-// passes the mark to its guard only after the grant. Otherwise a waiter's guard could kill the
-// holder's job.
-func (b *batchCommand) mark() string {
-	if b == nil || b.Dir == "" {
-		return ""
-	}
-	sum := sha256.Sum256([]byte(b.Dir + "\x00" + b.Name))
-	return hex.EncodeToString(sum[:16])
-}
+// restores reports whether lockersh restores the command from its checkpoints (--checkpoint).
+func (b *batchCommand) restores() bool { return b != nil && b.Dir != "" }
 
-// tellRunnersOfLoss sends SIGTERM, which means "the lock is lost", to the runner with this pid. If
-// the job runs in a new pid namespace, that runner has a second runner as its child, and
-// tellRunnersOfLoss signals the child too. The first runner also passes the signal on, but that
-// may be too late: the job might exit before the signal reaches the second runner.
-func tellRunnersOfLoss(pid int) {
+// warnOfLoss sends the runner SIGTERM, which means "the lock is lost", if --on-lost names another
+// signal. Otherwise the runner would take the command's exit for the normal end of the job, and would
+// remove the checkpoints.
+//
+// If the job runs in a new pid namespace, the runner has a second runner as its child, which gets the
+// signal too. The first runner also passes the signal on, but the job might exit before it arrives.
+func (b *batchCommand) warnOfLoss(j *job.Job, onLost syscall.Signal) {
+	if !b.restores() || onLost == syscall.SIGTERM {
+		return
+	}
+	select {
+	case <-j.Ended():
+		return
+	default:
+	}
+	pid := j.CommandPID()
 	_ = syscall.Kill(pid, syscall.SIGTERM)
 	for _, child := range procfs.Of(pid).Children() {
 		if procfs.Of(child).Argv0() == batch.Name {

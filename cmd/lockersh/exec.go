@@ -3,18 +3,15 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,29 +22,6 @@ const keeperName = "lockersh-keeper"
 
 // maxMessage is the largest size of the message that a keeper reads, in bytes.
 const maxMessage = 8 << 20
-
-// keptLock is the message to the keeper, in JSON. Names may contain any bytes, so they are in
-// the form of transport.ToUTF8.
-type keptLock struct {
-	PID     int
-	ID      string // the mark of the command's processes: see newID
-	User    string
-	Hosts   []string
-	Port    string
-	Family  client.Family
-	Local   bool
-	Locks   []string
-	Fence   uint64
-	Request [16]byte
-	Since   time.Duration
-	Limit   time.Duration
-	Once    time.Duration
-
-	LostSignal syscall.Signal
-	Grace      time.Duration
-	WaitAll    bool
-	OnLostRun  string
-}
 
 // runInPlace takes the lock for this process and executes the command in it, as IPC::Locker
 // does. A second process, the keeper, releases the lock when the command has ended. If the lock
@@ -64,6 +38,7 @@ func runInPlace(s *settings) (code int, err error) {
 	if err != nil {
 		return exitInternal, err
 	}
+	s.locker.Notice = s.endingTime()
 	l, code, err := takeLock(s, signals)
 	if err != nil {
 		return code, err
@@ -81,7 +56,7 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
 		return exitInternal, err
 	}
-	anchor := takeAnchor(l)
+	anchor := takeAnchor(context.Background(), l)
 	if err := handOver(keeper, s, l, id, anchor); err != nil {
 		return exitInternal, err
 	}
@@ -109,18 +84,9 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
 func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor *os.File) error {
-	g := l.Grant()
-	c := keptLock{
-		PID: os.Getpid(), ID: id, User: transport.ToUTF8(l.User()),
-		Hosts: transport.ListToUTF8(s.locker.Hosts), Port: transport.ToUTF8(s.locker.Port), Family: s.locker.Family,
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Since: g.Since, Limit: s.locker.HoldLimit, Once: s.locker.Once,
-		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll, OnLostRun: transport.ToUTF8(s.onLostRun), Local: s.local,
-	}
-	text, err := json.Marshal(c)
-	if err == nil {
-		err = job.Send(keeper, text, anchor)
-	}
-	if err != nil {
+	k := s.describe(l, os.Getpid())
+	k.ID = id
+	if err := job.Send(keeper, k.encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
 	}
 	return nil
@@ -150,15 +116,7 @@ func keeperMain(socket string) int {
 		return exitInternal // the process has ended, and the lock with it
 	}
 	job.Acknowledge(fd)
-	o := client.Options{
-		PID: c.PID, User: transport.FromUTF8(c.User), Hosts: transport.ListFromUTF8(c.Hosts), Port: transport.FromUTF8(c.Port), Family: c.Family,
-		Locks: transport.ListFromUTF8(c.Locks), All: len(c.Locks) > 1, HoldLimit: c.Limit, Once: c.Once,
-		Autounlock: true, KeepOnClose: true,
-	}
-	if c.Local {
-		o.Dial = local.Dial
-	}
-	l, err := client.Adopt(o, client.Grant{Locks: o.Locks, Fence: c.Fence, ID: c.Request, Since: c.Since})
+	l, err := c.adopt()
 	if err != nil {
 		return exitInternal
 	}
@@ -168,11 +126,6 @@ func keeperMain(socket string) int {
 	}
 	select {
 	case <-over:
-		ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
-		defer cancel()
-		if err := l.Unlock(ctx); err != nil && !errors.Is(err, client.ErrLost) && !errors.Is(err, client.ErrUncertain) {
-			return exitUnavailable
-		}
 	case loss := <-l.Lost():
 		if loss.Cause == client.CauseProcess && !c.WaitAll {
 			// If this host has no node, the lock has no anchor, and ends with the command's own process.
@@ -190,6 +143,9 @@ func keeperMain(socket string) int {
 		if command.End(c.LostSignal, c.Grace) > 0 {
 			return exitLost
 		}
+	}
+	if !isReleased(releaseBy(l, releaseTime, l.Unlock)) {
+		return exitUnavailable
 	}
 	return 0
 }

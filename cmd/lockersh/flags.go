@@ -52,9 +52,9 @@ Examples:
   lockersh --lock db --for $$                             lock for this shell
   lockersh --lock db --release                            release that lock
 
-If lockersh is killed, the command is killed too. If a signal kills the
-command, the lock lasts until the processes that the command has started have
-ended.
+A command that ends by itself releases the lock. If the command is killed or
+cancelled, the lock lasts until the job's last process has ended. If lockersh
+is killed, the command is killed too.
 
 Options:
 `
@@ -69,10 +69,8 @@ short for --wait-all, and -E for --exec.
 The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
-  LOCKER_ID       a mark by which lockersh finds the command's descendants
+  LOCKER_ID       a mark that is different for each hold
   LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
-The command also inherits a connection to the node. If the command is killed,
-this connection keeps the lock held until its descendants have ended.
 
 With --checkpoint, lockersh saves the command to DIR regularly. If the host
 dies, the next lockersh that gets the lock continues the command from the last
@@ -190,10 +188,10 @@ func (s *settings) notice(format string, args ...any) {
 }
 
 // If a lease cannot be renewed, the command gets the signal of --on-lost when a quarter of the
-// lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the guard
-// also kills the command, guardMargin before the lease ends.
+// lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the shepherd
+// also kills the command, leaseMargin before the lease ends.
 func leaseGrace(lease time.Duration) time.Duration  { return lease / 10 }
-func guardMargin(lease time.Duration) time.Duration { return lease / 10 }
+func leaseMargin(lease time.Duration) time.Duration { return lease / 10 }
 
 // raw contains the values of the flags, before they are checked.
 type raw struct {
@@ -207,6 +205,7 @@ type raw struct {
 	onLost                 string
 	try, shared, all       bool
 	exec, waitAll, release bool
+	killRest               bool
 	process                string
 	verbose, debug         bool
 	list, json             bool
@@ -246,7 +245,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
 	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, in addition to the signal of --on-lost. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
 	r.grace = getopt.Seconds(graceDefault)
-	fs.Var(&r.grace, "grace", "time from the signal of --on-lost to SIGKILL; with --lease at most a tenth of the lease")
+	fs.Var(&r.grace, "grace", "time from the signal of --on-lost or --kill-rest to SIGKILL; with --lease at most a tenth of the lease")
 	fs.StringVar(&r.checkpoint, "checkpoint", "", "save the command regularly to the directory `DIR`, which all hosts share. If DIR has a checkpoint of the command, continue from there")
 	r.every = getopt.Seconds(everyDefault)
 	fs.Var(&r.every, "checkpoint-every", "time between two checkpoints")
@@ -256,6 +255,7 @@ func flags(r *raw) *pflag.FlagSet {
 	r.wait = getopt.Seconds(waitDefault)
 	fs.Var(&r.wait, "checkpoint-wait", "if the command catches signal 40 or 41, how long to wait until it requests its checkpoint")
 	fs.BoolVar(&r.waitAll, "wait-all", false, "hold the lock until all processes that the command has started have ended, including daemons")
+	fs.BoolVar(&r.killRest, "kill-rest", false, "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace")
 	fs.BoolVar(&r.exec, "exec", false, "run the command in the process of lockersh, as IPC::Locker does")
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
 	fs.BoolVar(&r.release, "release", false, "release a lock that --for took. Its holder is the process of --for, or else the process that calls lockersh")
@@ -398,6 +398,16 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
+	switch {
+	case r.killRest && r.exec:
+		return errors.New("--kill-rest cannot be used with --exec: lockersh has to keep running to know the command's processes")
+	case s.batch != nil, r.lease > 0 && !r.killRest:
+		s.job.Rest = job.KillRest
+	case r.killRest:
+		s.job.Rest = job.EndRest
+	default:
+		s.job.Rest = job.AwaitRest
+	}
 	if r.lease > 0 {
 		if r.exec {
 			return errors.New("--lease cannot be used with --exec: lockersh has to keep running to renew the lease")
@@ -413,8 +423,8 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 	switch {
 	case len(words) > 0:
 		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
-	case r.exec || r.waitAll:
-		return errors.New("--exec and --wait-all need a command, but --for and --release run no command")
+	case r.exec || r.waitAll || r.killRest:
+		return errors.New("--kill-rest, --exec and --wait-all need a command, but --for and --release run no command")
 	case r.lease > 0:
 		return errors.New("--lease cannot be used with --for or --release: lockersh has to keep running to renew the lease")
 	case r.checkpoint != "" || r.checkpointable:

@@ -3,11 +3,9 @@ package main
 import (
 	"net"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -58,29 +56,4 @@ func fakeServer(t *testing.T, answer func(transport.Request) []byte) string {
 // granted returns the answer that the requester holds its locks with fence 7.
 func granted(q transport.Request) []byte {
 	return transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 7}.Append(nil, 2)
-}
-
-// After the grant, withoutAutounlock asks for the same hold again. It must retry, because the only
-// server may be restarting. The fake server closes the connection at the first two tries.
-func TestSecondRequestOutlastsARestart(t *testing.T) {
-	var asked atomic.Int64
-	server := fakeServer(t, func(q transport.Request) []byte {
-		if q.Verb == transport.VerbLock && asked.Add(1) < 3 {
-			return nil
-		}
-		return granted(q)
-	})
-	s := &settings{}
-	s.locker = client.Options{Hosts: []string{server}, Locks: []string{"x"}, Lease: 4 * time.Second, Autounlock: true, KeepOnClose: true}
-	first, err := client.Adopt(s.locker, client.Grant{Locks: []string{"x"}, Fence: 7, ID: [16]byte{1}, Since: client.Clock()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	second, err := withoutAutounlock(s, first)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := second.Close(); err != nil {
-		t.Error(err)
-	}
 }

@@ -21,7 +21,7 @@ const holdsVariable = "LOCKER_HOLDS"
 // outerHold is the hold of an outer lockersh, whose command has started this lockersh.
 type outerHold struct {
 	transport.Outer
-	pid   int // the outer command's pid
+	pid   int // the outer command, or its shepherd
 	mode  string
 	owner string
 }

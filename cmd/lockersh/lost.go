@@ -9,22 +9,10 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// lostHook runs the command of --on-lost-run. Without that option, the *lostHook is nil.
+// lostHook runs the command of --on-lost-run.
 type lostHook struct {
-	command string
-	standby *job.Standby
+	command string        // empty without that option
 	done    chan struct{} // nil until the command is started
-}
-
-func prepareLostHook(command string) (*lostHook, error) {
-	if command == "" {
-		return nil, nil
-	}
-	standby, err := job.StartStandby()
-	if err != nil {
-		return nil, err
-	}
-	return &lostHook{command: command, standby: standby}, nil
 }
 
 // lostVariables returns the environment variables that describe a loss to the hook of
@@ -35,13 +23,13 @@ func lostVariables(l *client.Locker, cause string, pid int) []string {
 
 // start starts the command, unless it has been started before.
 func (h *lostHook) start(env []string) {
-	if h == nil || h.done != nil {
+	if h.command == "" || h.done != nil {
 		return
 	}
 	h.done = make(chan struct{})
 	go func() {
 		defer close(h.done)
-		if err := h.standby.Run(h.command, env); err != nil {
+		if err := job.RunAside(h.command, env); err != nil {
 			fmt.Fprintln(os.Stderr, "lockersh: the command of --on-lost-run has failed:", err)
 		}
 	}()
@@ -49,7 +37,7 @@ func (h *lostHook) start(env []string) {
 
 // wait waits for the end of the command, if it was started, or for a signal.
 func (h *lostHook) wait(signals <-chan os.Signal) {
-	if h != nil && h.done != nil {
+	if h.done != nil {
 		select {
 		case <-h.done:
 		case <-signals:

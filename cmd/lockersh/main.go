@@ -1,7 +1,7 @@
 // Lockersh runs a command while holding a lock of the cluster.
 //
-// It has three modes. By default, the command runs as a child process (hold.go). With --exec, the
-// command replaces lockersh (exec.go). With --for, there is no command, and an existing process
+// It has three modes. By default, the command runs below a shepherd (hold.go, keep.go), which keeps
+// the lock if lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is no command, and an existing process
 // gets the lock (process.go).
 package main
 
@@ -39,6 +39,7 @@ var program = getopt.Program{Name: "lockersh", Version: version, Usage: usage, U
 
 func main() {
 	job.AtGate()
+	job.AtShepherd(inherit)
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))
 	}

@@ -20,11 +20,13 @@ func checkSystem(goos string, r *raw, hasPID bool) error {
 	case r.checkpointable:
 		option, reason = "--checkpointable", "it needs CRIU, which runs only on Linux"
 	case r.lease > 0:
-		option, reason = "--lease", "the guard that kills the command before the lease ends runs only on Linux"
+		option, reason = "--lease", "the shepherd that kills the command before the lease ends runs only on Linux"
 	case hasPID && !r.release && r.hold == 0:
 		option, reason = "--for without --hold", "no node on this host can notice the end of the process"
 	case mac && r.waitAll:
 		option, reason = "--wait-all", orphans
+	case mac && r.killRest:
+		option, reason = "--kill-rest", orphans
 	case mac && r.exec:
 		option, reason = "--exec", orphans
 	case mac && r.hold > 0 && !hasPID && !r.release:

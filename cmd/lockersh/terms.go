@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -92,7 +92,7 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 		return errors.New("--reentrant cannot be used with --once, --checkpoint or --checkpointable: they need a hold of their own")
 	}
 	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
-	s.outer = outerHolds(os.Getenv(holdsVariable))
+	s.outer = outerHolds(job.Getenv(holdsVariable))
 	o := &s.locker
 	o.Record, o.Priority, o.FailOnDeadlock = true, int32(r.priority), r.failOnDeadlock
 	o.Once, o.Retry = time.Duration(r.once), r.onceRetry

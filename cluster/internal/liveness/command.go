@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"io"
 	"os"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -19,14 +19,15 @@ const (
 
 // Commands returns the beginnings of the command lines of processes, with blanks between the
 // words. A line is "" if its process has ended, or is from another pid namespace or another boot
-// (see [Place.Counts]). Lines after the first maxCommands are "", too.
+// (see [Place.Counts]). Lines after the first maxCommands are "", too. For the shepherd of a
+// lockersh, the line is that of its command.
 func (p Place) Commands(list []fsm.Process) []string {
 	lines := make([]string, len(list))
 	for i, q := range list[:min(len(list), maxCommands)] {
 		if !p.Counts(q) {
 			continue
 		}
-		f, err := os.Open("/proc/" + strconv.Itoa(int(q.PID)) + "/cmdline") // proc_pid_cmdline(5)
+		f, err := os.Open(procfs.Of(procfs.Worker(int(q.PID))).Path("cmdline")) // proc_pid_cmdline(5)
 		if err != nil {
 			continue
 		}

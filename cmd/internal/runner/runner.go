@@ -1,11 +1,11 @@
 // Package runner runs a command for lockersh, and makes checkpoints of the command. The runner is a
-// process between lockersh and the command. To lockersh and its guard, the runner is the command.
-// The runner starts or restores the real command as its child, makes the checkpoints, and ends in
+// process between lockersh and the command. To lockersh and its shepherd, the runner is the
+// command. The runner starts or restores the real command as its child, makes the checkpoints, and ends in
 // the same way as the command. The file of a checkpoint is called a context.
 //
 // No context may be restored or written after the lease has ended. That is why the runner is a
-// separate process: lockersh's guard ([job.Guard]) kills all descendants of lockersh, including the
-// runner, even if lockersh itself no longer runs. On a host that was asleep, the guard may act too
+// separate process: the shepherd (see package job) kills all its descendants, including the
+// runner, even if lockersh itself no longer runs. On a host that was asleep, the shepherd may act too
 // late. If the runner still writes a context, the file has an old fence in its name, and counts as
 // older than the next holder's contexts; see [series].
 //
@@ -13,10 +13,8 @@
 // process whose session leader is outside its pid namespace, and it cannot restore a terminal on
 // another host.
 //
-// The command does not inherit the lock's anchor, the connection that normally keeps the lock held
-// until the command's last descendant has ended. CRIU could not restore that connection. So if the
-// command is killed, the runner kills the command's remaining processes too. Otherwise they would
-// run on without the lock.
+// If the command is killed, the runner kills the command's remaining processes too. They would
+// otherwise change files that the last checkpoint relies on.
 package runner
 
 import (

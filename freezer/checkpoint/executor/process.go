@@ -16,8 +16,7 @@ import (
 
 // jobOf returns the root of the process tree to save, which is normally pid. If pid is a lockersh,
 // the root is its child, the command, because the connection of lockersh cannot be saved. A hold
-// usually names the command's process. It names lockersh itself if the hold must outlast the
-// command, as with lockersh --wait-all or --once-retry. The child may be another lockersh or a
+// of lockersh names the shepherd above the command. The child may be another lockersh or a
 // lockersh-checkpoint, so jobOf descends until it finds a different program.
 func jobOf(pid int, hold *Hold) (int, error) {
 	start, err := startOf(pid)
@@ -29,6 +28,9 @@ func jobOf(pid int, hold *Hold) (int, error) {
 	}
 	for isLockersh(pid) {
 		all := slices.DeleteFunc(procfs.Of(pid).Children(), isWitness)
+		if command := procfs.Worker(pid); command != pid && command != 0 {
+			all = []int{command} // a shepherd also adopts the command's daemons
+		}
 		if len(all) != 1 {
 			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
 		}
@@ -45,8 +47,8 @@ func isWitness(pid int) bool {
 	return procfs.Of(pid).Argv0() == "cat" && blocked == all
 }
 
-// isLockersh reports whether a process is a lockersh, or a lockersh-checkpoint, which runs a
-// command for lockersh.
+// isLockersh reports whether a process is a lockersh, its shepherd, or a lockersh-checkpoint, which
+// runs a command for lockersh.
 func isLockersh(pid int) bool {
 	exe, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
 	name := filepath.Base(strings.TrimSuffix(exe, " (deleted)")) // the program's file may have been replaced

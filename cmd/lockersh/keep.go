@@ -1,0 +1,203 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// anchorInterval is the pause between two checks whether the node has closed the anchor.
+	anchorInterval = time.Second
+	// After the command's end, lockersh tells the cluster which processes keep the lock. It looks
+	// first after firstNaming, and then ever more rarely, since each change costs a log entry.
+	firstNaming = 50 * time.Millisecond
+	lastNaming  = 5 * time.Second
+	// maxNamed is how many processes a message names.
+	maxNamed = 8
+)
+
+// lockedJob is a running job with its lock. lockersh keeps the two together, and so does the shepherd
+// when lockersh has ended.
+type lockedJob struct {
+	job      *job.Job
+	lock     *client.Locker
+	onLost   lostHook
+	patience time.Duration // how long to try to release the lock
+	heir     bool          // this process is the shepherd
+	anchor   *os.File      // nil if no node watches the job, and in the shepherd
+	warn     func()        // if not nil, it is called before the job is ended after a loss
+
+	lossKnown bool // the loss has been reported
+}
+
+func (r *lockedJob) names() string {
+	return transport.Printable(strings.Join(r.lock.LockNames(), ":"))
+}
+
+// keep keeps the lock until the job is over, and then releases it. It returns earlier if it has left
+// the job to the shepherd. The code of the result is the exit status of lockersh.
+func (r *lockedJob) keep() job.Exit {
+	exit, left := r.watch()
+	if left {
+		return exit
+	}
+	defer r.job.Close()
+	names := r.names()
+	if exit.Expired && !r.lossKnown {
+		fmt.Fprintln(os.Stderr, "lockersh:", leaseOver(names))
+		r.onLost.start(lostVariables(r.lock, client.CauseLease, r.job.CommandPID()))
+	}
+	if exit.Lost {
+		exit.Code, exit.Interrupted = exitLost, false
+	}
+	if exit.Left > 0 {
+		fmt.Fprintf(os.Stderr, "lockersh: cannot end %s, even with SIGKILL; the next holder of %s may run beside it\n", r.running(), names)
+	}
+	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error { return r.lock.Finish(ctx, uint8(exit.Code)) })
+	switch {
+	case errors.Is(err, client.ErrSuspended):
+		fmt.Fprintf(os.Stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", names)
+		exit.Code, exit.Interrupted = exitSuspended, false
+	case !isReleased(err) && r.anchor == nil:
+		r.job.Leave() // the shepherd goes on trying
+	}
+	return exit
+}
+
+// watch waits until the job is done, or has been left to the shepherd. When the lock is lost, it
+// ends the job.
+func (r *lockedJob) watch() (exit job.Exit, left bool) {
+	var duties sync.WaitGroup
+	defer duties.Wait()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	watched := r.anchor != nil
+	if watched {
+		duties.Go(func() { r.renewAnchor(ctx) })
+	}
+	duties.Go(func() { r.describeRest(ctx) })
+	for lost, said := r.lock.Lost(), r.heir; ; {
+		select {
+		case <-r.job.Done():
+			return r.job.Wait(), false
+		case loss := <-lost:
+			lost = nil
+			r.reportLoss(loss)
+			if r.warn != nil {
+				r.warn()
+			}
+			r.job.Lost()
+		case exit := <-r.job.Lingers():
+			// Our caller expects us to end with the command. But the end of a service or a container
+			// then kills the shepherd too, and only a node would free the lock. So without a node, we
+			// stay until a further signal comes.
+			leave := watched || said
+			if !said {
+				r.reportRest(exit)
+			}
+			if said = true; leave && r.job.Leave() {
+				return exit, true
+			}
+		}
+	}
+}
+
+// reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
+//
+// It does neither if the job was saved to disk: the job keeps its lock, and continues later from
+// its checkpoint. The caller must still end the processes that run here. Normally the program that
+// made the checkpoint ends them, but that program may have been killed first.
+func (r *lockedJob) reportLoss(loss client.Loss) {
+	if loss.Cause != client.CauseSuspended && !r.lossKnown {
+		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", r.names(), loss)
+		r.onLost.start(lostVariables(r.lock, loss.Cause, r.job.CommandPID()))
+	}
+	r.lossKnown = true
+}
+
+func (r *lockedJob) reportRest(exit job.Exit) {
+	switch rest := r.running(); {
+	case rest == "":
+	case exit.Left > 0:
+		fmt.Fprintf(os.Stderr, "lockersh: cannot end %s, even with SIGKILL; the lock %s stays held meanwhile\n", rest, r.names())
+	default:
+		fmt.Fprintf(os.Stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes\n", r.names(), rest)
+	}
+}
+
+// running names the job's processes for a message.
+func (r *lockedJob) running() string {
+	all := r.job.Running()
+	text := transport.Printable(strings.Join(all[:min(len(all), maxNamed)], ", "))
+	if len(all) > maxNamed {
+		text += fmt.Sprintf(" and %d more", len(all)-maxNamed)
+	}
+	return text
+}
+
+// describeRest keeps the cluster informed after the command's end. It names the processes that keep
+// the lock. If the shepherd was killed, it also ties the hold to this process.
+func (r *lockedJob) describeRest(ctx context.Context) {
+	alone, mustMove, named := r.job.Alone(), false, ""
+	select {
+	case <-r.job.Ended():
+	case <-alone:
+	case <-ctx.Done():
+	}
+	for pause := firstNaming; ; pause = min(2*pause, lastNaming) {
+		select {
+		case <-alone:
+			alone, mustMove, named = nil, true, ""
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+		var err error
+		if mustMove {
+			err = r.lock.Move(ctx, os.Getpid())
+			mustMove = err != nil
+		} else if rest := r.running(); rest != named {
+			if err = r.lock.KeptBy(ctx, rest); err == nil {
+				named = rest
+			}
+		}
+		if errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrLost) {
+			return
+		}
+	}
+}
+
+// renewAnchor takes a new anchor when the node has closed the old one, as it does at a restart.
+func (r *lockedJob) renewAnchor(ctx context.Context) {
+	for {
+		select {
+		case <-time.After(anchorInterval):
+		case <-ctx.Done():
+			return
+		}
+		// The node never writes to an anchor, so it becomes readable only by its end.
+		if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(r.anchor.Fd()), Events: unix.POLLIN}}, 0); n <= 0 {
+			continue
+		}
+		if anchor := takeAnchor(ctx, r.lock); anchor != nil {
+			_ = r.anchor.Close()
+			r.anchor = anchor
+		}
+	}
+}
+
+// leaseOver returns the error that explains why the shepherd has killed the job.
+func leaseOver(names string) error {
+	return fmt.Errorf("the command was killed, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", names)
+}
