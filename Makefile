@@ -1,6 +1,7 @@
 # make        builds every program into bin/
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/testing.md
+# make ruff mypy checks the Python client
 # make jepsen breaks real clusters on purpose, for about two minutes, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
@@ -26,7 +27,7 @@ BIN         := bin
 PROGRAMS    := ./cmd/...
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test test-all lint race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build test test-all lint ruff mypy race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -50,6 +51,12 @@ lint:
 	go run $(STATICCHECK) ./...
 	cd bench && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./... && go test ./...
 	cd $(BROWSERTEST) && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./...
+
+ruff:
+	cd client/python && ruff check --no-cache && ruff format --no-cache --diff
+
+mypy:
+	mypy --strict --cache-dir /dev/null client/python/lockerd.py
 
 # Some tests run programs, and the test cache does not notice when these change, so
 # -count=1 turns it off. The race detector makes each program sleep for a second before it

@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -107,7 +106,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		(cd checkout; git init -q; git add .; git -c user.name=test -c user.email=test@example.org commit -qm test)
 		pip install --target from-git "git+file://$PWD/checkout#subdirectory=client/python"
 		pip wheel checkout/client/python
-		pip install --target from-wheel lockerd-`+product.Version+`-py3-none-any.whl
+		pip install --target from-wheel lockerd-*-py3-none-any.whl
 		rm -rf checkout
 		for dir in from-git from-wheel; do
 			cmp "$SOURCE/lockerd.py" $dir/lockerd/__init__.py
