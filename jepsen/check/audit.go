@@ -71,18 +71,18 @@ func (a *audit) sawAllBetween(fence, next uint64) bool {
 // mayHaveEndedUnseen says whether the hold of the acquire p may have ended without an event in any
 // stream. That is impossible if some stream has no gap for as long as the hold can have lasted. An
 // exclusive hold lasts at most until the lock's next grant. A shared hold or a slot can last until
-// the end of the run. For a hold of several locks, the check is lenient: a gap for any one of the
-// locks is enough.
+// the end of the run. A hold of several locks ends as a whole, so it must have ended before the
+// next grant of each of them.
 func (a *audit) mayHaveEndedUnseen(p history.Pair) bool {
 	if _, seen := a.ends[p.Return.Fence]; seen {
 		return false
 	}
-	return slices.ContainsFunc(p.Return.Locks, func(l string) bool {
+	return !slices.ContainsFunc(p.Return.Locks, func(l string) bool {
 		next := uint64(0)
 		if p.Call.Mode == "" {
 			next = a.nextFence(l, p.Return.Fence)
 		}
-		return !a.sawAllBetween(p.Return.Fence, next)
+		return a.sawAllBetween(p.Return.Fence, next)
 	})
 }
 

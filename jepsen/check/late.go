@@ -176,12 +176,24 @@ func stopped(ops []history.Op) map[string][]interval {
 	return all
 }
 
+// visibleDeaths is like deaths, without the processes whose pid has stayed in use on a host without a
+// node. pidstatd reports those as alive.
+func visibleDeaths(ops []history.Op) map[string]time.Duration {
+	died := deaths(ops)
+	for _, op := range ops {
+		if op.F == history.Reuse {
+			delete(died, op.Owner)
+		}
+	}
+	return died
+}
+
 // lateEnds checks that a hold ends soon after any of these events: its limit is reached, its process
 // dies, or its lease runs out while its owner is stopped. The end may be late by some seconds, plus the
 // delay that faults can excuse.
 func lateEnds(s *runData) Result {
 	r := Result{Verdict: Pass}
-	died, stops := deaths(s.Ops), stopped(s.Ops)
+	died, stops := visibleDeaths(s.Ops), stopped(s.Ops)
 	trouble, injected := disturbances(s.Ops), readFaults(s.Ops)
 	last := time.Duration(0) // time of the last event
 	for _, e := range s.Events {
@@ -211,12 +223,11 @@ func lateEnds(s *runData) Result {
 }
 
 // endToJudge returns when the hold with that fence ended. For a hold that never ended, it returns
-// lastEvent. ok is false if the end may be in a gap of the streams, or if the hold was broken.
+// lastEvent. ok is false if the end may be in a gap of the streams. A break is an end like any
+// other: a hold that was overdue by then has lasted too long.
 func endToJudge(a *audit, fence uint64, lastEvent time.Duration) (ended time.Duration, ok bool) {
 	if e, seen := a.ends[fence]; seen {
-		// A break comes from another client or from the janitor. The janitor breaks the holds of
-		// owners whose last operation has an unknown outcome.
-		return e.Time, e.Cause != "broken"
+		return e.Time, true
 	}
 	return lastEvent, a.sawAllBetween(fence, 0)
 }

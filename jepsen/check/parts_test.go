@@ -234,6 +234,28 @@ func TestMissedReleaseNeedsAGapInAllStreams(t *testing.T) {
 	}
 }
 
+func TestMissedReleaseOfSeveralLocksNeedsAGapBeforeTheFirstNextGrant(t *testing.T) {
+	for gapFirst, want := range map[bool]Verdict{true: Pass, false: Fail} {
+		s := newScript()
+		s.end.Loses = true
+		s.get(0, "a", 1)
+		for i := range 2 {
+			both := []string{"l", "m"}
+			s.ops[i].Locks, s.ops[i].All, s.events[i].Locks = both, true, both
+		}
+		gaps := []history.Event{{Node: "n1", Gap: true}, {Node: "n2", Gap: true}}
+		if gapFirst {
+			s.events = append(s.events, gaps...)
+		}
+		s.get(1, "b", 2)
+		s.put(1, "b", 2)
+		s.events = append(s.events, gaps...)
+		if v := verdictOf(t, s, Linearizable); v != want {
+			t.Errorf("gap before the next grant %v: got %s, want %s", gapFirst, v, want)
+		}
+	}
+}
+
 // A server that was sent a snapshot does not report the events that the snapshot includes.
 func TestFencesInASnapshotMayBeUnseen(t *testing.T) {
 	s := newScript()
@@ -274,6 +296,15 @@ func TestHoldsMustEndInTime(t *testing.T) {
 		"in time":                     {func(s *script) { limited(s); s.now += 2 * time.Second; s.event("released", "l", "a", 1, "limit") }, Pass},
 		"late":                        {func(s *script) { limited(s); s.now += 7 * time.Second; s.event("released", "l", "a", 1, "limit") }, Fail},
 		"late, released by its owner": {func(s *script) { limited(s); s.now += 7 * time.Second; s.put(0, "a", 1) }, Fail},
+		"broken in time":              {func(s *script) { limited(s); s.now += 2 * time.Second; s.event("released", "l", "a", 1, "broken") }, Pass},
+		"broken when it was overdue":  {func(s *script) { limited(s); s.now += 7 * time.Second; s.event("released", "l", "a", 1, "broken") }, Fail},
+		"broken because a reused pid hid the death": {func(s *script) {
+			s.get(0, "a", 1)
+			s.op(0, history.Info, history.Death, "l", "a", 0)
+			s.now += time.Minute
+			s.op(history.Nemesis, history.Info, history.Reuse, "l", "a", 0)
+			s.event("released", "l", "a", 1, "broken")
+		}, Pass},
 		"late, under a fault": {func(s *script) {
 			limited(s)
 			fault(s, 3*time.Second)

@@ -49,7 +49,7 @@ const (
 const Control = "control"
 
 // Reuse is the Op.F with which the nemesis notes that a new process of the operating system got the pid
-// of a dead one.
+// of a dead one. If that hides the death from the cluster for good, Op.Owner names the dead one's user.
 const Reuse = "pidreuse"
 
 // Nemesis is the process number of the fault injector.

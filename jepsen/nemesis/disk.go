@@ -50,6 +50,10 @@ func ioError(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 	return one.Name + ": fsync fails", heal, one.Disk.WearOut()
 }
 
+// exitTime is how long a node may still end after its disk was healed. A node looks at its disk once
+// a second, and takes up to five seconds to stop.
+const exitTime = 6 * time.Second
+
 // stall blocks all writes of a node.
 func stall(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
@@ -60,6 +64,7 @@ func stall(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, e
 		if err := one.Disk.Thaw(); err != nil {
 			return fmt.Errorf("thaw %s: %w", one.Disk.Dir, err)
 		}
+		one.WithdrawExcuse(exitTime)
 		return startAll([]*db.Node{one})() // the node may have ended
 	}
 	return one.Name, thaw, one.Disk.Freeze()
@@ -108,6 +113,7 @@ func full(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, er
 	one.Excuse() // it may end when it cannot write its log
 	left := int64(rng.IntN(2)) * (32 << 20)
 	heal := func() error {
+		defer one.WithdrawExcuse(exitTime)
 		return errors.Join(one.Disk.Empty(), startAll([]*db.Node{one})())
 	}
 	return fmt.Sprintf("%s has %d MiB left", one.Name, left>>20), heal, one.Disk.Fill(left)

@@ -24,6 +24,7 @@ type Proc struct {
 	cmd        *exec.Cmd
 	done       chan struct{} // closed when the process has been reaped
 	excused    bool          // the end of the current process is expected; see Excuse
+	excuseEnds time.Time     // zero unless the excuse was withdrawn
 	unexpected []string      // descriptions of the unexpected ends; see EndedAlone
 }
 
@@ -56,9 +57,14 @@ func (p *Proc) start(enter func(func() error) error, excused bool) error {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	done := make(chan struct{})
-	p.cmd, p.done, p.excused = cmd, done, excused
+	p.cmd, p.done, p.excused, p.excuseEnds = cmd, done, excused, time.Time{}
 	go func() {
 		_ = cmd.Wait() // ProcessState has the result
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if !p.excuseEnds.IsZero() && time.Now().After(p.excuseEnds) {
+			p.excused = false
+		}
 		close(done)
 	}()
 	return nil
@@ -139,11 +145,19 @@ func (p *Proc) Excuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.noteUnexpectedEnd()
-	p.excused = true
+	p.excused, p.excuseEnds = true, time.Time{}
 }
 
-// EndedAlone describes each process that ended unexpectedly, which means without a call of Excuse
-// or StartExcused.
+// WithdrawExcuse declares that the current process must keep running if it survives the given time.
+func (p *Proc) WithdrawExcuse(after time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.excuseEnds.IsZero() {
+		p.excuseEnds = time.Now().Add(after)
+	}
+}
+
+// EndedAlone describes each process that ended unexpectedly, which means without a valid excuse.
 func (p *Proc) EndedAlone() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

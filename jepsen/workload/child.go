@@ -104,7 +104,7 @@ func (c *Client) awaitFreed(pid int, h *Hold, reused bool) error {
 	if _, err := os.Stat(fmt.Sprint("/proc/", pid)); err == nil {
 		// Another process or thread has taken the pid meanwhile. So pidstatd cannot know that the
 		// child is dead, and the janitor has to end the hold.
-		c.env.Rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.Reuse, Value: strconv.Itoa(pid)})
+		c.env.Rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.Reuse, Owner: user, Value: strconv.Itoa(pid)})
 		c.env.Abandon(user)
 	}
 	return nil
