@@ -8,7 +8,8 @@
 //
 // With [Options].Hosts, each node has a network namespace, and a bridge joins them. A node can then
 // be cut off: all its packets are dropped, and the other nodes are not told. With [Options].Named,
-// nodes share a network, but each has a host name of its own.
+// nodes share a network, but each has a host name of its own. In both cases, all nodes see all
+// processes. With [Options].Machines, a node sees only the processes of its own host.
 //
 // [Farm.Close] ends and removes everything. If the program that runs the farm is killed, the
 // kernel ends the nodes, and with them their namespaces.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testhost"
 )
 
 // Options say what cluster to run. The zero value is one server.
@@ -23,7 +25,13 @@ type Options struct {
 	// then watched only by the node that has the same host name. Named needs root: see
 	// [CanName]. Hosts implies Named.
 	Named bool
-	Args  []string // further arguments of every node
+	// Machines also gives each host a pid namespace and a boot id of its own. It implies Hosts.
+	Machines bool
+	// Bare is the number of further hosts, which have no node. It needs Machines.
+	Bare int
+
+	Args      []string // further arguments of every node
+	AgentArgs []string // further arguments of the agents, after Args
 	// Key is the path of a key file for all nodes. If it is empty, they have no key. If
 	// AgentKey is set too, the agents use that file.
 	Key, AgentKey string
@@ -45,7 +53,8 @@ const (
 
 // Farm is a running cluster. Its methods are for one goroutine at a time.
 type Farm struct {
-	Nodes []*Node // the servers n1, n2 ..., then the agents a1, a2 ...
+	Nodes []*Node          // the servers n1, n2 ..., then the agents a1, a2 ...
+	Bare  []*testhost.Host // the hosts without a node: b1, b2 ...
 
 	dir string
 	net bridge // nil without Options.Hosts
@@ -59,6 +68,10 @@ func New(ctx context.Context, o Options) (*Farm, error) {
 	if o.Servers < 0 || o.Agents < 0 || o.Servers+o.Agents > maxNodes {
 		return nil, fmt.Errorf("a farm has 1 to %d nodes", maxNodes)
 	}
+	if o.Bare != 0 && !o.Machines {
+		return nil, errors.New("hosts without a node need Options.Machines")
+	}
+	o.Hosts = o.Hosts || o.Machines
 	binary, err := findBinary(o.Binary)
 	if err != nil {
 		return nil, err
@@ -70,6 +83,11 @@ func New(ctx context.Context, o Options) (*Farm, error) {
 	f := &Farm{dir: dir}
 	if err := f.build(o, binary); err != nil {
 		return nil, errors.Join(err, f.Close())
+	}
+	if o.Machines {
+		if err := f.boot(); err != nil {
+			return nil, errors.Join(err, f.Close())
+		}
 	}
 	if err := f.start(ctx); err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -101,10 +119,10 @@ func (f *Farm) build(o Options, binary string) error {
 	var addrs []Address
 	var err error
 	if o.Hosts {
-		if f.net, err = newBridge(all); err != nil {
+		if f.net, err = newBridge(all + o.Bare); err != nil {
 			return err
 		}
-		for _, h := range f.net {
+		for _, h := range f.net[:all] {
 			addrs = append(addrs, Address{h.ip, 1751})
 		}
 	} else if addrs, err = Loopback(all); err != nil {
@@ -129,7 +147,8 @@ func (f *Farm) build(o Options, binary string) error {
 			"--name", n.Name, "--data-dir", n.dir, "--host", a.Host, "--port", fmt.Sprint(a.Port),
 			"--gossip", a.Gossip(), "--http", a.HTTP(), "--admin", n.Admin(),
 		}, kind...)
-		if all > 1 {
+		// With --join, a single server would wait for a cluster instead of forming one.
+		if o.Servers > 1 || i >= o.Servers {
 			n.args = append(n.args, "--join", strings.Join(join, ","))
 		}
 		if o.Hosts {
@@ -152,7 +171,27 @@ func (f *Farm) build(o Options, binary string) error {
 		}
 		n.named = o.Hosts || o.Named
 		n.args = append(n.args, o.Args...)
+		if i >= o.Servers {
+			n.args = append(n.args, o.AgentArgs...)
+		}
 		f.Nodes = append(f.Nodes, n)
+	}
+	return nil
+}
+
+// boot starts a machine on each host.
+func (f *Farm) boot() error {
+	for i, n := range f.Nodes {
+		if err := f.net[i].boot(n.Hostname()); err != nil {
+			return err
+		}
+		n.Machine = f.net[i].machine
+	}
+	for i, h := range f.net[len(f.Nodes):] {
+		if err := h.boot(fmt.Sprintf("b%d.test", i+1)); err != nil {
+			return err
+		}
+		f.Bare = append(f.Bare, h.machine)
 	}
 	return nil
 }

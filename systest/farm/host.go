@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testhost"
 )
 
 // bridge is a network that connects this process with one host for each node. Everything in it
@@ -23,6 +25,8 @@ type host struct {
 	ip    string
 	port  string   // name of the bridge's end of the host's veth(4) pair
 	netns *os.File // the open namespace
+
+	machine *testhost.Host // nil without Options.Machines
 }
 
 // network is the first part of the hosts' addresses. The network exists only in our own
@@ -76,12 +80,25 @@ func (b *bridge) add(i int) error {
 func (b bridge) close() error {
 	var errs []error
 	for _, h := range b {
+		if h.machine != nil {
+			h.machine.PowerOff()
+		}
 		errs = append(errs, h.netns.Close())
 	}
 	if _, err := net.InterfaceByName("br0"); err == nil {
 		errs = append(errs, ip("link del br0"))
 	}
 	return errors.Join(errs...)
+}
+
+// boot starts a machine in the host's network.
+func (h *host) boot(name string) error {
+	return onOwnThread(func() (err error) {
+		if err = h.enter(); err == nil {
+			h.machine, err = testhost.Boot(name)
+		}
+		return err
+	})
 }
 
 // cut makes the bridge drop all packets from and to the host. Both ends of the veth pair stay up, so

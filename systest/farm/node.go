@@ -14,12 +14,15 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testhost"
 )
 
 // Node is one lockerd. It can end and be started again on the same data.
 type Node struct {
 	Name string
 	Address
+	Machine *testhost.Host // nil without Options.Machines
 
 	command []string // the wrapper from Options.Wrap, if any, followed by the path of lockerd
 	args    []string
@@ -61,7 +64,10 @@ func (n *Node) Start() error {
 	cmd.Env = append(Environ(), n.env...)
 	cmd.Stderr, cmd.Stdout = log, log
 	// Ctrl-C at a terminal must reach only this process, which ends the nodes itself.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if n.Machine == nil { // a machine ends with this process anyway
+		cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
+	}
 	if err := n.Within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
@@ -83,8 +89,11 @@ func (n *Node) Start() error {
 
 // Within calls f on the node's host: in its network and under its name. Processes that f starts
 // run there too. Only the calling goroutine moves to that host, so f must not pass its work to
-// other goroutines.
+// other goroutines. With [Options].Machines, the rules of [testhost.Host.Within] apply.
 func (n *Node) Within(f func() error) error {
+	if n.Machine != nil {
+		return n.Machine.Within(f)
+	}
 	if !n.named {
 		return f()
 	}
