@@ -1,0 +1,5 @@
+all: one two
+one:
+	@worker 1
+two:
+	@worker 2 stubborn; true
