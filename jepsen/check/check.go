@@ -64,6 +64,7 @@ type End struct {
 	Ended    []string      `json:"ended,omitempty"` // processes that ended unexpectedly
 	Logs     []string      `json:"logs,omitempty"`  // log lines of panics and data races
 	Growth   []Growth      `json:"growth,omitempty"`
+	Overlaps []Overlap     `json:"overlaps,omitempty"`
 	Installs int           `json:"snapshot_installs,omitempty"` // snapshots that servers received
 	Agree    bool          `json:"agree"`                       // the digests were compared at the same log index
 }
@@ -95,6 +96,10 @@ func purpose(workload string) func(history.Op) bool {
 		return func(op history.Op) bool { return op.F == history.Frozen }
 	case "once":
 		return func(op history.Op) bool { return op.F == history.Acquire && op.Error == history.Skipped }
+	case "jobs":
+		return func(op history.Op) bool {
+			return op.F == history.Job && op.Type == history.OK && op.Value != history.Finished
+		}
 	case "timeout":
 		return func(op history.Op) bool { return op.F == history.Lost }
 	}

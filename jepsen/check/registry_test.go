@@ -104,6 +104,9 @@ var badHistories = map[string]func(s *script){
 		freezeFor(s, 5000)
 		addProbe(s, "fs:n2", 2*time.Second)
 	},
+	"one job at a time": func(s *script) {
+		s.end.Workload, s.end.Overlaps = "jobs", []Overlap{{Earlier: "a", Later: "b"}}
+	},
 	"no job runs twice":       func(s *script) { addAsks(s, false, ran(1, 1.1), ran(2, 2.1)) },
 	"no skip without a run":   func(s *script) { addAsks(s, false, ran(1, 1.1), skip(20, 20.1)) },
 	"each firing has one run": func(s *script) { addAsks(s, false, skip(1, 1.1)) },

@@ -7,9 +7,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/netns"
 	"github.com/lockerd/lockerd/jepsen/proc"
@@ -37,6 +39,9 @@ type Options struct {
 	// which runs pidstatd and no node; see Far.
 	Pidstatd string
 
+	// JobHosts adds hosts for real jobs; see JobHost.
+	JobHosts bool
+
 	// Volumes gives each node executors, and a second file system that they can freeze.
 	Volumes bool
 
@@ -52,6 +57,8 @@ type Options struct {
 type Cluster struct {
 	Nodes []*Node
 	Far   *Far // the host without a node; nil if there is none
+
+	JobHosts []*JobHost
 
 	ClientKey string // path of the key file for clients; empty if the nodes have no key
 
@@ -89,6 +96,8 @@ type Node struct {
 	*proc.Proc
 	Host *netns.Host
 	Disk *disk.Disk
+
+	machine *testhost.Host // nil if the node shares our pid namespace
 
 	web, socket endpoint // its HTTP port, and its admin socket
 
@@ -146,10 +155,17 @@ func (n *Node) Clock() (c Clock, err error) {
 }
 
 // Start starts the node on its host.
-func (n *Node) Start() error { return n.Proc.Start(n.Host.Within) }
+func (n *Node) Start() error { return n.Proc.Start(n.within) }
 
 // StartExcused is like Start, for a node that may end by itself.
-func (n *Node) StartExcused() error { return n.Proc.StartExcused(n.Host.Within) }
+func (n *Node) StartExcused() error { return n.Proc.StartExcused(n.within) }
+
+func (n *Node) within(f func() error) error {
+	if n.machine != nil {
+		return n.machine.Within(f)
+	}
+	return n.Host.Within(f)
+}
 
 // New creates hosts, disks and nodes, and starts the nodes.
 func New(o Options) (*Cluster, error) {
@@ -202,6 +218,11 @@ func New(o Options) (*Cluster, error) {
 			return nil, errors.Join(err, c.Close())
 		}
 	}
+	if o.JobHosts {
+		if err := c.addJobHosts(o, append(access, "--join", strings.Join(join, ","))); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
 	if o.Pidstatd != "" {
 		if c.Far, err = newFar(w, o); err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -213,6 +234,9 @@ func New(o Options) (*Cluster, error) {
 // Close kills the nodes and unmounts their disks.
 func (c *Cluster) Close() error {
 	var errs []error
+	for _, h := range c.JobHosts {
+		h.PowerOff()
+	}
 	if c.Far != nil {
 		c.Far.Kill()
 	}
@@ -266,7 +290,7 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, uint64) {
 
 // AwaitReady waits until every node can serve.
 func (c *Cluster) AwaitReady(ctx context.Context) error {
-	for _, n := range c.Nodes {
+	for _, n := range slices.Concat(c.Nodes, c.Agents()) {
 		if err := n.AwaitReady(ctx); err != nil {
 			return err
 		}

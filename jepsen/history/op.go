@@ -45,6 +45,13 @@ const (
 	GuardKilled = "guardkill" // note: a guard process was killed
 )
 
+// Job is the Op.F of a real job under lockersh, from the start of its command to the end of its last
+// worker. Op.Value says how the job was ended. In the job's Acquire, Op.Value is the job's shape.
+const Job = "job"
+
+// Finished is the Op.Value of a Job that ends by itself.
+const Finished = "finished"
+
 // Control names a target that is probed but never frozen. Its probes show how slow the machine is.
 const Control = "control"
 

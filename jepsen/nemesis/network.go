@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
-	"github.com/lockerd/lockerd/jepsen/netns"
 )
 
 func (e *Env) healNetwork() error {
@@ -54,7 +53,7 @@ func isolate(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 	err := e.separate([]*db.Node{lead}, others)
 	if err == nil && rng.IntN(2) == 0 {
 		did += " and its clients"
-		err = lead.Host.Cut(netns.Clients)
+		err = lead.Host.Cut(e.Cluster.ClientIPs()...)
 	}
 	return did, e.healNetwork, err
 }
@@ -97,13 +96,13 @@ func oneway(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, 
 // clientCut disconnects nodes from the clients, but not from other nodes.
 func clientCut(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	some := e.pickNodes(ctx, rng)
-	return namesOf(some), e.healNetwork, each(some, func(n *db.Node) error { return n.Host.Cut(netns.Clients) })
+	return namesOf(some), e.healNetwork, each(some, func(n *db.Node) error { return n.Host.Cut(e.Cluster.ClientIPs()...) })
 }
 
 // reset makes a node answer TCP packets of clients and other nodes with resets.
 func reset(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
-	from := append([]string{netns.Clients}, ips(e.allBut(one))...)
+	from := append(e.Cluster.ClientIPs(), ips(e.allBut(one))...)
 	return one.Name, e.healNetwork, one.Host.Reset(from...)
 }
 

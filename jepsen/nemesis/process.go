@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
@@ -31,7 +32,7 @@ func kill(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, er
 }
 
 func killAll(_ context.Context, e *Env, _ *rand.Rand) (string, func() error, error) {
-	return killed(e.Cluster.Nodes)
+	return killed(slices.Concat(e.Cluster.Nodes, e.Cluster.Agents()))
 }
 
 func paused(nodes []*db.Node) (string, func() error, error) {
@@ -77,7 +78,7 @@ func restart(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 
 // rolling restarts all nodes. Each one must serve again before the next one stops.
 func rolling(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
-	all := e.shuffled(rng)
+	all := append(e.shuffled(rng), e.Cluster.Agents()...)
 	for _, n := range all {
 		if err := errors.Join(n.Terminate(), n.Start()); err != nil {
 			return "", startAll(all), err

@@ -62,6 +62,14 @@ func New(n int) (*Network, error) {
 // Hosts returns the hosts in the order of their numbers.
 func (w *Network) Hosts() []*Host { return w.hosts }
 
+// Add adds a host with the next number.
+func (w *Network) Add() (*Host, error) {
+	if err := w.add(len(w.hosts) + 1); err != nil {
+		return nil, err
+	}
+	return w.hosts[len(w.hosts)-1], nil
+}
+
 // farNumber is the number of the additional host that Far makes.
 const farNumber = 90
 

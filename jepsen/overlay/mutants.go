@@ -6,13 +6,14 @@ import (
 	"github.com/lockerd/lockerd/jepsen/gen"
 )
 
-// Mutant describes a server with one deliberate fault, and the settings of a run that exposes the
+// Mutant describes a program with one deliberate fault, and the settings of a run that exposes the
 // fault.
 type Mutant struct {
 	Name     string
 	About    string
 	Check    string // name of the check that must fail; other failed checks do not count
 	Patches  []Patch
+	Lockersh bool // the patches are for lockersh, not for lockerd
 	Workload string
 	Nemesis  []string
 	Nodes    int
@@ -376,5 +377,17 @@ func drift() Ticket {
 		Check:    "no skip without a run",
 		Patches:  []Patch{{"fsm/run.go", "if run != nil && run.At.Until(asked) < a.Once {", "if run != nil && run.At.Until(asked) < 3*a.Once {"}},
 		Workload: "once", Nodes: 3,
+	},
+	{
+		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
+		Check:    "one job at a time",
+		Patches:  []Patch{{"job/herd.go", "	return !h.Working\n", "	return true\n"}},
+		Lockersh: true, Workload: "jobs", Nodes: 3,
+	},
+	{
+		Name: "no-notice", About: "a break or a limit frees the lock before lockersh has ended the job",
+		Check:    "one job at a time",
+		Patches:  []Patch{{"fsm/notice.go", "	if c.hold.Notice == 0 {\n		m.endHold(", "	if true {\n		m.endHold("}},
+		Workload: "jobs", Nodes: 3,
 	},
 }

@@ -71,7 +71,7 @@ func TestVariantsCompile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		build := exec.CommandContext(t.Context(), "go", append(append([]string{"build", "-o", os.DevNull}, args...), "./cmd/lockerd")...)
+		build := exec.CommandContext(t.Context(), "go", append(append([]string{"build", "-o", os.DevNull}, args...), "./cmd/lockerd", "./cmd/lockersh")...)
 		build.Dir = root
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Errorf("variants %v: %v\n%s", names, err, out)

@@ -34,6 +34,7 @@ type Config struct {
 	Binary    string `json:"binary"`
 	Pidstatd  string `json:"pidstatd,omitempty"` // path of the program; used only if Far returns true
 	Lockctl   string `json:"lockctl,omitempty"`  // path of the program, for a run with keys
+	Lockersh  string `json:"lockersh,omitempty"` // path of the program, for a run of real jobs
 	Store     string `json:"store"`              // directory of this run
 }
 
@@ -60,7 +61,7 @@ func (c Config) Validate() error {
 	if !c.Far() && slices.ContainsFunc(c.Nemesis, nemesis.NeedsFar) {
 		return fmt.Errorf("%v needs a host without a node, but workload %s has none", c.Nemesis, c.Workload)
 	}
-	if c.Raw && (c.Workload == "fenced" || c.Workload == "once") {
+	if c.Raw && (c.Workload == "fenced" || c.Workload == "once" || w.Jobs) {
 		return fmt.Errorf("workload %s cannot run with --retries off, because its clients always retry", c.Workload)
 	}
 	switch {

@@ -35,6 +35,7 @@ const (
 // session is one run in progress.
 type session struct {
 	Config
+	dir      string // of the sandbox
 	work     workload.Workload
 	rec      *history.Recorder
 	cluster  *db.Cluster
@@ -52,9 +53,9 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	if err != nil {
 		return in, err
 	}
-	s := &session{Config: c, rec: history.NewRecorder(), freezing: freezing}
+	s := &session{Config: c, dir: dir, rec: history.NewRecorder(), freezing: freezing}
 	s.work, _ = workload.Named(c.Workload)
-	s.cluster, err = db.New(s.clusterOptions(dir))
+	s.cluster, err = db.New(s.clusterOptions())
 	if err != nil {
 		return in, err
 	}
@@ -80,9 +81,9 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	return in, errors.Join(err, Save(c.Store, in))
 }
 
-// clusterOptions describes the cluster of this run. The parameter dir is the sandbox's directory.
-func (s *session) clusterOptions(dir string) db.Options {
-	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: dir, Logs: s.Store}
+// clusterOptions describes the cluster of this run.
+func (s *session) clusterOptions() db.Options {
+	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: s.dir, Logs: s.Store, JobHosts: s.work.Jobs}
 	if s.work.Far {
 		o.Pidstatd = s.Pidstatd
 	}
@@ -131,6 +132,11 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 			s.env.Sites = append(s.env.Sites, &workload.Site{Node: n.Name, Admin: n.Admin(), Volume: n.Volume.Dir})
 		}
 	}
+	if s.work.Jobs {
+		if s.env.Jobs, err = s.prepareJobs(); err != nil {
+			return in, err
+		}
+	}
 	end := check.End{Workload: s.Workload, Loses: s.work.Loses, Guard: !s.NoGuard, Nemesis: len(s.Nemesis) > 0}
 	if slices.ContainsFunc(s.Nemesis, nemesis.Hastens) {
 		end.Hasten = nemesis.Fastest
@@ -140,6 +146,9 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 	if err == nil {
 		s.conclude(ctx, &end)
 		end.Growth = s.growth(ctx, before)
+	}
+	if s.work.Jobs {
+		err = errors.Join(err, s.concludeJobs(&end))
 	}
 	end.Set = s.env.Register.Set()
 	s.awaitFence(tail, end.Fence)
@@ -281,10 +290,10 @@ func (s *session) awaitFence(tail *db.Tail, fence uint64) {
 	}
 }
 
-// ended lists the servers that ended by themselves.
+// ended lists the nodes that ended by themselves.
 func (s *session) ended() []string {
 	var all []string
-	for _, n := range s.cluster.Nodes {
+	for _, n := range slices.Concat(s.cluster.Nodes, s.cluster.Agents()) {
 		all = append(all, n.EndedAlone()...)
 	}
 	if far := s.cluster.Far; far != nil {

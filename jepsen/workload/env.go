@@ -35,6 +35,7 @@ type Env struct {
 	HostName string
 
 	Register Register
+	Jobs     *Jobs // nil unless Workload.Jobs is set
 
 	Sites []*Site // nodes whose volume or process may be frozen
 	Data  string  // directory where each node sees its volume
@@ -134,6 +135,8 @@ type Workload struct {
 	// If Freezes is true, each node gets executors, and a volume: a second file system, which they
 	// can freeze.
 	Freezes bool
+	// Jobs says that the clients run real jobs under lockersh, on hosts of their own.
+	Jobs bool
 	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
 	TrueClocks bool
 }

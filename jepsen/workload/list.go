@@ -150,6 +150,13 @@ var All = []Workload{
 		// than onceWindow. The clock faults would make them differ by more.
 		Drive: fire, TrueClocks: true,
 	},
+	{
+		Name: "jobs", About: "real jobs under lockersh are cancelled, killed and broken; the kernel says whether two ran at once", Loses: true, Jobs: true,
+		Mix: func(m *gen.Mix) { m.Hold = 300 * time.Millisecond },
+		Act: func(ctx context.Context, c *Client, a gen.Action) error {
+			return c.runJob(ctx, a)
+		},
+	},
 }
 
 // Named returns the workload of that name.

@@ -41,6 +41,7 @@ var selection = []job{
 	{workload: "anyof", nemesis: []string{"restart", "loss", "reorder"}},
 	{workload: "timeout", nemesis: []string{"clockjump", "clockrate", "strobe", "killall"}},
 	{workload: "once", nemesis: []string{"kill", "isolate"}},
+	{workload: "jobs", nemesis: []string{"killall", "isolate"}},
 }
 
 // sets lists the sets of faults under which the command "jx all" runs each workload.
@@ -283,10 +284,13 @@ func (j job) needsClock() bool { return slices.ContainsFunc(j.nemesis, nemesis.N
 
 // programs builds the servers for all runs in advance, so that no build disturbs a run. It returns
 // the paths of lockerd with an adjustable clock (key true) and without one (key false), each only
-// if a job needs it. If a run has keys, programs also builds lockctl.
+// if a job needs it. It also builds lockctl and lockersh if a run needs them.
 func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, error) {
 	programs := map[bool]string{}
 	for _, j := range jobs {
+		if err := o.findLockersh(ctx, j.workload); err != nil {
+			return nil, err
+		}
 		if o.Keys || j.keys {
 			if err := o.buildLockctl(ctx); err != nil {
 				return nil, err

@@ -40,6 +40,7 @@ func defaults() options {
 func (o *options) flags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Nodes, "nodes", o.Nodes, "`number` of servers")
 	fs.StringVar(&o.Binary, "lockerd", o.Binary, "test this `program`; default: built from this source tree")
+	fs.StringVar(&o.Lockersh, "lockersh", o.Lockersh, "run the workload jobs with this `program`; default: built from this source tree")
 	fs.BoolVar(&o.Snapshots, "snapshots", o.Snapshots, "build servers that take a snapshot after every 16 KiB of log")
 	fs.BoolVar(&o.Keys, "keys", o.Keys, "give the nodes a cluster key, and let the Go clients use TLS")
 	o.commonFlags(fs)
@@ -112,6 +113,9 @@ func (o *options) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := o.findLockersh(ctx, o.Workload); err != nil {
+		return err
+	}
 	if o.Keys {
 		if err := o.buildLockctl(ctx); err != nil {
 			return err
@@ -174,6 +178,24 @@ func (o *options) buildLockctl(ctx context.Context) error {
 		o.Lockctl, err = build(ctx, filepath.Join(o.root, "bin"), "lockctl", "lockctl", nil, false)
 	}
 	return err
+}
+
+// findLockersh checks the program of --lockersh, or builds one, if the named workload needs it.
+func (o *options) findLockersh(ctx context.Context, name string) (err error) {
+	if w, _ := workload.Named(name); !w.Jobs {
+		return nil
+	}
+	if o.Lockersh == "" {
+		o.Lockersh, err = build(ctx, filepath.Join(o.root, "bin"), "lockersh", "lockersh", nil, false)
+		return err
+	}
+	if o.Lockersh, err = filepath.Abs(o.Lockersh); err != nil {
+		return err
+	}
+	if _, err := exec.LookPath(o.Lockersh); err != nil {
+		return usageError{fmt.Errorf("--lockersh: %w", err)}
+	}
+	return nil
 }
 
 // buildPrefix is the beginning of the names of directories with patched copies of sources.

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// catchTime is the total workload time in which a mutant must be caught. A mutant is a server with
+// catchTime is the total workload time in which a mutant must be caught. A mutant is a program with
 // a deliberate fault.
 const catchTime = 60 * time.Second
 
@@ -67,8 +67,12 @@ func catch(ctx context.Context, o options, m overlay.Mutant, out io.Writer) (boo
 	if slices.ContainsFunc(m.Nemesis, nemesis.NeedsClock) {
 		patches = append(slices.Clone(patches), overlay.Clock...)
 	}
+	program, path := "lockerd", &o.Binary
+	if m.Lockersh {
+		program, path = "lockersh", &o.Lockersh
+	}
 	var err error
-	o.Binary, err = build(ctx, filepath.Join(o.root, "bin"), "lockerd-"+m.Name, "lockerd", patches, o.Race)
+	*path, err = build(ctx, filepath.Join(o.root, "bin"), program+"-"+m.Name, program, patches, o.Race)
 	if err != nil {
 		return false, err
 	}

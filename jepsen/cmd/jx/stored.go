@@ -91,6 +91,10 @@ func cmdReplay(ctx context.Context, args []string, out io.Writer) (int, error) {
 		fmt.Fprintf(out, "the program of that run (commit %s) is gone: building it from this source tree (commit %s)\n", o.Commit, commit(ctx))
 		o.Binary = ""
 	}
+	if _, err := os.Stat(o.Lockersh); o.Lockersh != "" && errors.Is(err, os.ErrNotExist) {
+		fmt.Fprintln(out, "the lockersh of that run is gone: building it from this source tree")
+		o.Lockersh = ""
+	}
 	if err := o.prepare(ctx); err != nil {
 		return exitHarness, err
 	}
