@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -52,44 +52,12 @@ func (l lockerd) waiting(ctx context.Context) (int, error) {
 	return s.Counts.Waits, nil
 }
 
-// line is a client of the plain line protocol, on a connection of its own.
-type line struct {
-	conn    net.Conn
-	in      *transport.ReplyReader
-	request transport.Request
-}
-
+// line makes the client that lockbench uses, but with autounlock.
 func (l lockerd) line(ctx context.Context, i int, lock string) (locker, error) {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", l.Nodes[i%len(l.Nodes)].Client())
-	return &line{c, transport.NewReplyReader(c), transport.Request{
-		Proto: 1, User: fmt.Sprint("line-", i), Locks: []string{lock}, Block: true,
-		Autounlock: true, Host: client.FQDN(), PID: int32(os.Getpid()),
-	}}, err
-}
-
-func (l *line) Lock(ctx context.Context) error   { return l.ask(ctx, transport.VerbLock) }
-func (l *line) Unlock(ctx context.Context) error { return l.ask(ctx, transport.VerbUnlock) }
-
-func (l *line) ask(ctx context.Context, v transport.Verb) error {
-	defer context.AfterFunc(ctx, func() { _ = l.conn.Close() })()
-	l.request.Verb = v
-	if _, err := l.conn.Write(l.request.AppendAgain(nil)); err != nil {
-		return err
+	o := loadgen.NewOwner(fmt.Sprint("line-", i), lock)
+	for _, q := range []*transport.Request{&o.Take, &o.Release} {
+		q.Autounlock, q.Host, q.PID = true, client.FQDN(), int32(os.Getpid())
 	}
-	for {
-		r, err := l.in.Next()
-		switch {
-		case err != nil:
-			return err
-		case r.Kind == transport.ReplyMoved:
-			return errors.New("the server is stopping")
-		case r.Kind != transport.ReplyStatus:
-		case r.Status.Fault != nil:
-			return r.Status.Fault
-		case r.Status.Locked != (v == transport.VerbLock):
-			return fmt.Errorf("wrong answer to %v: %+v", v, r.Status)
-		default:
-			return nil
-		}
-	}
+	c, err := loadgen.DialerFor(i, 1, loadgen.Port{Addr: l.Nodes[i%len(l.Nodes)].Client()}).Connect(ctx)
+	return loadgen.Line{Conn: c, Owner: o}, err
 }

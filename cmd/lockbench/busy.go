@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -22,8 +23,8 @@ const (
 // busy is a client that locks and unlocks in a loop. If a server fails, the client goes to the next
 // server.
 type busy struct {
-	*owner
-	servers []port
+	*loadgen.Owner
+	servers []loadgen.Port
 	pause   time.Duration // sleep after each pair of LOCK and UNLOCK
 	began   time.Time     // first attempt of the unfinished pair; zero between pairs
 
@@ -34,8 +35,8 @@ type busy struct {
 	last   atomic.Pointer[error]     // the latest error
 }
 
-func newBusy(name string, servers []port) *busy {
-	return &busy{owner: newOwner(name, name), servers: servers}
+func newBusy(name string, servers []loadgen.Port) *busy {
+	return &busy{Owner: loadgen.NewOwner(name, name), servers: servers}
 }
 
 // run locks and unlocks until ctx ends. After an error it goes to the next server. A client
@@ -62,12 +63,12 @@ func (b *busy) updateWorst() {
 }
 
 // lockAt locks and unlocks over one connection until a request fails or ctx ends.
-func (b *busy) lockAt(ctx context.Context, to port) error {
-	d := dialerFor(0, 1, to)
+func (b *busy) lockAt(ctx context.Context, to loadgen.Port) error {
+	d := loadgen.DialerFor(0, 1, to)
 	if len(b.servers) > 1 {
-		d.Timeout, d.replyTimeout = walkingTimeout, walkingTimeout
+		d.Timeout, d.ReplyTimeout = walkingTimeout, walkingTimeout
 	}
-	c, err := d.connect(ctx)
+	c, err := d.Connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,15 +79,15 @@ func (b *busy) lockAt(ctx context.Context, to port) error {
 		if b.began.IsZero() {
 			b.began = time.Now()
 		}
-		if err := c.ask(&b.lock); err != nil {
-			return fmt.Errorf("lock at %s: %w", to.addr, err)
+		if err := c.Ask(&b.Take); err != nil {
+			return fmt.Errorf("lock at %s: %w", to.Addr, err)
 		}
 		if afterMark && b.grant.Load() == nil {
 			now := time.Now()
 			b.grant.Store(&now)
 		}
-		if err := c.ask(&b.unlock); err != nil {
-			return fmt.Errorf("unlock at %s: %w", to.addr, err)
+		if err := c.Ask(&b.Release); err != nil {
+			return fmt.Errorf("unlock at %s: %w", to.Addr, err)
 		}
 		b.pairs.Add(1)
 		b.updateWorst()
@@ -146,4 +147,14 @@ func (l *load) await(done func(*busy) bool) error {
 		}
 		return nil
 	})
+}
+
+// pause waits for the time d. If the context ends first, pause returns the cause.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }

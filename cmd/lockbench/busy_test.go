@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -26,7 +27,7 @@ func TestWorstPairIncludesFailedAttempts(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer ln.Close()
-			b := newBusy("b", []port{{addr: ln.Addr().String()}})
+			b := newBusy("b", []loadgen.Port{{Addr: ln.Addr().String()}})
 			l := startLoad(t.Context(), []*busy{b})
 			defer l.stop()
 			// serve accepts a connection, and answers its requests until last(verb) is true.

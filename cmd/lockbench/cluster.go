@@ -10,20 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
-
-// port is the client port of a server.
-type port struct {
-	addr  string
-	creds *keys.Credentials // the clients' credentials; nil means no TLS
-}
 
 // identity is the name in the clients' certificate.
 var identity = keys.Identity{Name: "lockbench"}
 
 // givenPorts returns the ports of --connect, with the credentials that the environment names.
-func givenPorts(addrs []string) (ports []port, err error) {
+func givenPorts(addrs []string) (ports []loadgen.Port, err error) {
 	var creds *keys.Credentials
 	if files := keys.FromEnvironment(os.Getenv); files != (keys.Files{}) {
 		if creds, err = keys.Load(files, identity); err != nil {
@@ -31,7 +26,7 @@ func givenPorts(addrs []string) (ports []port, err error) {
 		}
 	}
 	for _, addr := range addrs {
-		ports = append(ports, port{addr, creds})
+		ports = append(ports, loadgen.Port{Addr: addr, Creds: creds})
 	}
 	return ports, nil
 }
@@ -85,9 +80,9 @@ func (c *cluster) makeKeys() (path string, err error) {
 // Close removes the servers and their keys.
 func (c *cluster) Close() error { return errors.Join(c.Farm.Close(), os.RemoveAll(c.keyDir)) }
 
-func (c *cluster) ports(nodes []*farm.Node) (ports []port) {
+func (c *cluster) ports(nodes []*farm.Node) (ports []loadgen.Port) {
 	for _, n := range nodes {
-		ports = append(ports, port{n.Client(), c.creds})
+		ports = append(ports, loadgen.Port{Addr: n.Client(), Creds: c.creds})
 	}
 	return ports
 }

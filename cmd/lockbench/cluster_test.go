@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -19,15 +20,15 @@ func TestClientsUseTheRightKey(t *testing.T) {
 	}
 	defer f.Close()
 	to := f.ports(f.Nodes)[0]
-	if err := dialerFor(0, 1, to).once(t.Context(), &newOwner("u", "l").lock); err != nil {
+	if err := loadgen.DialerFor(0, 1, to).Once(t.Context(), &loadgen.NewOwner("u", "l").Take); err != nil {
 		t.Errorf("a client of --keys: %v", err)
 	}
 	other := keystest.File(t, keys.Client, keys.New())
 	for _, c := range []struct{ file, args, want string }{
-		{filepath.Join(f.keyDir, "client.key"), "--connect " + to.addr, ""},
-		{"", "--connect " + to.addr + " --proto 2", "needs a key"},
-		{other, "--connect " + to.addr, "not trusted"},
-		{other + ".missing", "--connect " + to.addr, "read the key file"},
+		{filepath.Join(f.keyDir, "client.key"), "--connect " + to.Addr, ""},
+		{"", "--connect " + to.Addr + " --proto 2", "needs a key"},
+		{other, "--connect " + to.Addr, "not trusted"},
+		{other + ".missing", "--connect " + to.Addr, "read the key file"},
 		{other, "--servers 1", ""},
 	} {
 		t.Setenv("IPCLOCKER_KEY_FILE", c.file)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -40,8 +41,8 @@ func (m *command) validate() error {
 }
 
 type commandResult struct {
-	Lockersh spread  `json:"lockersh"`
-	Flock    *spread `json:"flock,omitempty"`
+	Lockersh loadgen.Spread  `json:"lockersh"`
+	Flock    *loadgen.Spread `json:"flock,omitempty"`
 }
 
 func (r *commandResult) table() [][]any {
@@ -72,7 +73,7 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 	flock := []string{"flock", filepath.Join(n.DataDir(), "flock"), "/bin/sh", "-c", "true"} // flock -c would use $SHELL
 	_, errNoFlock := exec.LookPath(flock[0])
 
-	var ours, theirs samples
+	var ours, theirs loadgen.Samples
 	for range m.runs {
 		took, err := timed(ctx, lockersh)
 		if err != nil {
@@ -87,9 +88,9 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 		}
 		theirs = append(theirs, took)
 	}
-	r := &commandResult{Lockersh: ours.spread()}
+	r := &commandResult{Lockersh: ours.Spread()}
 	if errNoFlock == nil {
-		s := theirs.spread()
+		s := theirs.Spread()
 		r.Flock = &s
 	}
 	return r, nil

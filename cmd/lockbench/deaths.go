@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
@@ -63,10 +64,10 @@ func (m *deaths) validate() error {
 }
 
 type deathsResult struct {
-	Servers  int    `json:"servers"`
-	Runs     int    `json:"runs"`
-	Watchers int    `json:"watchers"` // servers that watch each holder
-	Death    spread `json:"death"`
+	Servers  int            `json:"servers"`
+	Runs     int            `json:"runs"`
+	Watchers int            `json:"watchers"` // servers that watch each holder
+	Death    loadgen.Spread `json:"death"`
 }
 
 func (r *deathsResult) table() [][]any {
@@ -90,11 +91,11 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Node i gets two connections: conns[i] for holders, and conns[m.servers+i] for waiters.
-	conns, err := connectAll(ctx, 2*m.servers, 2, f.ports(f.Nodes))
+	conns, err := loadgen.ConnectAll(ctx, 2*m.servers, 2, f.ports(f.Nodes))
 	if err != nil {
 		return nil, err
 	}
-	var all samples
+	var all loadgen.Samples
 	for i := range m.runs {
 		home, other := i%m.servers, (i+1)%m.servers
 		took, err := killHolder(ctx, fmt.Sprint("bench-", i), f.Nodes[home], named, conns[home], conns[m.servers+other])
@@ -106,7 +107,7 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 		}
 		all = append(all, took)
 	}
-	r := &deathsResult{Servers: m.servers, Runs: m.runs, Watchers: m.servers, Death: all.spread()}
+	r := &deathsResult{Servers: m.servers, Runs: m.runs, Watchers: m.servers, Death: all.Spread()}
 	if named {
 		r.Watchers = 1
 	}
@@ -116,7 +117,7 @@ func (m *deaths) run(ctx context.Context, p *program) (_ result, err error) {
 // killHolder starts a process, takes a lock for it, and kills it. The request names the host of the
 // node home as the process's host. killHolder returns the time from the kill until a waiter has read
 // its grant.
-func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, holders, waiters *conn) (time.Duration, error) {
+func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, holders, waiters *loadgen.Conn) (time.Duration, error) {
 	victim, err := startSelf("idle")
 	if err != nil {
 		return 0, fmt.Errorf("start a holder: %w", err)
@@ -126,11 +127,11 @@ func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, h
 	if err != nil {
 		return 0, err
 	}
-	if err := holders.ask(q); err != nil {
+	if err := holders.Ask(q); err != nil {
 		return 0, fmt.Errorf("lock for the holder: %w", err)
 	}
-	next := &waiter{conn: waiters, owner: newOwner("waiter-"+lock, lock)}
-	if err := next.queue(); err != nil {
+	next := loadgen.Line{Conn: waiters, Owner: loadgen.NewOwner("waiter-"+lock, lock)}
+	if err := next.Queue(&next.Take); err != nil {
 		return 0, err
 	}
 	// Wait for a random time, so that the kills come at different moments between heartbeats.
@@ -143,7 +144,7 @@ func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, h
 	var granted time.Time
 	answer := make(chan error, 1)
 	go func() {
-		err := next.answer(&next.lock)
+		err := next.Answer(&next.Take)
 		granted = time.Now()
 		answer <- err
 	}()
@@ -157,7 +158,7 @@ func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, h
 	if granted.Before(killed) {
 		return 0, errors.New("the waiter got the lock before the holder was killed")
 	}
-	if err := next.ask(&next.unlock); err != nil {
+	if err := next.Ask(&next.Release); err != nil {
 		return 0, fmt.Errorf("unlock: %w", err)
 	}
 	return granted.Sub(killed), nil
@@ -169,7 +170,7 @@ func lockFor(pid int, lock string, home *farm.Node, named bool) (*transport.Requ
 	if err != nil {
 		return nil, fmt.Errorf("identify the holder: %w", err)
 	}
-	q := newOwner("holder-"+lock, lock).lock
+	q := loadgen.NewOwner("holder-"+lock, lock).Take
 	q.Autounlock, q.Host, q.PID, q.Start = true, home.Hostname(), p.PID, p.Start
 	if !named {
 		// All servers share our boot id, so each of them treats the process as local and watches it. With

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -48,12 +49,12 @@ func (m *elections) validate() error {
 }
 
 type electionsResult struct {
-	Servers   int     `json:"servers"`
-	Busy      int     `json:"busy"`
-	Seconds   float64 `json:"seconds"`
-	Elections uint64  `json:"elections"` // changes of term
-	Pairs     int64   `json:"pairs"`
-	Worst     millis  `json:"worst_pair_ms"`
+	Servers   int            `json:"servers"`
+	Busy      int            `json:"busy"`
+	Seconds   float64        `json:"seconds"`
+	Elections uint64         `json:"elections"` // changes of term
+	Pairs     int64          `json:"pairs"`
+	Worst     loadgen.Millis `json:"worst_pair_ms"`
 }
 
 func (r *electionsResult) table() [][]any {
@@ -91,7 +92,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	clients := make([]*busy, m.clients)
 	for i := range clients {
-		clients[i] = newBusy(fmt.Sprint("calm-", i), []port{{addr: f.Nodes[i%len(f.Nodes)].Client()}})
+		clients[i] = newBusy(fmt.Sprint("calm-", i), []loadgen.Port{{Addr: f.Nodes[i%len(f.Nodes)].Client()}})
 		clients[i].pause = lightPause
 	}
 	began := time.Now()
@@ -110,7 +111,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	r := &electionsResult{Servers: m.servers, Busy: m.busy, Seconds: took.Round(time.Millisecond).Seconds(), Elections: after - before}
 	for _, b := range clients {
 		r.Pairs += b.pairs.Load()
-		r.Worst = max(r.Worst, millis(b.worst.Load()))
+		r.Worst = max(r.Worst, loadgen.Millis(b.worst.Load()))
 		if b.pairs.Load() == 0 {
 			return nil, fmt.Errorf("a client could not lock and unlock even once within %v", took)
 		}

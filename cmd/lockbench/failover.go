@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -74,7 +75,7 @@ func (m *failover) validate() error {
 }
 
 // tooSlow returns a message if got is not under the goal, and nil otherwise.
-func tooSlow(what string, got millis, goal time.Duration) []string {
+func tooSlow(what string, got loadgen.Millis, goal time.Duration) []string {
 	if time.Duration(got) < goal {
 		return nil
 	}
@@ -82,14 +83,14 @@ func tooSlow(what string, got millis, goal time.Duration) []string {
 }
 
 type failoverResult struct {
-	Servers  int    `json:"servers"`
-	Clients  int    `json:"clients"`
-	Runs     int    `json:"runs"`
-	Cut      bool   `json:"cut"`
-	Attached spread `json:"attached"`
-	Walking  spread `json:"walking"`
+	Servers  int            `json:"servers"`
+	Clients  int            `json:"clients"`
+	Runs     int            `json:"runs"`
+	Cut      bool           `json:"cut"`
+	Attached loadgen.Spread `json:"attached"`
+	Walking  loadgen.Spread `json:"walking"`
 	// First summarizes one sample per run: the time until any client got a grant.
-	First spread `json:"first"`
+	First loadgen.Spread `json:"first"`
 }
 
 func (r *failoverResult) table() [][]any {
@@ -106,7 +107,7 @@ func (r *failoverResult) table() [][]any {
 }
 
 func (r *failoverResult) missed() (missed []string) {
-	check := func(what string, got millis, goal time.Duration) {
+	check := func(what string, got loadgen.Millis, goal time.Duration) {
 		missed = append(missed, tooSlow(what, got, goal)...)
 	}
 	if r.Cut {
@@ -132,7 +133,7 @@ func (m *failover) run(ctx context.Context, p *program) (_ result, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	var attached, walking, first samples
+	var attached, walking, first loadgen.Samples
 	for i := range m.runs {
 		next := time.Now().Add(m.every)
 		a, w, err := m.once(ctx, f)
@@ -147,12 +148,12 @@ func (m *failover) run(ctx context.Context, p *program) (_ result, err error) {
 		}
 		first = append(first, slices.Min(slices.Concat(a, w)))
 	}
-	return &failoverResult{m.servers, m.clients, m.runs, m.cut, attached.spread(), walking.spread(), first.spread()}, nil
+	return &failoverResult{m.servers, m.clients, m.runs, m.cut, attached.Spread(), walking.Spread(), first.Spread()}, nil
 }
 
 // once kills one leader or cuts it off, and brings it back. It returns the times from the kill
 // to the next grant of each client.
-func (m *failover) once(ctx context.Context, f *cluster) (attached, walking samples, err error) {
+func (m *failover) once(ctx context.Context, f *cluster) (attached, walking loadgen.Samples, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTime, fmt.Errorf("the run took longer than %v", runTime))
 	defer cancel()
 	if err := f.AwaitReady(ctx); err != nil {

@@ -3,13 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/transport"
+	"github.com/lockerd/lockerd/internal/loadgen"
 )
 
 // handoff measures how fast one lock passes through a queue of waiters.
@@ -41,13 +39,13 @@ func (m *handoff) run(ctx context.Context, p *program) (result, error) {
 }
 
 type handoffResult struct {
-	Servers int     `json:"servers"`
-	Waiters int     `json:"waiters"`
-	Proto   int     `json:"proto"`
-	Seconds float64 `json:"seconds"`
-	Rate    float64 `json:"handoffs_per_second"`
-	Handoff spread  `json:"handoff"`
-	Queued  float64 `json:"queued_per_second"`
+	Servers int            `json:"servers"`
+	Waiters int            `json:"waiters"`
+	Proto   int            `json:"proto"`
+	Seconds float64        `json:"seconds"`
+	Rate    float64        `json:"handoffs_per_second"`
+	Handoff loadgen.Spread `json:"handoff"`
+	Queued  float64        `json:"queued_per_second"`
 	// Swaps counts the clients that were overtaken. B overtakes A if B sends its LOCK when A is
 	// already queued, and still gets the lock first. Clients send their LOCKs at the same time,
 	// over several servers. If each of two LOCKs was sent before the other was reported as queued,
@@ -66,24 +64,23 @@ func (r *handoffResult) missed() []string { return nil } // there are no goals
 
 // waiter is a client in the queue of one round.
 type waiter struct {
-	*conn
-	*owner
+	loadgen.Line
 	asked, queued time.Time
 }
 
 // measure fills the queue and passes the lock through it, repeatedly, until --for has passed.
-func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
+func (m *handoff) measure(ctx context.Context, ports []loadgen.Port) (result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	conns, err := connectAll(ctx, m.waiters+1, m.proto, ports)
+	conns, err := loadgen.ConnectAll(ctx, m.waiters+1, m.proto, ports)
 	if err != nil {
 		return nil, err
 	}
 	r := &handoffResult{Servers: len(ports), Waiters: m.waiters, Proto: m.proto}
-	var all samples
+	var all loadgen.Samples
 	var queueing, passing time.Duration
 	queued := 0
-	for passing < m.time && len(all) < maxSamples && ctx.Err() == nil {
+	for passing < m.time && len(all) < loadgen.MaxSamples && ctx.Err() == nil {
 		round, err := queue(ctx, conns)
 		if err == nil {
 			err = round.pass(ctx, m.time-passing)
@@ -103,8 +100,8 @@ func (m *handoff) measure(ctx context.Context, ports []port) (result, error) {
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
-	r.Seconds, r.Rate, r.Queued = passing.Seconds(), rate(len(all), passing), rate(queued, queueing)
-	r.Handoff = all.spread()
+	r.Seconds, r.Rate, r.Queued = passing.Seconds(), loadgen.Rate(len(all), passing), loadgen.Rate(queued, queueing)
+	r.Handoff = all.Spread()
 	return r, nil
 }
 
@@ -113,7 +110,7 @@ type round struct {
 	first             *waiter   // takes the lock before the others queue
 	waiters           []*waiter // the others
 	queueing, passing time.Duration
-	handoffs          samples
+	handoffs          loadgen.Samples
 	order             []*waiter // the waiters that got the lock, in the order of their grants
 }
 
@@ -121,17 +118,17 @@ type round struct {
 const parallelLocks = 1024
 
 // queue takes the lock for the first client and queues all others.
-func queue(ctx context.Context, conns []*conn) (*round, error) {
+func queue(ctx context.Context, conns []*loadgen.Conn) (*round, error) {
 	all := make([]*waiter, len(conns))
 	for i, c := range conns {
-		all[i] = &waiter{conn: c, owner: newOwner(fmt.Sprintf("bench-%d", i), "bench")}
+		all[i] = &waiter{Line: loadgen.Line{Conn: c, Owner: loadgen.NewOwner(fmt.Sprintf("bench-%d", i), "bench")}}
 	}
 	r := &round{first: all[0], waiters: all[1:]}
-	if err := r.first.ask(&r.first.lock); err != nil {
+	if err := r.first.Ask(&r.first.Take); err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	began := time.Now()
-	err := each(ctx, len(r.waiters), parallelLocks, func(_ context.Context, i int) error { return r.waiters[i].queue() })
+	err := loadgen.Each(ctx, len(r.waiters), parallelLocks, func(_ context.Context, i int) error { return r.waiters[i].queue() })
 	r.queueing = time.Since(began)
 	return r, err
 }
@@ -139,68 +136,33 @@ func queue(ctx context.Context, conns []*conn) (*round, error) {
 // queue sends the LOCK and returns when the server has answered that the client must wait.
 func (w *waiter) queue() error {
 	w.asked = time.Now()
-	w.put(&w.lock)
-	if err := w.send(); err != nil {
-		return err
-	}
-	for {
-		r, err := w.in.Next()
-		switch {
-		case err != nil:
-			return fmt.Errorf("queue: %w", err)
-		case r.Kind == transport.ReplyWaiting:
-			w.queued = time.Now()
-			return nil
-		case r.Kind == transport.ReplyStatus:
-			return fmt.Errorf("the lock is held, but the LOCK did not have to wait: %+v", r.Status)
-		}
-	}
+	err := w.Queue(&w.Take)
+	w.queued = time.Now()
+	return err
 }
+
+// Lock waits for the grant of the request that queue has sent.
+func (w *waiter) Lock(context.Context) error { return w.Answer(&w.Take) }
 
 // slowHandoff is how much each waiter adds to the timeout of a round.
 const slowHandoff = 100 * time.Millisecond
 
-// pass releases the first hold, and measures the handoffs that happen within limit. Even after limit,
-// it lets every waiter get and release the lock. A waiter that just disconnected could still be
-// granted the lock, and would never release it. That matters with --connect, where the servers outlive
-// lockbench.
+// pass releases the first hold, and measures the handoffs that happen within limit.
 func (r *round) pass(ctx context.Context, limit time.Duration) error {
-	var (
-		mu       sync.Mutex
-		released atomic.Int64 // when the holder sent its UNLOCK
-	)
-	began := time.Now()
-	deadline := began.Add(limit + replyTime + time.Duration(len(r.waiters))*slowHandoff)
+	q := loadgen.Queue{Holder: r.first}
+	deadline := time.Now().Add(limit + loadgen.ReplyTime + time.Duration(len(r.waiters))*slowHandoff)
 	for _, w := range r.waiters {
 		if err := w.SetReadDeadline(deadline); err != nil {
 			return err
 		}
+		q.Waiters = append(q.Waiters, w)
 	}
-	return each(ctx, len(r.waiters)+1, len(r.waiters)+1, func(ctx context.Context, i int) error {
-		if i == len(r.waiters) {
-			// This is the last goroutine to start, so the waiters are reading or are about to read.
-			released.Store(int64(time.Since(began)))
-			return r.first.ask(&r.first.unlock)
-		}
-		w := r.waiters[i]
-		defer context.AfterFunc(ctx, func() { _ = w.Close() })()
-		if err := w.answer(&w.lock); err != nil {
-			return fmt.Errorf("wait for the lock: %w", err)
-		}
-		now := time.Since(began)
-		mu.Lock()
-		if now <= limit {
-			r.handoffs = append(r.handoffs, now-time.Duration(released.Load()))
-			r.order = append(r.order, w)
-		}
-		r.passing = min(now, limit)
-		mu.Unlock()
-		released.Store(int64(time.Since(began)))
-		if err := w.ask(&w.unlock); err != nil {
-			return fmt.Errorf("unlock: %w", err)
-		}
-		return nil
-	})
+	h, err := q.Pass(ctx, limit)
+	r.handoffs, r.passing = h.Times, h.Length
+	for _, i := range h.Order {
+		r.order = append(r.order, r.waiters[i])
+	}
+	return err
 }
 
 // swaps counts the clients that were overtaken. order lists the clients in the order of their grants.

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -231,7 +232,7 @@ func (t *target) validate(option string, clients int) error {
 
 // run calls measure with all client ports. Without --connect, it first starts the servers, and
 // removes them afterwards.
-func (t *target) run(ctx context.Context, p *program, clients int, measure func(context.Context, []port) (result, error)) (r result, err error) {
+func (t *target) run(ctx context.Context, p *program, clients int, measure func(context.Context, []loadgen.Port) (result, error)) (r result, err error) {
 	if err := allowFiles(clients); err != nil {
 		return nil, err
 	}

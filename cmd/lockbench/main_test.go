@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -172,15 +173,15 @@ func TestHandoffLeavesTheLockFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	server := port{addr: f.Nodes[0].Client()}
+	server := loadgen.Port{Addr: f.Nodes[0].Client()}
 	for proto := 1; proto <= 2; proto++ {
-		if code, _, errs := lockbench(t, "handoff", "--connect", server.addr, "--waiters", "100", "--for", "1ms", "--proto", fmt.Sprint(proto)); code != 0 {
+		if code, _, errs := lockbench(t, "handoff", "--connect", server.Addr, "--waiters", "100", "--for", "1ms", "--proto", fmt.Sprint(proto)); code != 0 {
 			t.Fatalf("proto %d: exit %d, want 0: %s", proto, code, errs)
 		}
-		next := newOwner("next", "bench")
-		next.lock.Block = false
-		d := dialerFor(0, 1, server)
-		if err := errors.Join(d.once(t.Context(), &next.lock), d.once(t.Context(), &next.unlock)); err != nil {
+		next := loadgen.NewOwner("next", "bench")
+		next.Take.Block = false
+		d := loadgen.DialerFor(0, 1, server)
+		if err := errors.Join(d.Once(t.Context(), &next.Take), d.Once(t.Context(), &next.Release)); err != nil {
 			t.Fatalf("proto %d: got %v, want a free lock", proto, err)
 		}
 	}

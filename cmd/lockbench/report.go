@@ -4,15 +4,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"text/tabwriter"
+
+	"github.com/lockerd/lockerd/internal/loadgen"
 )
 
 // cell formats a value for a table. A spread fills three columns.
 func cell(v any) string {
 	switch v := v.(type) {
-	case spread:
+	case loadgen.Spread:
 		return cell(v.P50) + "\t" + cell(v.P99) + "\t" + cell(v.Worst)
-	case millis:
-		switch f := v.float(); {
+	case loadgen.Millis:
+		switch f := v.Float(); {
 		case f >= 100:
 			return fmt.Sprintf("%.0f", f)
 		case f >= 10:

@@ -8,71 +8,16 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/loadgen"
 )
 
 // ms returns samples of these numbers of milliseconds.
-func ms(list ...int) samples {
-	var s samples
+func ms(list ...int) loadgen.Samples {
+	var s loadgen.Samples
 	for _, v := range list {
 		s = append(s, time.Duration(v)*time.Millisecond)
 	}
 	return s
-}
-
-func TestSpread(t *testing.T) {
-	hundred := make([]int, 100)
-	for i := range hundred {
-		hundred[i] = 100 - i
-	}
-	for _, c := range []struct {
-		name            string
-		in              samples
-		p50, p99, worst int
-	}{
-		{"none", nil, 0, 0, 0},
-		{"one", ms(7), 7, 7, 7},
-		{"two", ms(9, 1), 1, 9, 9},
-		{"three, unsorted", ms(5, 1, 3), 3, 5, 5},
-		{"a hundred, longest first", ms(hundred...), 50, 99, 100},
-		{"one outlier", ms(1, 1, 1, 1, 1, 1, 1, 1, 1, 900), 1, 900, 900},
-	} {
-		got := c.in.spread()
-		want := spread{len(c.in), millis(ms(c.p50)[0]), millis(ms(c.p99)[0]), millis(ms(c.worst)[0])}
-		if got != want {
-			t.Errorf("%s: %+v, want %+v", c.name, got, want)
-		}
-	}
-}
-
-func TestRate(t *testing.T) {
-	for _, c := range []struct {
-		n    int
-		in   time.Duration
-		want float64
-	}{
-		{0, time.Second, 0},
-		{5, 0, 0},
-		{1, 3 * time.Second, 0.3},
-		{99, 2 * time.Second, 49.5},
-		{3001, 2 * time.Second, 1501},
-	} {
-		if got := rate(c.n, c.in); got != c.want {
-			t.Errorf("%d in %v: %v, want %v", c.n, c.in, got, c.want)
-		}
-	}
-}
-
-func TestWindowCountsPairsThatEndInIt(t *testing.T) {
-	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
-	w := window{at(10), at(20)}
-	var s samples
-	s = w.count(s, at(8), at(9))   // ends before the window
-	s = w.count(s, at(9), at(12))  // counts, 3 s
-	s = w.count(s, at(19), at(20)) // counts, 1 s
-	s = w.count(s, at(19), at(21)) // ends after the window
-	if got := s.spread(); len(s) != 2 || time.Duration(got.Worst) != 3*time.Second {
-		t.Errorf("got samples %v, want 3s and 1s", s)
-	}
 }
 
 func TestOvertakenClientsAreCounted(t *testing.T) {
@@ -97,7 +42,7 @@ func TestOvertakenClientsAreCounted(t *testing.T) {
 }
 
 func TestFailoverGoals(t *testing.T) {
-	good, slow, bad := ms(10, 20, 30).spread(), ms(10, 200, 300).spread(), ms(10, 20, 2500).spread()
+	good, slow, bad := ms(10, 20, 30).Spread(), ms(10, 200, 300).Spread(), ms(10, 20, 2500).Spread()
 	for _, c := range []struct {
 		name string
 		r    failoverResult
@@ -107,7 +52,7 @@ func TestFailoverGoals(t *testing.T) {
 		{"median too long", failoverResult{Attached: slow, Walking: good}, []string{"half of the attached clients took 200 ms, the goal is under 150ms"}},
 		{"worst too long", failoverResult{Attached: good, Walking: bad}, []string{"the worst of the walking clients took 2500 ms, the goal is under 2s"}},
 		{"longer with --cut", failoverResult{Cut: true, Attached: bad, Walking: bad}, nil},
-		{"too long with --cut", failoverResult{Cut: true, Attached: ms(4000).spread()}, []string{"the worst of the attached clients took 4000 ms, the goal is under 4s"}},
+		{"too long with --cut", failoverResult{Cut: true, Attached: ms(4000).Spread()}, []string{"the worst of the attached clients took 4000 ms, the goal is under 4s"}},
 	} {
 		if got := c.r.missed(); strings.Join(got, "\n") != strings.Join(c.want, "\n") {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
@@ -126,14 +71,14 @@ func TestFailoverGoals(t *testing.T) {
 func TestDeathGoals(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		in   samples
+		in   loadgen.Samples
 		want []string
 	}{
 		{"both met", ms(1, 2, 99), nil},
 		{"median too long", ms(1, 20, 30), []string{"half of the deaths took 20.0 ms, the goal is under 20ms"}},
 		{"p99 too long", ms(1, 2, 100), []string{"99% of the deaths took 100 ms, the goal is under 100ms"}},
 	} {
-		r := deathsResult{Death: c.in.spread()}
+		r := deathsResult{Death: c.in.Spread()}
 		if got := r.missed(); strings.Join(got, "\n") != strings.Join(c.want, "\n") {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
@@ -141,7 +86,7 @@ func TestDeathGoals(t *testing.T) {
 }
 
 func TestReportPrintsTableOrJSON(t *testing.T) {
-	r := &pairsResult{Servers: 3, Clients: 16, Proto: 1, Pipeline: 1, Seconds: 3, Rate: 1234, Pair: ms(1, 20, 300).spread()}
+	r := &pairsResult{Servers: 3, Clients: 16, Proto: 1, Pipeline: 1, Seconds: 3, Rate: 1234, Pair: ms(1, 20, 300).Spread()}
 	var b bytes.Buffer
 	p := &program{out: &getopt.Output{Writer: &b}}
 	if err := p.report(r); err != nil {
