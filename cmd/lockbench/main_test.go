@@ -130,6 +130,7 @@ func TestFullDiskIsAnErrorOfTheOutput(t *testing.T) {
 // TestEachMeasurementRuns makes each measurement once, for a short time and with real servers.
 // It checks some fields of the JSON output.
 func TestEachMeasurementRuns(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []struct {
 		args string
 		want []string // fields that must be above zero
@@ -168,6 +169,7 @@ func TestEachMeasurementRuns(t *testing.T) {
 // The measurement ends after 1 ms, long before all 100 waiters have had the lock. lockbench must
 // still leave the lock free.
 func TestHandoffLeavesTheLockFree(t *testing.T) {
+	testenv.Slow(t)
 	f, err := farm.New(t.Context(), farm.Options{Servers: 1, Binary: filepath.Join(bin, "lockerd")})
 	if err != nil {
 		t.Fatal(err)
@@ -197,6 +199,7 @@ func TestFailoverWithLeaderCutOff(t *testing.T) {
 }
 
 func TestInterruptLeavesNoServersOrFiles(t *testing.T) {
+	testenv.Slow(t)
 	t.Run("pairs", func(t *testing.T) { interrupt(t, syscall.SIGTERM, "pairs", "--keys", "--servers", "3", "--for", "60s") })
 	t.Run("failover --cut", func(t *testing.T) {
 		testenv.NeedRoot(t, "network namespaces need root")
