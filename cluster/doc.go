@@ -110,7 +110,7 @@
 //	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
 //	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
 //	failover.go                        starting an election as soon as the leader's process has ended
-//	raftnode.go, read.go               Raft, and linearizable reads
+//	raftnode.go, read*.go              Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
 //	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
@@ -133,7 +133,6 @@
 //	internal/{liveness,polls}          which processes hold locks, and whether they live
 //	internal/orders                    this node's part in an order
 //	internal/{raftstore,raftnet}       Raft's disk and connections
-//	internal/readindex                 the index that a linearizable read waits for
 //	internal/datadir                   the node's identity, and other small files on its disk
 //	internal/{gossip,feed,view}        memberlist, events, the table as JSON
 //

@@ -13,7 +13,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
-	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -41,7 +40,7 @@ type leaderTerm struct {
 	replica *replica.Replica
 	peers   *peers
 
-	reads  *readindex.Checker
+	reads  *readChecker
 	askers orders.Askers
 	polls  atomic.Pointer[polls.Polls] // set while poll runs
 }
@@ -54,7 +53,7 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	lead.wallClock = srv.cfg.wallClock
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
 	lead.refuse = lead.refuseOnFullDisk
-	lead.reads = &readindex.Checker{Committed: lead.committed, Verify: lead.verifyLeader, Run: srv.life.run}
+	lead.reads = &readChecker{committed: lead.committed, verify: lead.verifyLeader, run: srv.life.run}
 	return lead
 }
 

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -11,7 +12,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
-	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -35,7 +35,7 @@ const (
 
 // errNotLeading is returned for a command or a question that needs the leader, if this node
 // does not lead.
-var errNotLeading = readindex.ErrNotLeading
+var errNotLeading = errors.New("this node does not lead")
 
 // proposal is a command in the leader's queue.
 type proposal struct {

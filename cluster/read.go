@@ -9,7 +9,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
-	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -114,7 +113,7 @@ func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
 // to that index are committed. They include every entry whose result a client received before
 // the call. After the index is read, a quorum has to confirm that this node still leads.
 func (lead *leaderTerm) readIndex(ctx context.Context) (readIndex, error) {
-	index, err := lead.reads.Index(ctx)
+	index, err := lead.reads.index(ctx)
 	return readIndex{index: index, now: lead.now()}, err
 }
 
@@ -147,7 +146,7 @@ func (lead *leaderTerm) verifyLeader() error {
 // knows. A read must wait for that entry even if this node has not applied it yet, because a
 // follower may have applied it, and told a client of a grant.
 func (lead *leaderTerm) committed() (uint64, error) {
-	return readindex.LastCommand(lead.server.entries, lead.replica.AppliedIndex(), lead.raft.CommitIndex())
+	return lastCommand(lead.server.entries, lead.replica.AppliedIndex(), lead.raft.CommitIndex())
 }
 
 // readIndex is the log index that a linearizable read has to wait for, together with the leader's

@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/cluster/internal/readindex"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
@@ -52,7 +51,7 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"before Raft shuts down", func(n *Node, log *stallingLog, calls *sync.WaitGroup) func() {
 			resume := log.stall()
 			n.server.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Tick{}}}}), 0)
-			verify := n.router.leading.Load().reads.Verify
+			verify := n.router.leading.Load().reads.verify
 			for range many {
 				calls.Go(func() { _ = verify() })
 			}
@@ -61,11 +60,11 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"after Raft has shut down", func(n *Node, _ *stallingLog, calls *sync.WaitGroup) func() {
 			down := make(chan struct{})
 			for range many {
-				r := &readindex.Checker{
-					Committed: func() (uint64, error) { <-down; return 0, nil },
-					Verify:    n.router.leading.Load().reads.Verify, Run: n.life.run,
+				r := &readChecker{
+					committed: func() (uint64, error) { <-down; return 0, nil },
+					verify:    n.router.leading.Load().reads.verify, run: n.life.run,
 				}
-				calls.Go(func() { _, _ = r.Index(context.Background()) })
+				calls.Go(func() { _, _ = r.index(context.Background()) })
 			}
 			return func() {
 				for n.server.raft.State() != raft.Shutdown {

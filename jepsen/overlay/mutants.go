@@ -54,7 +54,7 @@ var Mutants = []Mutant{
 		Name: "stale-read", About: "the leader answers reads without checking that it still leads",
 		Check: "linearizable (porcupine)",
 		Patches: []Patch{{
-			"cluster/internal/readindex/readindex.go", "if err := r.Verify(); err != nil {", "if err := error(nil); err != nil {",
+			"cluster/readindex.go", "if err := r.verify(); err != nil {", "if err := error(nil); err != nil {",
 		}},
 		// The fault shows only if a client asks an old leader for the owner of a lock. The lock
 		// must have been held when the old leader was cut off, and the new leader must have granted

@@ -1,4 +1,4 @@
-package readindex
+package cluster
 
 import (
 	"testing"
@@ -24,11 +24,11 @@ func TestLastCommandSkipsOtherEntries(t *testing.T) {
 		{4, 6, 4},
 		{200, 100, 200}, // a snapshot was installed meanwhile
 	} {
-		if got, err := LastCommand(log, c.applied, c.commit); got != c.want || err != nil {
+		if got, err := lastCommand(log, c.applied, c.commit); got != c.want || err != nil {
 			t.Errorf("applied %d, committed %d: got %d, %v, want %d", c.applied, c.commit, got, err, c.want)
 		}
 	}
-	if got, err := LastCommand(log, 4, 8); err == nil {
+	if got, err := lastCommand(log, 4, 8); err == nil {
 		t.Errorf("missing entries: got %d, want an error", got)
 	}
 }

@@ -1,24 +1,18 @@
-// Package readindex finds the log index that a linearizable read must wait for. It runs on the
-// leader: see section 6.4 of Ongaro's dissertation.
-package readindex
+package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
 	"github.com/hashicorp/raft"
 )
 
-// ErrNotLeading is the error of a request that only the leader can carry out.
-var ErrNotLeading = errors.New("this node does not lead")
-
-// LastCommand returns the index of the last committed entry with commands for the lock table. It
+// lastCommand returns the index of the last committed entry with commands for the lock table. It
 // skips Raft's own entries: the table never applies those, so a read must not wait for one. The
 // parameter commit is the index of the last committed entry of any kind. The parameter applied is
 // the index of the last entry that the table has applied.
-func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
+func lastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
@@ -31,12 +25,13 @@ func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	return applied, nil
 }
 
-// Checker checks whether this node still leads. Every linearizable read needs this check. Readers that
-// arrive while a check is running wait, and share the next one.
-type Checker struct {
-	Committed func() (uint64, error) // returns the index that a read must wait for
-	Verify    func() error           // asks a quorum to confirm that this node still leads
-	Run       func(func())           // starts a goroutine
+// readChecker checks whether this node still leads. Every linearizable read needs this check: see
+// section 6.4 of Ongaro's dissertation. Readers that arrive while a check is running wait, and share
+// the next one.
+type readChecker struct {
+	committed func() (uint64, error) // returns the index that a read must wait for
+	verify    func() error           // asks a quorum to confirm that this node still leads
+	run       func(func())           // starts a goroutine
 
 	mu      sync.Mutex
 	waiting []chan confirmedIndex
@@ -48,14 +43,14 @@ type confirmedIndex struct {
 	err   error
 }
 
-// Index returns a committed index, after a quorum has confirmed that this node leads.
-func (r *Checker) Index(ctx context.Context) (uint64, error) {
+// index returns a committed index, after a quorum has confirmed that this node leads.
+func (r *readChecker) index(ctx context.Context) (uint64, error) {
 	ch := make(chan confirmedIndex, 1)
 	r.mu.Lock()
 	r.waiting = append(r.waiting, ch)
 	if !r.running {
 		r.running = true
-		r.Run(r.serve)
+		r.run(r.serve)
 	}
 	r.mu.Unlock()
 	select {
@@ -67,7 +62,7 @@ func (r *Checker) Index(ctx context.Context) (uint64, error) {
 }
 
 // serve answers until no reader waits. It ends at the latest when Raft shuts down.
-func (r *Checker) serve() {
+func (r *readChecker) serve() {
 	for {
 		r.mu.Lock()
 		batch := r.waiting
@@ -79,9 +74,9 @@ func (r *Checker) serve() {
 		}
 		r.mu.Unlock()
 		var got confirmedIndex
-		got.index, got.err = r.Committed()
-		if err := r.Verify(); err != nil {
-			got.err = fmt.Errorf("%w: %w", ErrNotLeading, err)
+		got.index, got.err = r.committed()
+		if err := r.verify(); err != nil {
+			got.err = fmt.Errorf("%w: %w", errNotLeading, err)
 		}
 		for _, ch := range batch {
 			ch <- got
