@@ -42,6 +42,9 @@ func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Serv
 	if n, ok := node.(interface{ accessControl() *access.Control }); ok {
 		control = n.accessControl()
 	}
+	if n, ok := node.(*Node); ok {
+		node = webNode{n}
+	}
 	return adminhttp.New(node, control, log, names...)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 	watchWrite = 10 * time.Second
 )
 
-// events answers GET /v1/events[?lock=NAME]. It streams all future events as this server's replica
+// events answers GET /v1/events[?lock=NAME]. It streams all future events as a server's replica
 // applies them, one JSON object per line. Every watchPulse it also writes an empty line. The last
 // line of a stream that the server ends is {"error": ...}.
 func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
@@ -35,7 +36,8 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	if err := p.hasEvents(r.Context()); err != nil {
+	agent, err := p.asAgent(r.Context())
+	if err != nil {
 		fail(w, http.StatusNotImplemented, err)
 		return
 	}
@@ -50,14 +52,23 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 		failNode(w, fmt.Errorf("this node already has %d event streams: try another node", maxWatches))
 		return
 	}
-	ch, cancel := p.node.Subscribe(watchAhead)
-	defer cancel()
-
-	w.Header().Set("Content-Type", "application/x-ndjson")
 	s := eventStream{
-		port: p, request: r, who: who, lock: r.URL.Query().Get("lock"), events: ch,
+		port: p, request: r, who: who, lock: r.URL.Query().Get("lock"),
 		w: w, out: http.NewResponseController(w), enc: json.NewEncoder(w),
 	}
+	var stop func()
+	if agent == nil {
+		s.events, stop = p.node.Subscribe(watchAhead)
+	} else {
+		ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+		defer cancel()
+		if s.relayed, stop, err = agent.RelayEvents(ctx); err != nil {
+			failNode(w, err)
+			return
+		}
+	}
+	defer stop()
+	w.Header().Set("Content-Type", "application/x-ndjson")
 	s.run()
 }
 
@@ -66,8 +77,9 @@ type eventStream struct {
 	port    *webPort
 	request *http.Request
 	who     access.Caller
-	lock    string // the only lock that the client wants, or "" for all
-	events  <-chan fsm.Event
+	lock    string           // the only lock that the client wants, or "" for all
+	events  <-chan fsm.Event // on a server
+	relayed <-chan api.Event // on an agent
 
 	w   io.Writer
 	out *http.ResponseController
@@ -94,7 +106,13 @@ func (s *eventStream) run() {
 				s.writeFailure("events were lost: this client read too slowly, or the server got a snapshot, or it is stopping; connect again")
 				return
 			}
-			err = s.writeEvent(e)
+			err = s.writeEvent(e.Locks, view.Event(e))
+		case e, ok := <-s.relayed:
+			if !ok {
+				s.writeFailure("events were lost: this client read too slowly, or this agent has lost its server; connect again")
+				return
+			}
+			err = s.writeEvent(transport.ListFromUTF8(e.Locks), e)
 		}
 	}
 }
@@ -118,13 +136,13 @@ func (s *eventStream) writePulse() (err error) {
 }
 
 // writeEvent writes e if the client wants it and may see it.
-func (s *eventStream) writeEvent(e fsm.Event) error {
+func (s *eventStream) writeEvent(locks []string, e api.Event) error {
 	if err := extendDeadline(s.out); err != nil {
 		return err
 	}
-	wanted := (s.lock == "" || view.HasLock(e.Locks, s.lock)) && s.port.access.Sees(s.who, e.Locks)
+	wanted := (s.lock == "" || view.HasLock(locks, s.lock)) && s.port.access.Sees(s.who, locks)
 	if wanted {
-		if err := s.enc.Encode(view.Event(e)); err != nil {
+		if err := s.enc.Encode(e); err != nil {
 			return err
 		}
 	}
@@ -133,7 +151,7 @@ func (s *eventStream) writeEvent(e fsm.Event) error {
 	// could then keep the queue from ever becoming empty. So a filtered stream is flushed
 	// after each event that is written to it.
 	filtered := s.lock != "" || s.port.access.HidesLocks()
-	if len(s.events) == 0 || wanted && filtered {
+	if len(s.events)+len(s.relayed) == 0 || wanted && filtered {
 		return s.out.Flush()
 	}
 	return nil
@@ -152,14 +170,18 @@ func extendDeadline(out *http.ResponseController) error {
 	return out.SetWriteDeadline(time.Now().Add(watchWrite))
 }
 
-// hasEvents returns an error if the node has no lock table, and so no events.
-func (p *webPort) hasEvents(ctx context.Context) error {
-	s, err := p.node.Report(ctx, false)
-	if err != nil {
-		return err
+// relayNode is an agent that can get the events of a server.
+type relayNode interface {
+	RelayEvents(ctx context.Context) (events <-chan api.Event, stop func(), err error)
+}
+
+// asAgent returns nil if the node has a lock table, and so has events of its own.
+func (p *webPort) asAgent(ctx context.Context) (relayNode, error) {
+	if s, err := p.node.Report(ctx, false); err != nil || s.Role != "agent" {
+		return nil, err
 	}
-	if s.Role == "agent" {
-		return errors.New("an agent has no lock table, and so no events: ask a server")
+	if agent, ok := p.node.(relayNode); ok {
+		return agent, nil
 	}
-	return nil
+	return nil, errors.New("this agent cannot pass on events: ask a server")
 }

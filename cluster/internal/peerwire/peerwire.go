@@ -109,6 +109,7 @@ const (
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
 	AskFormat      = 'a' // -> the format that the cluster uses
+	AskEvents      = 'q' // relay.Query -> relay.Batch
 	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
