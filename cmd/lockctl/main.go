@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/job"
@@ -181,7 +182,7 @@ signal n ended the command. Otherwise:
 	f := root.PersistentFlags()
 	f.StringVar(&p.addr, "addr", "", "HTTP `addresses` of nodes, HOST or HOST:PORT, with commas between them")
 	f.StringVar(&p.admin, "admin", adminSocket(os.Geteuid(), os.Getenv), "admin `socket` of a node on this host; $LOCKERD_ADMIN sets the default")
-	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed; no effect if IPCLOCKER_HOST is set")
+	f.BoolVar(&p.local, "local", false, "ask the server of lockersh --local, and start it if needed; no effect if client.toml or IPCLOCKER_HOST names servers")
 	f.StringVar(&p.keyFile, "key-file", "", "`file` with the cluster's key; default $IPCLOCKER_KEY_FILE")
 	f.StringVar(&p.tokenFile, "token-file", "", "`file` with a token; default: the token in $LOCKERD_TOKEN")
 	f.DurationVar(&p.timeout, "timeout", admin.DefaultTimeout, "longest `time` to wait for an answer")
@@ -199,7 +200,7 @@ signal n ended the command. Otherwise:
 		if err := getopt.RefuseEmpty(cmd.Flags(), "by", "lock", "reason"); err != nil {
 			return err
 		}
-		if p.local && !local.Overridden() {
+		if p.local {
 			return p.useLocalServer(cmd)
 		}
 		return nil
@@ -213,8 +214,12 @@ signal n ended the command. Otherwise:
 	return root
 }
 
-// useLocalServer acts as if --admin named the socket of the user's local server.
+// useLocalServer acts as if --admin named the socket of the user's local server. As in lockersh, a
+// configured cluster wins, so that scripts can move to a cluster unchanged.
 func (p *program) useLocalServer(cmd *cobra.Command) (err error) {
+	if config, err := clientconfig.Load(); err != nil || len(config.Servers) > 0 {
+		return err
+	}
 	if cmd.Flags().Changed("addr") || cmd.Flags().Changed("admin") {
 		return errors.New("--local cannot be used with --addr or --admin")
 	}

@@ -16,10 +16,6 @@ import (
 // maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
 const maxLog = 1 << 20
 
-// Overridden reports whether the environment names a cluster. Then --local has no effect, so that
-// scripts can move to a cluster unchanged.
-func Overridden() bool { return strings.TrimSpace(os.Getenv("IPCLOCKER_HOST")) != "" }
-
 // Dial connects to the server's client socket. If no server runs, it starts one.
 func Dial(ctx context.Context) (net.Conn, error) {
 	dir, err := stateDir()
