@@ -30,7 +30,8 @@ func complete(o *api.OrderInfo) {
 }
 
 // Freeze calls f while everything that r names is frozen, and thaws when f has returned. It is for
-// administrators. The order is always attached, so the nodes also thaw if this process dies.
+// administrators. The order is always attached, so the nodes also thaw if this process dies. A node
+// refuses to freeze a client of its admin socket, and that client's ancestors and descendants.
 //
 // A result of nil means that f has succeeded, and that all nodes stayed frozen until then. If the
 // freeze ends earlier, so does the context of f, and the result wraps [ErrThawed].

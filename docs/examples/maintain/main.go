@@ -1,0 +1,83 @@
+// Command maintain is an example of package client/admin. It pauses the locks with a prefix, waits for
+// their jobs, runs a command, and resumes:
+//
+//	IPCLOCKER_KEY_FILE=server.key go run ./docs/examples/maintain db/ ./upgrade-database
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) < 3 {
+		log.Fatal("usage: maintain PREFIX COMMAND...")
+	}
+	if err := maintain(os.Args[1], os.Args[2:]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func maintain(prefix string, command []string) (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	options, err := admin.FromEnvironment()
+	if err != nil {
+		return err
+	}
+	c, err := admin.New(options)
+	if err != nil {
+		return err
+	}
+	pause := api.PauseRequest{Scope: api.ScopePrefix, Name: prefix, Reason: "maintenance"}
+	if _, err := c.Pause(ctx, pause); err != nil {
+		return err
+	}
+	defer func() {
+		_, failed := c.Resume(context.WithoutCancel(ctx), pause)
+		err = errors.Join(err, failed)
+	}()
+	if err := awaitJobs(ctx, c, prefix); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	return cmd.Run()
+}
+
+func awaitJobs(ctx context.Context, c *admin.Client, prefix string) error {
+	events, err := c.Watch(ctx, "") // before the list is read, so that no release is missed
+	if err != nil {
+		return err
+	}
+	defer events.Close()
+	locks, err := c.Locks(ctx, admin.LockQuery{Prefix: prefix})
+	if err != nil {
+		return err
+	}
+	running := make(map[uint64]bool)
+	for _, h := range locks.Holds {
+		fmt.Printf("waiting for %q\n", h.Lock)
+		running[h.Fence] = true
+	}
+	for len(running) > 0 {
+		e, err := events.Next()
+		if err != nil {
+			return err
+		}
+		if e.Kind == "released" {
+			delete(running, e.Fence)
+		}
+	}
+	return nil
+}
