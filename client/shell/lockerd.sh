@@ -153,7 +153,10 @@ ld_configure() {
 ld_read_config() {
 	[ -r "$1" ] && [ ! -d "$1" ] || ld_fail 64 "cannot read the client configuration $1" || return
 	ld_text=$(tr '\000' '\001' <"$1" | LC_ALL=C awk -v q="'" '
-	function fail(cause) { printf "line %d: %s", line, cause; failed = 1; exit 1 }
+	function fail(cause) {
+		if (text ~ /^(\302\240|\342\200)/) cause = "the line has a no-break space or typographic quotes: type it again"
+		printf "line %d: %s", line, cause; failed = 1; exit 1
+	}
 	function take(pattern,    copy) {
 		sub(/^[ \t]+/, "", text)
 		if (!match(text, "^(" pattern ")")) return 0
@@ -178,7 +181,7 @@ ld_read_config() {
 	}
 	END {
 		if (failed) exit 1
-		line = 1; usual = "this client needs lines of the form key = \"text\", with plain blanks and quotes"
+		line = 1; usual = "this client needs lines of the form key = \"text\""
 		take("\357\273\277")
 		while (gap() && text != "") {
 			if (take("\\[[ \t]*lockersh[ \t]*\\]")) { table = 1; continue }
