@@ -51,7 +51,7 @@ _STAGGER = 0.25  # how long a server may be silent before the next one is tried 
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held
-_PROBE_TIME = 0.4  # time between two pings while the request is queued, and the first timeout of a ping
+_PROBE_TIME = 0.4  # the shortest time between two probes of a waiter, and the first timeout of a probe or ping
 _REATTACH_INTERVAL = 15  # see _Request._keep
 _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a waiter's place this long
 _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
@@ -858,11 +858,12 @@ class _Request:
         """Returns the answer to a queued LOCK, or None if the LOCK must be repeated.
 
         A server answers no pings on a connection whose LOCK is queued. So a second connection, the
-        probe, finds out whether the server hangs. conn then stays open, to keep the place in the queue.
+        probe, finds out whether the server hangs or has lost the leader. conn then stays open, to keep the
+        place in the queue. Probes get rarer as the wait lasts, so that a long queue causes little load.
         """
-        probe, pinged = None, False
+        probe, pinged, began = None, False, time.monotonic()
         alone = sum(len(name.addresses) for name in self.names) < 2
-        due = math.inf if alone else time.monotonic() + _PROBE_TIME
+        due = math.inf if alone else began + _PROBE_TIME
         try:
             while True:
                 self._check()
@@ -877,15 +878,16 @@ class _Request:
                 if now >= self._first.deadline:
                     raise self._timed_out(conn)
                 try:
-                    while probe and probe.read():
-                        pinged, due = False, now + _PROBE_TIME
-                        self._tolerance = max(_PROBE_TIME, 0.95 * self._tolerance)
+                    while probe and (reply := probe.read()):
+                        if reply.error != "no_leader":
+                            pinged, due = False, now + min(max(_PROBE_TIME, (now - began) / 10), _PING_INTERVAL)
+                            self._tolerance = max(_PROBE_TIME, 0.95 * self._tolerance)
                     if now >= due:
                         if pinged:
                             self._suspect(conn)
                             return None
                         if probe:
-                            probe.send("PING\n")
+                            probe.send(f"{self._settings}STATUS\n")
                         else:
                             probe = _Connection(conn.address, self.cluster)
                         pinged, due = True, time.monotonic() + self._tolerance

@@ -2,6 +2,7 @@
 
 import random
 import socket
+import socketserver
 import time
 from unittest import mock
 
@@ -59,6 +60,22 @@ class Servers(Case):
             self.await_table("hold", "waiter", "waiter")
             relay.running.clear()
         self.assertLess(early.result(PATIENCE), late.result(PATIENCE))
+
+    def test_waiter_leaves_a_server_without_a_leader(self):
+        answers = {"VERSION": "proto 2 cut\nversion 1", "LOCK": "print_waiting ann", "PING": "pong"}
+        answers["STATUS"] = "locked 0\nerror no_leader\n"
+
+        class CutOff(socketserver.StreamRequestHandler):
+            def handle(self):
+                for line in self.rfile:
+                    if answer := answers.get(line.decode().strip()):
+                        self.wfile.write(f"{answer}\n".encode())
+
+        with socketserver.ThreadingTCPServer(("127.0.0.1", 0), CutOff) as server:
+            in_thread(lambda: server.serve_forever(0.02))
+            with Lock(self.name, PATIENCE, servers=[f"127.0.0.1:{server.server_address[1]}", NODE]):
+                self.assertEqual(self.table(), ["hold"])
+            server.shutdown()
 
     @mock.patch.object(lockerd, "_SHORT_PATIENCE", 0.1)
     def test_withdrawal_goes_on_after_the_error(self):
