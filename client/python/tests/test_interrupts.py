@@ -56,6 +56,7 @@ class Interrupts(Case):
                 if left == 0:
                     raise self.random.choice([KeyboardInterrupt, TimeoutError])
 
+        self.usual_time()  # fills the caches, so that all rounds make about the same calls
         for point in itertools.count(1):
             lock, left = self.new_lock(), point
             try:
