@@ -27,4 +27,9 @@ jobs:
           persist-credentials: false
       - name: Let root use the runner's checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install ruff, which Debian 12 lacks
+        run: |
+          apt-get update -qq
+          apt-get install -qq -y --no-install-recommends pipx
+          PIPX_BIN_DIR=/usr/local/bin pipx install 'ruff==0.16.*'
       - run: .ci/run
