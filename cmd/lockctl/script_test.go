@@ -17,12 +17,20 @@ import (
 func TestMain(m *testing.M) {
 	job.AtGate()
 	checkpoint.AtStage()
-	testscript.Main(testenv.Isolated(m), map[string]func(){"lockctl": func() {
+	testscript.Main(testenv.Isolated(noAdminSocket{m}), map[string]func(){"lockctl": func() {
 		if d, err := time.ParseDuration(os.Getenv("LOCKCTL_TEST_SILENCE")); err == nil {
 			maxSilence = d
 		}
 		main()
 	}})
+}
+
+// noAdminSocket keeps the tests away from the admin socket of a real node on this host.
+type noAdminSocket struct{ *testing.M }
+
+func (m noAdminSocket) Run() int {
+	_ = os.Setenv("LOCKERD_ADMIN", "/nonexistent/admin.sock") // fails only for an invalid name
+	return m.M.Run()
 }
 
 // TestScripts runs testdata/*.txtar. Each script gets a fakeFreezer as its node.
