@@ -264,7 +264,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.hosts, "dhost", "", "`HOST` of the server, or several hosts as in IPCLOCKER_HOST")
 	fs.StringVar(&r.port, "port", "", "`PORT` of the server, as in IPCLOCKER_PORT")
 	fs.StringVar(&r.path, "path", "", "UNIX `SOCKET` of the server, instead of host and port")
-	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up. By default, lockersh retries quickly for 90 s; with --try but no --once, for 10 s, or not at all on a terminal")
+	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up. By default, lockersh retries quickly for 90 s; with --try but no --once, for 5 s, or not at all on a terminal")
 	fs.Var(&r.connectDelay, "connect-delay", "shortest pause between two of these tries; the longest is twice as long. If you give only one of the two options, the other is 3 tries, or 30 s")
 	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")

@@ -9,7 +9,7 @@ import (
 )
 
 // shortOutage is long enough for the restart of a server. An unattended --try waits that long.
-const shortOutage = 10 * time.Second
+const shortOutage = 5 * time.Second
 
 // readRetries decides how long lockersh looks for a server.
 func (s *settings) readRetries(r *raw, fs *pflag.FlagSet) {
