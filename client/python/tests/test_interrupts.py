@@ -66,6 +66,7 @@ class Interrupts(Case):
                 sys.setprofile(None)
             except (KeyboardInterrupt, TimeoutError) as e:
                 self.errors.append(e)
+                self.assertFalse(lock.held)
             else:
                 self.assertGreater(left, 0, "the exception was swallowed")
                 break
