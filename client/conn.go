@@ -83,6 +83,9 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 		return d.DialContext(ctx, "unix", at.Name)
 	}
 	d := transport.Dialer{Timeout: o.ConnectTimeout, TLS: o.TLS}
+	if o.Failover > 0 && o.TLS == nil {
+		d.Timeout = min(d.Timeout, failoverConnect)
+	}
 	if o.TLS != nil && o.TLS.ServerName == "" { // the certificate is for the name, not for its address
 		d.TLS = o.TLS.Clone()
 		d.TLS.ServerName, _, _ = net.SplitHostPort(at.Name)

@@ -31,6 +31,7 @@ const (
 const (
 	CauseLimit     = "limit"     // the hold limit has passed
 	CauseLease     = "lease"     // the lease could not be renewed
+	CauseFailover  = "failover"  // this host was silent for Options.Failover, and another request has taken the lock
 	CauseBroken    = "broken"    // a user broke the lock
 	CauseProcess   = "process"   // the process that owned the lock has ended
 	CauseSuspended = "suspended" // the job was saved to disk, and the cluster keeps the lock for it
@@ -67,6 +68,8 @@ type hold struct {
 	at      endpoint // the server that granted it
 	conn    *conn
 	renewed time.Duration // start of the current lease, on CLOCK_BOOTTIME
+	last    endpoint      // the server of the latest connection; only the monitor uses it
+	standIn bool          // another Locker has the hold: see StandIn
 
 	lost chan Loss // closed after the first loss, or when the monitor has ended
 	loss atomic.Pointer[Loss]
@@ -160,13 +163,13 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 			return loss
 		}
 		h.conn.close()
-		h.conn = nil
+		h.last, h.conn = h.conn.at, nil
 	}
 }
 
 // reportRenewed passes the new end of the lease to Hooks.Renewed.
 func (h *hold) reportRenewed() {
-	if lease := h.l.opts.Lease; lease > 0 && h.l.opts.Hooks.Renewed != nil {
+	if lease := h.l.opts.term(); lease > 0 && h.l.opts.Hooks.Renewed != nil {
 		h.l.opts.Hooks.Renewed(h.renewed + lease)
 	}
 }
@@ -174,6 +177,7 @@ func (h *hold) reportRenewed() {
 func (h *hold) renewal() *transport.Request {
 	q := h.l.newRequest(transport.VerbRenew)
 	q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
+	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
 	return &q
 }
 
@@ -195,16 +199,20 @@ func (h *hold) lossFrom(st transport.Status) *Loss {
 // when the hold ends. reattach retries until it succeeds, the hold is lost, or ctx ends.
 func (h *hold) reattach(ctx context.Context) *Loss {
 	backoff := seek.Backoff{Max: lastPause}
-	if lease := h.l.opts.Lease; lease > 0 {
+	if lease := h.l.opts.term(); lease > 0 {
 		backoff.Max = min(lastPause, lease/16)
 	}
+	var first endpoint
 	for {
 		loss, left := h.advance(bootTime())
 		if left <= 0 {
 			return &loss
 		}
-		if loss := h.attach(ctx, left); loss != nil || h.conn != nil {
+		if loss := h.attach(ctx, first, left); loss != nil || h.conn != nil {
 			return loss
+		}
+		if h.l.opts.Failover > 0 {
+			first = h.last // after an outage, the lookup of a name may outlast the head start
 		}
 		_, left = h.left(bootTime())
 		if sleep(ctx, min(backoff.Next(), left)) != nil {
@@ -214,16 +222,20 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 }
 
 // attach sends RENEW to one server after another, for at most limit or answerTime. If a server
-// confirms the hold, attach sets h.conn.
-func (h *hold) attach(ctx context.Context, limit time.Duration) (loss *Loss) {
+// confirms the hold, attach sets h.conn. For first, see tryEachFrom.
+func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) (loss *Loss) {
 	ctx, cancel := context.WithTimeout(ctx, min(limit, answerTime))
 	defer cancel()
-	_ = h.l.tryEachOnce(ctx, connect, func(c *conn) error {
+	_ = h.l.tryEachFrom(ctx, first, connect, func(c *conn) error {
 		ctx, cancel := context.WithTimeout(ctx, pingAnswer)
 		defer cancel()
 		asked := bootTime()
-		st, err := c.exchange(ctx, h.renewal(), h.noteEnding)
-		if err == nil {
+		st, err := c.exchange(ctx, h.renewal(), func(r transport.Reply) {
+			if h.noteEnding(r); r.Kind == transport.ReplyLost && r.Fence == h.Fence {
+				loss = &Loss{Cause: r.Cause, By: r.By}
+			}
+		})
+		if err == nil && loss == nil {
 			loss = h.lossFrom(st)
 		}
 		if loss == nil && st.Locked {

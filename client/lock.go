@@ -260,7 +260,8 @@ func (a *attempt) request() *transport.Request {
 	q.Lease = a.opts.Lease
 	o := &a.opts
 	q.Extras = transport.Extras{Priority: o.Priority, Record: o.Record, Once: o.Once, Retry: o.Retry, Inside: o.Inside, NoDeadlock: o.FailOnDeadlock}
-	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0)
+	q.Failover = o.Failover
+	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 || o.Failover > 0)
 	if o.Once > 0 {
 		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
 	}
@@ -304,14 +305,14 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
-	if lease := a.opts.Lease; lease > 0 && (a.queued || bootTime()-asked > lease/2) {
+	if lease := a.opts.term(); lease > 0 && (a.queued || bootTime()-asked > lease/2) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
 			a.noteUnanswered(c) // the hold may still exist
 			return err
 		}
 	}
-	if a.queued {
+	if a.queued || a.opts.Failover > 0 && h.renewed != 0 {
 		h.Since = cmp.Or(h.renewed, bootTime())
 	}
 	if a.waited {
@@ -325,7 +326,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 // sent.
 func (h *hold) renew(ctx context.Context) error {
 	timeout := again("lock server %v: %w", h.at, errSilent)
-	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.Lease, timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.term(), timeout)
 	defer cancel()
 	h.renewed = bootTime()
 	st, err := h.conn.exchange(ctx, h.renewal(), h.noteEnding)

@@ -107,6 +107,15 @@ type Options struct {
 	// lease is left. That gives the program time to stop, because the servers grant the lock to
 	// another client only after the whole lease has passed.
 	Lease time.Duration
+	// Failover is like Lease, for a program that can pause its work. After this time without a renewal,
+	// the hold ends only if another request would get the lock, and only if no connected node watches the
+	// process (see Autounlock). Until then the Locker keeps trying, and Lost fires only when the cluster
+	// says that the hold has ended, or at HoldLimit. So the program must pause before the time that
+	// Hooks.Renewed has last given it, and may go on after a later call.
+	//
+	// Failover is from 2 s to a week, excludes Lease, and implies Probe. Below 10 s, the lock moves on
+	// after Failover/2 + 5 s.
+	Failover time.Duration
 	// Notice is the time that the program needs to end its work. If it is not 0, a break or the hold
 	// limit does not free the lock at once. Lost fires, and the next holder waits until Unlock, but at
 	// most for Notice. A Notice above one hour counts as one hour. Servers that are too old for it
@@ -154,7 +163,7 @@ type Options struct {
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and
-// BreakLock. Except for Renewed, a hook runs in the goroutine that called the method of the
+// BreakLock. Except for Renewed and Pinned, a hook runs in the goroutine that called the method of the
 // Locker. The method continues when the hook returns. If several goroutines use the Locker,
 // several hooks can run at the same time. Any hook may be nil. With the default retries, Retry is
 // called after an outage of 1 s, and then every 30 s.
@@ -167,10 +176,14 @@ type Hooks struct {
 	Down     func(err error)                      // no server is available; the client gives up
 	Deadlock func(cycle string)                   // the request waits in a cycle: see Options.Inside
 
-	// Renewed receives the time at which the lease ends, on [Clock]. It is called after the
+	// Renewed receives the time at which the lease or Options.Failover ends, on [Clock]. It is called after the
 	// grant and after each renewal. It runs in the goroutine that renews the lease, so it must
 	// return soon.
 	Renewed func(until time.Duration)
+	// Pinned is asked before each renewal of a hold with Options.Failover, and must return soon too.
+	// True means that the work cannot be paused. The hold then does not fail over until a later renewal
+	// says otherwise.
+	Pinned func() bool
 }
 
 func (o *Options) setDefaults() error {
@@ -220,6 +233,10 @@ func (o *Options) validate() error {
 		return errors.New("running once needs exactly one lock, which is neither shared nor has slots")
 	case len(o.Inside) > transport.MaxInside:
 		return fmt.Errorf("%d inherited holds are too many: one request can name at most %d", len(o.Inside), transport.MaxInside)
+	case o.Failover != 0 && o.Lease != 0:
+		return errors.New("a lease and a failover time exclude each other: a job without contact either ends or pauses")
+	case o.Failover != 0 && (o.Failover < minLease || o.Failover > transport.MaxFailover):
+		return fmt.Errorf("a failover time of %v is out of range: use at least %v, and at most a week", o.Failover, minLease)
 	case o.Lease > 0 && o.Lease < minLease:
 		return fmt.Errorf("a lease of %v is too short, because an election may take longer: use at least %v", o.Lease, minLease)
 	}
@@ -254,6 +271,9 @@ func (o *Options) features() (list []string) {
 	}
 	if o.Once > 0 {
 		list = append(list, transport.FeatureRuns)
+	}
+	if o.Failover > 0 {
+		list = append(list, transport.FeatureFailover)
 	}
 	if o.FailOnDeadlock && len(o.Inside) > 0 {
 		list = append(list, transport.FeatureDeadlock)

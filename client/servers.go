@@ -71,14 +71,19 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 
 // tryEachOnce runs f with one live server after another, until f succeeds or returns an error other
 // than errAgain. f must close the connection, or keep it for later use.
-func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) (err error) {
+func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) error) error {
+	return l.tryEachFrom(ctx, endpoint{}, open, f)
+}
+
+// tryEachFrom is like tryEachOnce, but begins with the server first, unless that is zero.
+func (l *Locker) tryEachFrom(ctx context.Context, first endpoint, open connector, f func(*conn) error) (err error) {
 	if l.servers.Single() { // with no choice, the round trip of a race would be wasted
 		var c *conn
 		if c, err = open(ctx, l.servers.first(), &l.opts); err == nil {
 			err = f(c)
 		}
 	} else {
-		err = l.raceServers(ctx, open, f)
+		err = l.raceServers(ctx, first, open, f)
 	}
 	if errors.Is(err, errAgain) && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -88,9 +93,10 @@ func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) 
 
 // raceServers is tryEachOnce for several servers. Only handshakes race: a request goes to one server
 // at a time.
-func (l *Locker) raceServers(ctx context.Context, open connector, f func(*conn) error) error {
+func (l *Locker) raceServers(ctx context.Context, first endpoint, open connector, f func(*conn) error) error {
 	race := seek.Race[*conn]{
 		List:       l.servers.List,
+		First:      first,
 		Open:       func(ctx context.Context, at endpoint) (*conn, error) { return l.greet(ctx, open, at) },
 		Discard:    (*conn).close,
 		Tried:      make(map[endpoint]bool),

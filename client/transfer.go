@@ -12,8 +12,8 @@ type Grant struct {
 	Locks []string
 	Fence uint64
 	ID    [16]byte
-	// Since is the time, on [Clock], from which Options.HoldLimit counts. The lease counts from it
-	// too, until the first renewal.
+	// Since is the time, on [Clock], from which Options.HoldLimit counts. Lease and Failover count
+	// from it too, until the first renewal.
 	Since time.Duration
 }
 
@@ -43,7 +43,7 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 	}
 	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.first()}
 	if o.Lease > 0 && bootTime()-g.Since > o.Lease/4 {
-		if loss := h.attach(context.Background(), o.Lease/2); loss != nil {
+		if loss := h.attach(context.Background(), endpoint{}, o.Lease/2); loss != nil {
 			h.ending.Store(false)
 			h.loss.Store(loss)
 		}

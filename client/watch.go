@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -35,12 +36,12 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		case r.Kind == transport.ReplyPong:
 			p.answered()
 		case r.Kind == transport.ReplyStatus && h.conn.unansweredRenewals > 0:
-			p.answered()
 			p.confirm = p.confirm && !r.Status.Locked
 			if loss := h.finishRenewal(r.Status, p.sent); loss != nil {
 				return loss
 			}
-			if f := r.Status.Fault; f != nil && f.Word == transport.WordNoLeader && !h.l.servers.Single() {
+			p.answered()
+			if f := r.Status.Fault; f != nil && (h.l.opts.Failover > 0 || f.Word == transport.WordNoLeader && !h.l.servers.Single()) {
 				h.l.servers.Demote(h.conn.at)
 				return nil
 			}
@@ -85,8 +86,8 @@ func (h *hold) startPinger() pinger {
 	o := &h.l.opts
 	p := pinger{h: h, interval: pingInterval, timeout: pingAnswer, confirm: o.Once > 0}
 	first := p.interval
-	if o.Lease > 0 {
-		p.interval, p.timeout = min(p.interval, o.Lease/4), min(p.timeout, o.Lease/4)
+	if term := o.term(); term > 0 {
+		p.interval, p.timeout = min(p.interval, term/4), min(p.timeout, term/4)
 		// Count from the start of the current lease. Part of the lease may have passed while the last
 		// answer was delayed, for example by an election.
 		first = p.interval - (bootTime() - h.renewed)
@@ -117,7 +118,7 @@ func (p *pinger) wakeIn(d time.Duration) {
 // ping sends PING or RENEW. The server answers both.
 func (p *pinger) ping(now time.Duration) error {
 	h := p.h
-	renew := h.l.opts.Lease > 0 || p.confirm
+	renew := h.l.opts.Lease > 0 || p.confirm || h.standIn || p.untilRenewal(now) <= 0
 	p.sent, p.pending = now, true
 	p.wakeIn(p.timeout)
 	if !renew {
@@ -129,5 +130,14 @@ func (p *pinger) ping(now time.Duration) error {
 
 func (p *pinger) answered() {
 	p.pending = false
-	p.wakeIn(p.interval)
+	p.wakeIn(min(p.interval, p.untilRenewal(bootTime())))
+}
+
+// untilRenewal returns when a hold with Options.Failover needs its next renewal. The pings between
+// two renewals cost the cluster no log entry.
+func (p *pinger) untilRenewal(now time.Duration) time.Duration {
+	if p.h.l.opts.Failover == 0 {
+		return math.MaxInt64
+	}
+	return p.h.renewed + p.h.l.opts.Failover/4 - now
 }

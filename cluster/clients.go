@@ -40,11 +40,11 @@ func (n *Node) clientAddr() string {
 type nodeForSessions struct{ *Node }
 
 func (n nodeForSessions) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {
-	return n.Node.Acquire(ctx, a, notify)
+	return n.acquire(ctx, a, notify)
 }
 
-func (n nodeForSessions) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {
-	c, res, err := n.Node.Attach(ctx, owner, fence, notify)
+func (n nodeForSessions) Attach(ctx context.Context, r fsm.Renew, notify func(fsm.Event)) (clientport.Claim, fsm.Result, error) {
+	c, res, err := n.attach(ctx, r, notify)
 	if err != nil {
 		return nil, res, err
 	}

@@ -119,11 +119,13 @@ func (srv *server) serveTerm(ctx context.Context) {
 		return
 	}
 	lead := newLeaderTerm(srv)
+	lead.reprieve()
 	known := lead.syncConnected()
 	lead.from = time.Now() // syncConnected may have waited for Raft; that time does not count against holds
 	var jobs sync.WaitGroup
 	jobs.Go(func() { lead.run(ctx) })
 	jobs.Go(func() { lead.tick(ctx) })
+	jobs.Go(func() { lead.vouch(ctx) })
 	jobs.Go(func() { lead.giveUpNodes(ctx) })
 	jobs.Go(func() { lead.trackConnections(ctx, known) })
 	jobs.Go(func() { lead.reconcileMembers(ctx) })

@@ -164,13 +164,13 @@ func (ps *peers) push(events []fsm.Event) {
 
 // concernsWatchers reports whether the nodes that watch the event's process need the event.
 func concernsWatchers(e fsm.Event) bool {
-	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack
+	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack && e.Kind != fsm.EventLate && e.Kind != fsm.EventRollCall
 }
 
 // concernsClients reports whether the node of a client needs events of this kind.
 func concernsClients(k fsm.EventKind) bool {
 	switch k {
-	case fsm.EventQueued, fsm.EventRenewed, fsm.EventAway, fsm.EventBack:
+	case fsm.EventQueued, fsm.EventRenewed, fsm.EventAway, fsm.EventBack, fsm.EventLate:
 		return false
 	}
 	return true

@@ -187,6 +187,7 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 		}
 	}
 	signal(srv.applied)
+	srv.noteLate(o.Events)
 }
 
 // logWritten takes a snapshot when enough has been written since the last one.

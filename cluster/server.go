@@ -57,6 +57,7 @@ type server struct {
 
 	// All terms of this server share these.
 	applied   chan struct{}  // signalled after each entry, so that the leader rechecks deadlines
+	late      atomic.Bool    // a hold has become late: see vouch
 	adminBusy chan struct{}  // a semaphore: see serialize
 	verifying sync.WaitGroup // counts the calls that ask Raft whether this node leads
 	termsOver chan struct{}  // closed when this node will not lead again

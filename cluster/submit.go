@@ -21,6 +21,15 @@ type Claim = pending.Claim
 // It is not called when the owner itself releases the lock. notify must not
 // block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
 func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
+	return n.acquire(ctx, a, func(e fsm.Event) {
+		if e.Kind != fsm.EventRollCall { // a caller in this process can always be reached
+			notify(e)
+		}
+	})
+}
+
+// acquire is Acquire for a remote client. notify also gets each EventRollCall.
+func (n *Node) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
 	c := n.pending.NewClaim(notify)
 	res, err := n.submit(ctx, a, c)
 	if err != nil {
@@ -32,8 +41,13 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 // Attach renews an existing hold, and redirects the hold's events to notify. The result is Done or
 // NotHeld.
 func (n *Node) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
-	c := n.pending.AttachedClaim(owner, fence, notify)
-	res, err := n.submit(ctx, fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c)
+	return n.attach(ctx, fsm.Renew{Owner: owner, Fence: fence}, notify)
+}
+
+func (n *Node) attach(ctx context.Context, r fsm.Renew, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
+	r.Attach = true
+	c := n.pending.AttachedClaim(r.Owner, r.Fence, notify)
+	res, err := n.submit(ctx, r, c)
 	if err != nil {
 		c.Forget()
 		return nil, res, err

@@ -61,14 +61,19 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if owner, skip := m.ranFor(&a, asked); skip {
 		return Result{Code: Skipped, Owner: owner}
 	}
-	if locks := m.grantable(a); locks != nil {
+	if locks := m.grantable(&a, ContactForfeit); locks != nil {
 		checks := m.checks(a, locks[0])
+		m.makeRoom(&a, locks)
 		h := m.grant(ask, a, locks, nil, nil)
+		m.grantWaiters()
 		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
+	m.want(&a)
 	if a.Block {
 		m.enqueue(ask, a, asked, &r)
+	} else if len(m.unrenewed) > 0 && m.grantable(&a, ContactWanted) != nil {
+		r.Reason = ReasonHeadStart
 	}
 	return r
 }
@@ -103,7 +108,11 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	updated := *h
 	updated.Ask, updated.Attached = ask, false
 	updated.Limit, updated.Lease = a.Limit, a.Lease
-	updated.Granted, updated.Renewed = m.now, m.now
+	updated.Granted = m.now
+	updated.refresh(m.now)
+	if updated.Failover = a.Failover; a.Failover == 0 {
+		updated.Pin = Pin{}
+	}
 	updated.Process, updated.Autounlock = a.Process, a.Autounlock
 	updated.Notice, updated.Orphaned, updated.KeptBy = a.Notice, nil, ""
 	m.replaceHold(c, &updated)
@@ -184,16 +193,16 @@ func (m *Machine) Repeats(a Acquire) bool {
 
 // grantable returns the locks that can be granted at once, or nil. A new request must also be first
 // in the queue. It overtakes only waiters that are passed over (claim.aside), or that rank behind it
-// because of priorities.
-func (m *Machine) grantable(a Acquire) []string {
+// because of priorities. Holds whose Contact is from or higher count as ended.
+func (m *Machine) grantable(a *Acquire, from Contact) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
-	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: a}).rank() // the rank that a would have as a waiter
+	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: *a}).rank() // the rank that a would have as a waiter
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
-	return a.choose(func(i int) bool {
+	return m.chooseLocks(a, from, func(i int) (*lock, bool) {
 		l := m.locks[a.Locks[i]]
-		return (l == nil || first(l) && l.admits(a.Mode, a.Slots)) && !m.paused(a.Locks[i])
+		return l, l == nil || first(l)
 	})
 }
 

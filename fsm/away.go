@@ -72,6 +72,7 @@ func (c *claim) setAside() {
 func (m *Machine) requeue(claims ...*claim) {
 	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
+		m.want(&c.wait.Request)
 		for i := range c.seats {
 			s := &c.seats[i]
 			s.lock.aside.remove(s)

@@ -28,7 +28,7 @@ func (m *Machine) check(indexes bool) error {
 	}
 	for _, check := range [...]func() error{
 		m.checkLocks, m.checkDeadlines, m.checkTurns, m.checkRemoved,
-		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders,
+		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover,
 	} {
 		if err := check(); err != nil {
 			return err
@@ -91,8 +91,8 @@ func (m *Machine) checkWait(c *claim, indexes bool) error {
 		return fmt.Errorf("I7: ticket %d begins in the future", w.Ticket)
 	case !w.Request.Block:
 		return fmt.Errorf("I6: ticket %d waits, but its request has no Block", w.Ticket)
-	case w.Request.Notice != 0 && m.format < FormatNotice:
-		return fmt.Errorf("I22: ticket %d has a notice in format %d", w.Ticket, m.format)
+	case w.Request.needsNotice() && m.format < FormatNotice:
+		return fmt.Errorf("I22: ticket %d has a notice or a failover time in format %d", w.Ticket, m.format)
 	case m.ready(c) != nil:
 		return fmt.Errorf("I4: ticket %d could be granted", w.Ticket)
 	case c.timer != noTimer:
@@ -201,6 +201,7 @@ func (l *lock) check() error {
 		return fmt.Errorf("I4: %s is left dirty after an entry", brief(l.name))
 	}
 	slotSeats := 0
+	var holders [contacts]int32
 	for _, r := range l.rows() {
 		n := 0
 		var prev *seat
@@ -212,6 +213,9 @@ func (l *lock) check() error {
 			if mode, _ := s.claim.mode(); mode == Slots {
 				slotSeats++
 			}
+			if h := s.claim.hold; h != nil {
+				holders[h.Contact]++
+			}
 		}
 		if n != r.n || r.tail != prev {
 			return fmt.Errorf("I6: the number of seats of %s is wrong", brief(l.name))
@@ -219,6 +223,9 @@ func (l *lock) check() error {
 	}
 	if slotSeats != l.slotSeats {
 		return fmt.Errorf("I8: the number of slot seats of %s is wrong", brief(l.name))
+	}
+	if holders != l.contacts {
+		return fmt.Errorf("I8: the contacts of the holders of %s are miscounted", brief(l.name))
 	}
 	if l.holders.n > 0 {
 		if mode, slots := l.holders.head.claim.mode(); mode == Slots && uint64(l.holders.n) > uint64(slots) {

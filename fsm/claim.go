@@ -95,6 +95,12 @@ func (m *Machine) addWait(w *Wait) *claim {
 
 func (m *Machine) replaceHold(c *claim, h *Hold) {
 	m.unindex(c)
+	if was := c.hold.Contact; was != h.Contact {
+		for i := range c.seats {
+			c.seats[i].lock.contacts[was]--
+			c.seats[i].lock.contacts[h.Contact]++
+		}
+	}
 	c.hold = h
 	m.holds.set(c.pos, h)
 	m.index(c)
@@ -145,7 +151,7 @@ func (m *Machine) addSeats(c *claim, names []string) {
 	}
 }
 
-// index enters a claim in the indexes by request, node, process, outer hold (Extras.Inside) and deadline.
+// index enters a claim in the indexes by request, node, process, outer hold (Extras.Inside), contact and deadline.
 // These keys can change, so replaceHold and replaceWait unindex the claim and index it again.
 func (m *Machine) index(c *claim) {
 	if ask := c.ask(); ask.Node != 0 {
@@ -158,6 +164,9 @@ func (m *Machine) index(c *claim) {
 	}
 	if p, ok := c.process(); ok {
 		m.addProcess(p, c)
+	}
+	if c.hold != nil && c.hold.Contact != ContactFresh {
+		m.unrenewed[c.hold.Fence] = c
 	}
 	if c.hold == nil {
 		m.addInner(c)
@@ -180,6 +189,8 @@ func (m *Machine) unindex(c *claim) {
 	}
 	if c.wait != nil {
 		m.removeInner(c)
+	} else if c.hold.Contact != ContactFresh {
+		delete(m.unrenewed, c.hold.Fence)
 	}
 	if c.timer != noTimer {
 		m.deadlines.remove(c.timer)

@@ -33,6 +33,9 @@ const (
 	kindProcessGoneUnwatched
 	kindMove
 	kindKeptBy
+	kindRenewPin
+	kindVouch
+	kindReprieve
 )
 
 const (
@@ -133,7 +136,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindKeptBy && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if kind > kindReprieve && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -149,7 +152,7 @@ func (r *reader) proposal() Proposal {
 func kindOf(c Command) byte {
 	switch v := c.(type) {
 	case Acquire:
-		if v.Notice != 0 {
+		if v.needsNotice() {
 			return kindAcquireNotice
 		}
 		if NeedsRuns(c) {
@@ -178,7 +181,14 @@ func kindOf(c Command) byte {
 	case KeptBy:
 		return kindKeptBy
 	case Renew:
+		if v.Pin != (Pin{}) {
+			return kindRenewPin
+		}
 		return kindRenew
+	case Vouch:
+		return kindVouch
+	case Reprieve:
+		return kindReprieve
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -239,7 +249,11 @@ func appendCommand(b []byte, c Command) []byte {
 	case Renew:
 		b = appendString(b, c.Owner)
 		b = binary.AppendUvarint(b, uint64(c.Fence))
-		b = appendBool(b, c.Attach)
+		if b = appendBool(b, c.Attach); c.Pin != (Pin{}) {
+			b = appendPin(b, c.Pin)
+		}
+	case Vouch:
+		b = appendBool(appendNumbers(b, c.Fences), c.Lost)
 	case Move:
 		b = appendProcess(appendUvarints(appendString(b, c.Owner), c.Fence), c.Process)
 	case KeptBy:
@@ -283,7 +297,7 @@ func (r *reader) command(kind byte) Command {
 		return r.acquire()
 	case kindAcquireExtras, kindAcquireNotice:
 		c := r.acquire()
-		if c.Extras = r.extras(); c.isZero() || (c.Notice != 0) != (kind == kindAcquireNotice) {
+		if c.Extras = r.extras(); c.isZero() || c.needsNotice() != (kind == kindAcquireNotice) {
 			r.fail("a request without the extras that its kind announces")
 		}
 		return c
@@ -304,8 +318,18 @@ func (r *reader) command(kind byte) Command {
 			Process: r.process(), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
 			Unwatched: kind == kindProcessGoneUnwatched,
 		}
-	case kindRenew:
-		return Renew{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Attach: r.bool()}
+	case kindRenew, kindRenewPin:
+		c := Renew{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Attach: r.bool()}
+		if kind == kindRenewPin {
+			if c.Pin = r.pin(); c.Pin == (Pin{}) {
+				r.fail("a renewal without the pin that its kind announces")
+			}
+		}
+		return c
+	case kindVouch:
+		return Vouch{Fences: readNumbers[Fence](r), Lost: r.bool()}
+	case kindReprieve:
+		return Reprieve{}
 	case kindMove:
 		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
 	case kindKeptBy:

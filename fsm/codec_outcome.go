@@ -137,7 +137,7 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	r.version()
 	e := Event{Kind: EventKind(r.byte())}
 	switch {
-	case e.Kind > EventEnding:
+	case e.Kind > EventRollCall:
 		r.failNewer("event kind %d is not known here", e.Kind)
 	case e.Kind == 0:
 		r.fail("an event of kind 0")
@@ -154,7 +154,7 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	e.Process = body.process()
 	e.Autounlock = body.bool()
 	e.Cause = Cause(body.byte())
-	if e.Cause > CauseSkipped {
+	if e.Cause > lastCause {
 		body.fail("unknown cause %d", e.Cause)
 	}
 	e.By = body.text(MaxOwner, "user name")

@@ -75,6 +75,10 @@ func fullCommands() []Command {
 		ProcessGone{Process: fullProcess(), Fences: []Fence{300}, Unwatched: true},
 		Move{Owner: "ann", Fence: 300, Process: fullProcess()},
 		KeptBy{Owner: "ann", Fence: 300, Text: "cc1 (4711)"},
+		Acquire{Locks: []string{"a"}, Extras: Extras{Failover: 60_000}},
+		Renew{Owner: "ann", Fence: 5, Pin: Pin{Turn: 300, Pinned: true}},
+		Vouch{Fences: []Fence{1, 300}, Lost: true},
+		Reprieve{},
 	}
 }
 
@@ -124,6 +128,8 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("result of an ending hold", AppendResult(nil, Result{Fence: 300, Ending: &Ending{Cause: CauseBroken, By: "root", At: 5}}))
 	line("event of an ending hold", AppendEvent(nil, Event{Kind: EventEnding, Fence: 300, Cause: CauseLimit}))
 	line("snapshot of format 6", encode(t, tableWithNotices(t)))
+	line("event of a roll call", AppendEvent(nil, Event{Kind: EventRollCall, Ticket: 300}))
+	line("snapshot with failover", encode(t, tableWithFailover(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -163,7 +169,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"version 0", patched(0, 0), ErrCorrupt, "version 0"},
 		{"later version", patched(0, 3), ErrNewer, "upgrade this node"},
 		{"later version of a proposal", patched(3, 2), ErrNewer, "upgrade this node"},
-		{"later kind", patched(4, 26), ErrNewer, "command kind 26 is not known here"},
+		{"later kind", patched(4, 31), ErrNewer, "command kind 31 is not known here"},
 		{"unknown kind above the order commands", patched(4, 40), ErrNewer, "upgrade this node"},
 		{"later format", encoded(UseFormat{Format: LatestFormat + 1}), ErrNewer, "upgrade this node"},
 		{"format 1", encoded(UseFormat{Format: 1}), ErrCorrupt, "format 1"},
@@ -251,14 +257,14 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 	for name, e := range map[string]Event{
 		"kind 0": {},
 		"mode":   {Kind: EventGranted, Mode: 9},
-		"cause":  {Kind: EventGranted, Cause: CauseSkipped + 1},
+		"cause":  {Kind: EventGranted, Cause: lastCause + 1},
 		"by":     {Kind: EventGranted, By: "a\nb"},
 	} {
 		if v, _, err := DecodeEvent(AppendEvent(nil, e)); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %+v, %v; want %v", name, v, err, ErrCorrupt)
 		}
 	}
-	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventEnding + 1})); !errors.Is(err, ErrNewer) {
+	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventRollCall + 1})); !errors.Is(err, ErrNewer) {
 		t.Errorf("later event kind: got %v, want %v", err, ErrNewer)
 	}
 	if _, _, err := DecodeResult([]byte{2, 0}); !errors.Is(err, ErrNewer) {

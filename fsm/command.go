@@ -139,13 +139,14 @@ type ProcessGone struct {
 	Unwatched bool `json:",omitempty"`
 }
 
-// Renew says that the owner of a hold is alive, so the hold's lease starts again. With Attach,
+// Renew says that the owner of a hold is alive, so the hold's lease or Failover starts again. With Attach,
 // the Ask of this Renew replaces Hold.Ask, so that the hold's events reach the owner's current
 // connection.
 type Renew struct {
 	Owner  string
 	Fence  Fence
 	Attach bool
+	Pin    Pin // for a hold with Failover; needs [FormatNotice]
 }
 
 // Tick does nothing by itself. But the log entry that carries it advances the table's time,

@@ -12,7 +12,8 @@ func expiry(from, span Millis) (at Millis, ok bool) {
 	return from + span + 1, true
 }
 
-// Deadline returns when the hold ends by itself, or begins to end; ok is false if it does not.
+// Deadline returns when the hold ends by itself, begins to end, or changes its Contact; ok is false
+// if it does none of these.
 func (h *Hold) Deadline() (at Millis, ok bool) {
 	at, cause := h.deadline()
 	return at, cause != CauseNone
@@ -33,6 +34,9 @@ func (h *Hold) deadline() (first Millis, why Cause) {
 	consider(h.Renewed, h.Lease, CauseLease)
 	if h.Orphaned != nil {
 		consider(*h.Orphaned, MoveTime, CauseProcessGone)
+	}
+	if at, ok := h.contactDeadline(); ok && (why == CauseNone || at < first) {
+		return at, CauseFailover
 	}
 	return first, why
 }

@@ -114,6 +114,27 @@
 // Nothing revives an ending hold. A request under rule 1 is refused, and a [Suspend] gets NotHeld.
 // [Renew], [Move] and [KeptBy] work as before.
 //
+// # Failover
+//
+// A hold with a Failover ([Extras]) is renewed like a lease, and never ends by silence before that
+// time has passed. After it, the hold ends only in the step that grants its place to another request.
+// Until then a [Renew] makes it fresh again. Its [Contact] goes through these states:
+//
+//	fresh ──► late ──── a queue has a waiter ────► forfeit
+//	           │ └─── a first waiter ───┐             ▲
+//	           ▼                        ▼             │
+//	        unwanted ── a request ──► wanted ─────────┘
+//
+// A hold becomes late a few seconds before its time is over. Each waiter then gets an [EventRollCall],
+// and its node withdraws it if it is silent too. A request that finds an empty queue may be the first
+// to return after an outage. So the holder gets a head start of 3/10 of its time, from 3 to 6 s. A hold
+// is late for the roll call and one head start, and fresh for at least half of its time.
+//
+// A forfeit hold blocks no request. A request for [Any] still prefers a lock that has room, and a grant
+// ends only as many holds as it needs. A pinned hold ([Pin]) stays fresh. The leader takes a hold out
+// of these states while its host is alive ([Vouch]), and puts it back to late after an election
+// ([Reprieve]). A suspended hold loses its Failover.
+//
 // # Disconnected nodes
 //
 // A client learns of its grant from the node that it has asked. If that node is disconnected from
@@ -224,6 +245,7 @@
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
 // exceptions. A [KeptBy] has none, and neither has a [ProcessGone] that only orphans a hold.
+// A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The
 // second [Suspend] of a hold has none, since it only says that the job has ended. Nodes that join
 // or leave have no events, only results. An order has an event whenever its state changes. A report
@@ -280,6 +302,9 @@
 //	I22  Only a hold with a Notice is ending or orphaned, and not since a time in the
 //	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
 //	     table with a format below 6.
+//	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
+//	     forfeit before its time is over. The queues of an unwanted hold are empty. A
+//	     Failover excludes a lease, and is allowed where I22 allows a Notice.
 //
 // # Cost
 //
@@ -296,7 +321,8 @@
 // at most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
 // with a priority walks past the waiters that it overtakes. A run with Once scans its lock's queue
 // when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
-// takes at most 8,192 steps.
+// takes at most 8,192 steps. The first late hold of a lock scans the queue. A request that begins a
+// head start, or ends a forfeit hold, may scan the holders.
 //
 // The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
 // sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that

@@ -7,7 +7,7 @@ import (
 )
 
 // Extras are the options of an [Acquire] that need [FormatRuns] or a later format. The package
-// comment explains them under Priorities, Runs, Deadlocks and Notice.
+// comment explains them under Priorities, Runs, Deadlocks, Notice and Failover.
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
@@ -19,7 +19,8 @@ type Extras struct {
 	Inside     []Outer // the holds that the client runs under
 	NoDeadlock bool    // answer Deadlocked if queueing the request would cause a deadlock
 
-	Notice Millis // how long the hold may outlast a Break or its Limit; needs [FormatNotice]
+	Notice   Millis // how long the hold may outlast a Break or its Limit; needs [FormatNotice]
+	Failover Millis // after this time without a Renew, another request may take the locks; needs [FormatNotice]
 }
 
 // Outer names a hold that a request has inherited: the client runs inside the command of that
@@ -36,8 +37,11 @@ const (
 )
 
 func (x *Extras) isZero() bool {
-	return x.Priority == 0 && !x.Record && x.Once == 0 && !x.Retry && x.Age == 0 && len(x.Inside) == 0 && !x.NoDeadlock && x.Notice == 0
+	return x.Priority == 0 && !x.Record && x.Once == 0 && !x.Retry && x.Age == 0 && len(x.Inside) == 0 && !x.NoDeadlock && !x.needsNotice()
 }
+
+// needsNotice reports whether x needs [FormatNotice].
+func (x *Extras) needsNotice() bool { return x.Notice != 0 || x.Failover != 0 }
 
 func (a *Acquire) validateExtras() error {
 	switch {
@@ -49,6 +53,10 @@ func (a *Acquire) validateExtras() error {
 		return errors.New("a retry and an age are allowed only in a request to run once")
 	case a.Notice > MaxNotice:
 		return fmt.Errorf("a notice of %d ms is too long; at most %d are allowed", a.Notice, MaxNotice)
+	case a.Failover > MaxFailover:
+		return fmt.Errorf("a failover time of %d ms is too long; at most %d are allowed", a.Failover, MaxFailover)
+	case a.Failover != 0 && a.Lease != 0:
+		return errors.New("a lease and a failover time exclude each other")
 	case len(a.Inside) > MaxInside:
 		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", len(a.Inside), MaxInside)
 	}
@@ -101,10 +109,12 @@ const (
 	flagRetry
 	flagNoDeadlock
 	flagNotice
+	flagFailover
 )
 
 func appendExtras(b []byte, x Extras) []byte {
-	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|flagIf(x.Notice != 0, flagNotice))
+	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|
+		flagIf(x.Notice != 0, flagNotice)|flagIf(x.Failover != 0, flagFailover))
 	b = appendUvarints(b, uint64(int64(x.Priority)+MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside)))
 	for _, o := range x.Inside {
 		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)
@@ -112,11 +122,14 @@ func appendExtras(b []byte, x Extras) []byte {
 	if x.Notice != 0 {
 		b = appendUvarints(b, x.Notice)
 	}
+	if x.Failover != 0 {
+		b = appendUvarints(b, x.Failover)
+	}
 	return b
 }
 
 func (r *reader) extras() Extras {
-	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock|flagNotice, "flags")
+	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock|flagNotice|flagFailover, "flags")
 	x := Extras{
 		Record: flags&flagRecord != 0, Retry: flags&flagRetry != 0, NoDeadlock: flags&flagNoDeadlock != 0,
 		Priority: int32(r.upTo(2*MaxPriority, "priority")) - MaxPriority, Once: r.millis(), Age: r.millis(),
@@ -127,6 +140,11 @@ func (r *reader) extras() Extras {
 	if flags&flagNotice != 0 {
 		if x.Notice = Millis(r.upTo(uint64(MaxNotice), "notice")); x.Notice == 0 {
 			r.fail("a notice of 0")
+		}
+	}
+	if flags&flagFailover != 0 {
+		if x.Failover = Millis(r.upTo(uint64(MaxFailover), "failover time")); x.Failover == 0 {
+			r.fail("a failover time of 0")
 		}
 	}
 	return x

@@ -15,6 +15,7 @@ import (
 // Format 4 adds [Pause] and [Unpause]. Its snapshots include pauses and the effects of [Machine.Recover].
 // Format 5 adds [Extras], Release.Exit and Entry.Unix. Its snapshots include runs.
 // Format 6 adds Extras.Notice, Break.Now, ProcessGone.Unwatched, [Move], [KeptBy] and [EventEnding].
+// It also adds Extras.Failover, with Renew.Pin, [Vouch], [Reprieve] and their events.
 const LatestFormat = 6
 
 // FormatTokens is the first format in which tokens can be revoked.
@@ -29,8 +30,8 @@ const FormatRuns = 5
 // FormatNotice is the first format in which a holder can get notice before its hold ends.
 const FormatNotice = 6
 
-// ErrFormat is the error of [ForFormat] for a [Move] or a [KeptBy]. Its text is the Reason with
-// which the table refuses them.
+// ErrFormat is the error of [ForFormat] for a command that cannot do without [FormatNotice]. Its text
+// is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
 
 // FormatOf returns the format that a command about holds and waiters needs, and 1 for other
@@ -40,7 +41,7 @@ func FormatOf(c Command) uint64 {
 	switch kindOf(c) {
 	case kindAcquireExtras, kindReleaseExit:
 		return FormatRuns
-	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy:
+	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy, kindRenewPin, kindVouch, kindReprieve:
 		return FormatNotice
 	}
 	return 1
@@ -54,7 +55,13 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	switch v := c.(type) {
 	case Acquire:
+		if v.Failover != 0 {
+			return nil, ErrFormat
+		}
 		v.Notice = 0
+		c = v
+	case Renew:
+		v.Pin = Pin{}
 		c = v
 	case Break:
 		v.Now = false
@@ -62,7 +69,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	case ProcessGone:
 		v.Unwatched = false
 		c = v
-	case Move, KeptBy:
+	case Move, KeptBy, Vouch, Reprieve:
 		return nil, ErrFormat
 	}
 	if format < FormatRuns {

@@ -179,7 +179,7 @@ func FuzzRestore(f *testing.F) {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}
-	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f), tableWithRuns(f), tableWithNotices(f)} {
+	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f), tableWithRuns(f), tableWithNotices(f), tableWithFailover(f)} {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}

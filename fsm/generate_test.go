@@ -9,9 +9,10 @@ type script struct {
 	now  Millis
 	seqs [4]uint64 // last request numbers of incarnations 1 to 3
 
-	orders int      // number of orders opened so far
-	table  *Machine // if set, commands refer to holds and orders of this table
-	extras bool     // if true, many commands (not just a few) use FormatRuns; table must then be set
+	orders   int      // number of orders opened so far
+	table    *Machine // if set, commands refer to holds and orders of this table
+	extras   bool     // if true, many commands (not just a few) use FormatRuns; table must then be set
+	failover bool     // like extras, for Failover
 }
 
 func (s *script) done() bool { return len(s.b) == 0 }
@@ -42,7 +43,7 @@ func (s *script) entry() Entry {
 }
 
 func (s *script) proposal() Proposal {
-	p := Proposal{Command: s.command()}
+	p := Proposal{Command: s.addFailover(s.command())}
 	if s.next(3) == 0 {
 		return p
 	}

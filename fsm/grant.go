@@ -46,6 +46,7 @@ func (m *Machine) tryGrant(c *claim) {
 	}
 	w := c.wait
 	m.remove(c)
+	m.makeRoom(&w.Request, locks)
 	h := m.grant(w.Ask, w.Request, locks, w, nil)
 	m.updateAnswer(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: h.Owner})
 }
@@ -54,10 +55,9 @@ func (m *Machine) tryGrant(c *claim) {
 // queue can be granted the lock. All queues have the same order, so waiters that need several locks
 // (Choice All) cannot deadlock.
 func (m *Machine) ready(c *claim) []string {
-	r := &c.wait.Request
-	return r.choose(func(i int) bool {
+	return m.chooseLocks(&c.wait.Request, ContactForfeit, func(i int) (*lock, bool) {
 		s := &c.seats[i]
-		return s.lock.queue.head == s && s.lock.admits(r.Mode, r.Slots) && !m.paused(s.lock.name)
+		return s.lock, s.lock.queue.head == s
 	})
 }
 
@@ -107,6 +107,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 		Autounlock: a.Autounlock,
 		Resumed:    s,
 		Notice:     a.Notice,
+		Failover:   a.Failover,
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: m.ago(0), Once: a.Once != 0}

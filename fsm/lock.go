@@ -14,6 +14,8 @@ type lock struct {
 	slots     uint32
 	slotSeats int
 
+	contacts [contacts]int32 // the number of holders with each Contact
+
 	dirty bool // the lock is in Machine.dirty
 }
 
@@ -106,6 +108,9 @@ func (l *lock) rows() [3]*row { return [...]*row{&l.holders, &l.queue, &l.aside}
 func (l *lock) waiting() int { return l.queue.n + l.aside.n }
 
 func (l *lock) addSeat(s *seat) {
+	if h := s.claim.hold; h != nil {
+		l.contacts[h.Contact]++
+	}
 	if r := l.row(s.claim); r == &l.queue {
 		r.insert(s, nil)
 	} else {
@@ -124,6 +129,9 @@ func (l *lock) addSeat(s *seat) {
 }
 
 func (l *lock) removeSeat(s *seat) {
+	if h := s.claim.hold; h != nil {
+		l.contacts[h.Contact]--
+	}
 	l.row(s.claim).remove(s)
 	if mode, _ := s.claim.mode(); mode == Slots {
 		l.slotSeats--
@@ -136,8 +144,15 @@ func (l *lock) removeSeat(s *seat) {
 func (l *lock) empty() bool { return l.holders.head == nil && l.waiting() == 0 }
 
 // admits reports whether the holders leave room for one more of this mode.
-func (l *lock) admits(mode Mode, slots uint32) bool {
-	if l.holders.head == nil {
+func (l *lock) admits(mode Mode, slots uint32) bool { return l.admitsWithout(contacts, mode, slots) }
+
+// admitsWithout is like admits, but ignores the holders whose Contact is from or higher.
+func (l *lock) admitsWithout(from Contact, mode Mode, slots uint32) bool {
+	holders := l.holders.n
+	for _, n := range l.contacts[from:] {
+		holders -= int(n)
+	}
+	if holders == 0 {
 		return true
 	}
 	held, _ := l.holders.head.claim.mode()
@@ -145,7 +160,7 @@ func (l *lock) admits(mode Mode, slots uint32) bool {
 	case held != mode || mode == Exclusive:
 		return false
 	case mode == Slots:
-		return uint64(l.holders.n) < uint64(slots)
+		return uint64(holders) < uint64(slots)
 	}
 	return true
 }

@@ -25,6 +25,11 @@ type Hold struct {
 	Ending   *Ending // nil unless the holder has been given notice
 	Orphaned *Millis // when the death of Process was reported, or nil: see ProcessGone.Unwatched
 	KeptBy   string  // the processes that keep the hold after its command has ended; only shown to people
+
+	Failover Millis // see Extras; counts from Renewed
+	Due      Millis // when ContactLate or ContactWanted ends; otherwise 0
+	Pin      Pin
+	Contact  Contact
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
@@ -70,6 +75,7 @@ type Machine struct {
 	pauses    Pauses
 	histories histories
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
+	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
 
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
@@ -93,6 +99,7 @@ func New() *Machine {
 		turns:  turns{live: make(map[claimant]int)},
 		inner:  make(map[Outer][]*claim),
 
+		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
 	}
 }
@@ -167,6 +174,10 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.move(c)
 	case KeptBy:
 		return m.keptBy(c)
+	case Vouch:
+		return m.vouch(c)
+	case Reprieve:
+		return m.reprieve()
 	case Suspend:
 		return m.suspend(c)
 	case Resume:
@@ -208,9 +219,12 @@ func (m *Machine) expire() {
 		if c == nil || at > m.now {
 			break
 		}
-		if _, cause := c.hold.deadline(); cause == CauseLimit && c.hold.Ending == nil {
+		switch _, cause := c.hold.deadline(); {
+		case cause == CauseFailover:
+			m.loseContact(c)
+		case cause == CauseLimit && c.hold.Ending == nil:
 			m.evict(c, cause, "")
-		} else {
+		default:
 			m.endHold(c, cause, "")
 		}
 	}

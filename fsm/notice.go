@@ -138,7 +138,7 @@ func (m *Machine) checkNotice(h *Hold) error {
 	switch {
 	case h.noticeFlags() == 0:
 	case m.format < FormatNotice || h.Suspended != nil:
-		return fmt.Errorf("I22: fence %d has a notice or a list of processes, but is suspended or of format %d", h.Fence, m.format)
+		return fmt.Errorf("I22: fence %d has a notice, a failover time or a list of processes, but is suspended or of format %d", h.Fence, m.format)
 	case h.Notice > MaxNotice:
 		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
 	case h.Ending != nil && (h.Notice == 0 || h.Ending.At > m.now):
@@ -155,11 +155,12 @@ const (
 	holdEnding
 	holdOrphaned
 	holdKeptBy
+	holdFailover
 )
 
 func (h *Hold) noticeFlags() byte {
 	return flagIf(h.Notice != 0, holdNotice) | flagIf(h.Ending != nil, holdEnding) |
-		flagIf(h.Orphaned != nil, holdOrphaned) | flagIf(h.KeptBy != "", holdKeptBy)
+		flagIf(h.Orphaned != nil, holdOrphaned) | flagIf(h.KeptBy != "", holdKeptBy) | flagIf(h.Failover != 0, holdFailover)
 }
 
 // appendNotice writes the flags as a uvarint, and then the fields that are set.
@@ -177,6 +178,9 @@ func appendNotice(b []byte, h *Hold) []byte {
 	if h.KeptBy != "" {
 		b = appendString(b, h.KeptBy)
 	}
+	if h.Failover != 0 {
+		b = appendFailover(b, h)
+	}
 	return b
 }
 
@@ -193,6 +197,9 @@ func (r *reader) notice(h *Hold) {
 	}
 	if flags&holdKeptBy != 0 {
 		h.KeptBy = r.text(MaxKeptBy, "list of processes")
+	}
+	if flags&holdFailover != 0 {
+		r.failover(h)
 	}
 	if flags == 0 || flags != uint64(h.noticeFlags()) {
 		r.fail("a hold without the fields that its flags %#x announce", flags)

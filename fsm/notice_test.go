@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// tableWithNotices returns a table with all the parts of format 6.
+// tableWithNotices returns a table with an ending, orphaned hold and a waiter with a notice.
 func tableWithNotices(t testing.TB) *Machine {
 	m := New()
 	a := Acquire{Owner: "ann", Locks: []string{"a"}, Block: true, Process: fullProcess(), Autounlock: true, Extras: Extras{Notice: 15_000}}

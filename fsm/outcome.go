@@ -44,7 +44,7 @@ type Result struct {
 	Checks []Check     // Acquire with autounlock: the holders that may be dead
 	Node   Incarnation // NodeJoin
 	Order  OrderID     // OrderOpen, OrderEnd
-	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock
+	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
 	Ending *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
 }
 
@@ -91,11 +91,18 @@ const (
 	// EventEnding: the holder must end its job, and release the hold. Cause and By say why. The
 	// EventReleased of the hold repeats them.
 	EventEnding
+
+	// EventLate: a hold with Failover lacks a renewal, and may soon lose its locks.
+	EventLate
+
+	// EventRollCall: a waiter may soon get the locks of a late hold. Its node should withdraw it unless
+	// the client shows a sign of life within RollCallTime.
+	EventRollCall
 )
 
 func (k EventKind) String() string {
 	return word(int(k), "none", "granted", "queued", "released", "withdrawn", "superseded", "renewed", "away", "back",
-		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended", "ending")
+		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended", "ending", "late", "roll-call")
 }
 
 // Cause says why a hold or a wait ended.
@@ -113,10 +120,13 @@ const (
 	CauseOrder             // the hold's order is closed (Order.ReleaseLock)
 	CauseResumed           // the suspended hold was resumed, and has a new fence now
 	CauseSkipped           // a waiter with Once was skipped because of a run whose owner is Event.By
+	CauseFailover          // its host was silent, and another request has taken its place
+
+	lastCause = CauseFailover
 )
 
 func (c Cause) String() string {
-	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped")
+	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover")
 }
 
 // word returns words[i], or "unknown" if i is too large. The String methods use it.

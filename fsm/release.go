@@ -154,7 +154,11 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 		return notHeld
 	}
 	updated := *cl.hold
-	updated.Renewed, updated.Resumed, updated.Run = m.now, nil, m.confirm(updated.Run)
+	updated.refresh(m.now)
+	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn {
+		updated.Pin = c.Pin
+	}
+	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
 	confirmed := updated.Run != cl.hold.Run
 	if c.Attach {
 		m.supersede(cl, ask)

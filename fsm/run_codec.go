@@ -30,7 +30,7 @@ func appendRun(b []byte, run *Run) []byte {
 func (r *reader) run() *Run {
 	return &Run{
 		Start: r.start(), Owner: r.text(MaxOwner, "owner"), ID: r.id(), Host: r.text(MaxHost, "host name"),
-		Fence: Fence(r.uvarint()), Took: r.millis(), Cause: Cause(r.upTo(uint64(CauseSkipped), "cause")), Exit: r.exit(),
+		Fence: Fence(r.uvarint()), Took: r.millis(), Cause: Cause(r.upTo(uint64(lastCause), "cause")), Exit: r.exit(),
 	}
 }
 

@@ -15,14 +15,16 @@ import (
 //
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
-//	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS]
+//	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
 //	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
 //	withdraw NODE/SEQ
 //	break [LOCK,...] [by=O] [fence=N] [atonce]
 //	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...] [unwatched]
 //	move owner=O fence=N host=H pid=N [boot=B]
 //	keptby [TEXT] [owner=O] fence=N
-//	renew owner=O fence=N [attach]
+//	renew owner=O fence=N [attach] [turn=N] [pinned]
+//	vouch fences=N,... [lost]
+//	reprieve
 //	suspend FENCE by=B [context=C] [file=ID] [ended]
 //	resume FENCE owner=O [by=B] [file=ID] [id=N] [limit=MS] [lease=MS] [host=H pid=N] [auto]
 //	tick
@@ -211,7 +213,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
 			Priority: int32(priority), Record: a.has("record"), Once: Millis(a.number("once")), Retry: a.has("retry"),
-			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"), Notice: Millis(a.number("notice")),
+			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"), Notice: Millis(a.number("notice")), Failover: Millis(a.number("failover")),
 		}
 		for _, f := range numbers[Fence](a, "inside") {
 			c.Inside = append(c.Inside, Outer{Fence: f})
@@ -246,7 +248,11 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	case "keptby":
 		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":
-		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach")}
+		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach"), Pin: Pin{a.number("turn"), a.has("pinned")}}
+	case "vouch":
+		p.Command = Vouch{Fences: numbers[Fence](a, "fences"), Lost: a.has("lost")}
+	case "reprieve":
+		p.Command = Reprieve{}
 	case "suspend":
 		p.Command = Suspend{Fence: Fence(a.wordNumber(0)), By: a.values["by"], Context: a.values["context"], ContextID: a.values["file"], Ended: a.has("ended")}
 	case "resume":
@@ -332,6 +338,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 				if !s.Ended {
 					b.WriteString(" ending")
 				}
+			}
+			if h.Failover != 0 {
+				fmt.Fprintf(&b, " %v", h.Contact)
 			}
 			if h.KeptBy != "" {
 				fmt.Fprintf(&b, " keptby=%s", h.KeptBy)

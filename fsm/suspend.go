@@ -112,6 +112,7 @@ func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 	updated.Lease, updated.Autounlock = 0, false
 	updated.Suspended, updated.Resumed = s, nil
 	updated.Notice, updated.Orphaned, updated.KeptBy = 0, nil, ""
+	updated.Failover, updated.Due, updated.Pin, updated.Contact = 0, 0, Pin{}, ContactFresh
 	m.replaceHold(cl, &updated)
 	m.events = append(m.events, e)
 	m.updateAnswer(h.Ask, Result{Code: Done})

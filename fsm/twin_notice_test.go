@@ -29,10 +29,17 @@ func (t *twin) dueHolds() {
 			if h.Orphaned != nil {
 				due(*h.Orphaned, 2000, CauseProcessGone)
 			}
+			if h.Due != 0 {
+				due(0, h.Due-1, CauseFailover)
+			} else if h.Contact == ContactFresh && !h.Pin.Pinned {
+				due(h.Renewed, Millis(max(int(h.Failover+1)/2, int(h.Failover)-2000-int(twinHeadStart(h)))), CauseFailover)
+			}
 		}
 		switch {
 		case first.Fence == 0:
 			return
+		case cause == CauseFailover:
+			t.loseContact(t.hold(first.Fence))
 		case cause == CauseLimit && first.Notice != 0:
 			t.giveNotice(first, cause, "")
 		default:

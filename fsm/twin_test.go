@@ -82,7 +82,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return Result{Code: Refused, Reason: err.Error()}
 	}
 	switch c := c.(type) {
+	case Vouch, Reprieve:
+		return t.spare(c)
 	case Acquire:
+		if t.format < 6 && c.Failover != 0 {
+			return Result{Code: Refused}
+		}
 		if t.format < 5 {
 			if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && c.Inside != nil {
 				return Result{Code: Refused}
@@ -212,6 +217,10 @@ func (t *twin) run(ask Ask, c Command) Result {
 				}
 				t.holds[i].Attached = h.Attached || c.Attach
 				t.holds[i].Renewed, t.holds[i].Resumed = t.now, nil
+				t.holds[i].Contact, t.holds[i].Due = ContactFresh, 0
+				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn {
+					t.holds[i].Pin = c.Pin
+				}
 				if h.Run != nil && h.Run.Once && t.now >= h.Run.At.Table+500 {
 					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true}
 					t.skip()
@@ -323,6 +332,7 @@ func (t *twin) suspend(i int, s Suspension, cause Cause) {
 	h.Ask, h.Attached, h.Autounlock, h.Lease = Ask{}, false, false, 0
 	h.Suspended, h.Resumed = &s, nil
 	h.Notice, h.Orphaned, h.KeptBy = 0, nil, ""
+	h.Failover, h.Contact, h.Due, h.Pin = 0, ContactFresh, 0, Pin{}
 	t.holds[i] = h
 }
 
@@ -365,6 +375,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 // mark marks nodes as disconnected if away is true, and as connected otherwise.
 func (t *twin) mark(away bool, nodes ...Incarnation) {
 	kind, changed := EventBack, map[Incarnation]bool{}
+	queued := t.queuedLocks()
 	if away {
 		kind = EventAway
 	}
@@ -376,6 +387,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 	for _, w := range t.waits {
 		if changed[w.Ask.Node] && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
+			t.want(w, queued)
 		}
 	}
 	if away {
@@ -406,9 +418,11 @@ func (t *twin) setPauses(list []Unpause) {
 	for _, w := range t.waits {
 		before = append(before, t.away(w))
 	}
+	queued := t.queuedLocks()
 	t.pauses = list
 	for i, w := range t.waits {
 		t.noteAway(before[i], w)
+		t.want(w, queued)
 	}
 	t.settle()
 }
@@ -474,6 +488,9 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			h.Ask, h.Limit, h.Lease, h.Granted, h.Renewed = ask, a.Limit, a.Lease, t.now, t.now
 			h.Process, h.Autounlock, h.Attached = a.Process, a.Autounlock, false
 			h.Notice, h.Orphaned, h.KeptBy = a.Notice, nil, ""
+			if h.Failover, h.Contact, h.Due = a.Failover, ContactFresh, 0; a.Failover == 0 {
+				h.Pin = Pin{}
+			}
 			t.holds[i] = h
 			t.event(EventRenewed, holdEvent(h))
 			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks)}
@@ -503,6 +520,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
+				t.want(Wait{Request: a}, t.queuedLocks())
 				t.waits[i].Ask, t.waits[i].Request = ask, a
 				t.event(EventRenewed, waitEvent(t.waits[i]))
 				t.noteAway(t.away(w), t.waits[i])
@@ -535,6 +553,10 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		return Result{Code: Granted, Fence: t.fence, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
+	t.want(w, t.queuedLocks())
+	if !a.Block && t.readyWithout(w, ContactWanted, ContactForfeit) != nil {
+		r.Reason = ReasonHeadStart
+	}
 	if a.Block {
 		t.ticket++
 		t.waits = append(t.waits, w)
@@ -563,6 +585,14 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 // ready returns the locks that w can be granted now, or nil. The waiter w may already be in
 // the queue, or it may be new.
 func (t *twin) ready(w Wait) []string {
+	if locks := t.readyWithout(w); locks != nil {
+		return locks
+	}
+	return t.readyWithout(w, ContactForfeit)
+}
+
+// readyWithout is ready for a table without the holds that have these contacts.
+func (t *twin) readyWithout(w Wait, ignored ...Contact) []string {
 	var locks []string
 	if t.away(w) {
 		return nil
@@ -574,7 +604,7 @@ func (t *twin) ready(w Wait) []string {
 		}
 		n := 0
 		for _, h := range t.holds {
-			if slices.Contains(h.Locks, name) {
+			if slices.Contains(h.Locks, name) && !slices.Contains(ignored, h.Contact) {
 				n++
 				free = free && h.Mode == w.Request.Mode && h.Mode != Exclusive
 			}
@@ -608,11 +638,13 @@ func (t *twin) settle() {
 }
 
 func (t *twin) grant(w Wait, locks []string, waited bool) {
+	t.makeRoom(w.Request, locks)
 	t.fence++
 	a := w.Request
 	h := Hold{
 		Fence: t.fence, Ask: w.Ask, Owner: a.Owner, ID: a.ID, Locks: locks, Mode: a.Mode, Slots: a.Slots,
 		Limit: a.Limit, Lease: a.Lease, Granted: t.now, Renewed: t.now, Process: a.Process, Autounlock: a.Autounlock, Notice: a.Notice,
+		Failover: a.Failover,
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: Moment{t.now, t.unix}, Once: a.Once != 0}
@@ -745,7 +777,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(320) {
+	for seed := range int64(380) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -754,6 +786,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.extras = true
 			m.format, simple.format = FormatRuns, FormatRuns
 		}
+		s.failover = seed >= 320
 		if seed >= 280 {
 			m.format, simple.format = FormatNotice, FormatNotice
 		}
@@ -804,6 +837,8 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					}
 				case EventEnding:
 					extras["ending, "+v.Cause.String()]++
+				case EventRollCall:
+					extras["roll call"]++
 				case EventBack:
 					reconnected++
 				case EventSuspended:
@@ -812,6 +847,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 						resuspended++
 					}
 				case EventReleased:
+					extras["released, "+v.Cause.String()]++
 					if v.Cause == CauseResumed {
 						resumed++
 					}
@@ -832,7 +868,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

@@ -16,7 +16,7 @@ const (
 	MaxReason    = 1024                // bytes of Result.Reason
 	MaxContext   = 4096                // bytes of Suspend.Context, which is a path (PATH_MAX)
 	MaxContextID = 64                  // bytes of Suspend.ContextID
-	MaxNamed     = 4096                // fences or tickets in a ProcessGone; nodes in a NodesAway or NodesBack
+	MaxNamed     = 4096                // fences or tickets in a ProcessGone or Vouch; nodes in a NodesAway or NodesBack
 	MaxProposals = 4096                // proposals in an entry
 	MaxCommand   = 96 << 10            // bytes of an encoded command
 	MaxEntry     = 64<<10 + MaxCommand // bytes of an encoded entry
@@ -84,6 +84,11 @@ func Validate(c Command) error {
 		return c.validate()
 	case KeptBy:
 		return c.validate()
+	case Vouch:
+		if len(c.Fences) > MaxNamed {
+			return fmt.Errorf("more than %d holds", MaxNamed)
+		}
+		return nil
 	case Suspend:
 		return c.validate()
 	case Resume:
@@ -100,7 +105,7 @@ func Validate(c Command) error {
 		return c.validate()
 	case OrderEnd:
 		return c.validate()
-	case Withdraw, Tick, NodeGone, RevokeToken:
+	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve:
 		return nil
 	}
 	return errCommand

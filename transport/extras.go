@@ -14,7 +14,8 @@ const (
 	FeaturePriority = "priority"
 	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
 	FeatureWhy      = "why"
-	FeatureJobs     = "jobs" // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
+	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
+	FeatureFailover = "failover" // the settings failover, pinned and stand_in
 )
 
 // Limits of Extras.
@@ -22,6 +23,7 @@ const (
 	MaxPriority  = 10_000
 	MaxInside    = 16
 	MaxNotice    = time.Hour
+	MaxFailover  = 7 * 24 * time.Hour
 	MaxProcesses = 512 // bytes
 )
 
@@ -48,6 +50,16 @@ type Extras struct {
 	Now       bool          // for a BREAK_LOCK: give no notice
 	Processes string        // for KEPT_BY: one line of text
 	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
+
+	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
+	Pin      Pin           // for a RENEW of such a hold
+	StandIn  bool          // for a RENEW: the hold's notices stay with their connection
+}
+
+// Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
+type Pin struct {
+	Turn   uint64 // the report with the highest Turn counts; 0 = no report
+	Pinned bool
 }
 
 // Outer names a hold that a client has inherited, by its fence and the id of its request.
@@ -121,6 +133,19 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.Instance != "" {
 		dst = appendLine(dst, "instance", x.Instance)
 	}
+	if x.Failover != 0 {
+		dst = appendSeconds(dst, "failover", x.Failover)
+	}
+	if x.Pin.Turn != 0 {
+		pinned := "0"
+		if x.Pin.Pinned {
+			pinned = "1"
+		}
+		dst = appendLine(dst, "pinned", pinned, strconv.FormatUint(x.Pin.Turn, 10))
+	}
+	if x.StandIn {
+		dst = appendBool(dst, "stand_in", true)
+	}
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
@@ -158,6 +183,19 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		if x.Notice, fault = seconds("notice", rest); x.Notice > MaxNotice {
 			return Faultf(WordBadRequest, "notice can be at most %v seconds, not %s", MaxNotice.Seconds(), quote(firstWord(rest)))
 		}
+	case "failover":
+		if x.Failover, fault = seconds("failover", rest); x.Failover > MaxFailover {
+			return Faultf(WordBadRequest, "failover can be at most %v seconds, not %s", MaxFailover.Seconds(), quote(firstWord(rest)))
+		}
+	case "pinned":
+		_, turn := word(rest)
+		n, err := strconv.ParseUint(firstWord(turn), 10, 64)
+		if err != nil || n == 0 {
+			return Faultf(WordBadRequest, "pinned needs 0 or 1, and then a turn of 1 or more, not %s", quote(string(rest)))
+		}
+		x.Pin = Pin{Turn: n, Pinned: isTrue(rest)}
+	case "stand_in":
+		x.StandIn = isTrue(rest)
 	case "probe":
 		x.Probe = isTrue(rest)
 	case "now":

@@ -259,7 +259,7 @@ var settingsOf = [...][]int{
 	VerbUnlock:  {setUser, setLocks, setID, setFence, setExtras},
 	VerbBreak:   {setUser, setLocks, setFence},
 	VerbStatus:  {setUser, setLocks},
-	VerbRenew:   {setUser, setFence},
+	VerbRenew:   {setUser, setFence, setExtras},
 	VerbDeadPID: {setDead},
 	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot, setExtras},
 	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},

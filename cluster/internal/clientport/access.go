@@ -60,17 +60,15 @@ func (s *session) checkHold(q transport.Request) error {
 	if err != nil || exists {
 		return err
 	}
-	if q.Verb == transport.VerbUnlock {
-		if q.Exit.Known {
-			// The hold may have ended with its process just before this UNLOCK arrived. The table
-			// still needs the exit status that the request carries, so let the request through.
-			// That is safe: a fence is granted only once, so the request cannot end a later hold.
-			if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
-				return nil
-			}
+	if q.Verb == transport.VerbUnlock && q.Exit.Known {
+		// The hold may have ended with its process just before this UNLOCK arrived. The table
+		// still needs the exit status that the request carries, so let the request through.
+		// That is safe: a fence is granted only once, so the request cannot end a later hold.
+		if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
+			return nil
 		}
-		s.tellCause(q)
 	}
+	s.tellCause(q)
 	return notHeldFault(q, fsm.Result{})
 }
 

@@ -91,6 +91,9 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 	h.claim.Forget()
 	switch res.Code {
 	case fsm.Busy:
+		if res.Reason == fsm.ReasonHeadStart {
+			return s.awaitHeadStart(h)
+		}
 		return s.answer(transport.Status{Owner: res.Owner})
 	case fsm.Superseded:
 		return s.refuse(errSuperseded)
@@ -201,6 +204,7 @@ func (s *session) endWatch(over <-chan struct{}) {
 // a proto 2 client, which hangs up and repeats its request at another server. The original
 // request stays in the queue, so that the client keeps its place.
 func (s *session) await(h *sessionHold) bool {
+	defer s.endRollCall()
 	toldToMove := false
 	for {
 		notices := s.takeNotices()
@@ -209,6 +213,11 @@ func (s *session) await(h *sessionHold) bool {
 				s.tellLost(n)
 				continue
 			}
+			if n.event.Kind == fsm.EventRollCall {
+				s.beginRollCall(h)
+				continue
+			}
+			s.endRollCall()
 			rest := notices[i+1:]
 			s.requeue(rest)
 			return s.answerWait(n, rest)
@@ -226,6 +235,9 @@ func (s *session) await(h *sessionHold) bool {
 		if !s.waitEnd.IsZero() && !time.Now().Before(s.waitEnd) {
 			s.withdraw(h.claim)
 			return s.refuse(waitTimeout(h))
+		}
+		if s.isAbsent(h) && time.Since(s.rollCall.began) >= rollCallTime {
+			return s.waitWhileAbsent(h)
 		}
 		if s.proto >= 2 && s.in.TakeCancel() {
 			s.withdraw(h.claim)
@@ -394,7 +406,10 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 		Limit: millis(q.Timeout), Lease: millis(q.Lease), Slots: q.Slots,
 		Process:    processOf(q),
 		Autounlock: q.Autounlock,
-		Extras:     fsm.Extras{Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock, Notice: millis(q.Notice)},
+		Extras: fsm.Extras{
+			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,
+			Notice: millis(q.Notice), Failover: millis(q.Failover),
+		},
 	}
 	if q.Once > 0 {
 		a.Age = millis(q.Age)
@@ -432,5 +447,8 @@ func skippedFault(owner string) *transport.Fault {
 }
 
 func refusedFault(res fsm.Result) *transport.Fault {
+	if res.Reason == fsm.ErrFormat.Error() {
+		return transport.Faultf(transport.WordUnsupported, "%s", res.Reason)
+	}
 	return transport.Faultf(transport.WordRefused, "%s", res.Reason)
 }

@@ -23,7 +23,7 @@ import (
 // any goroutine, but two calls of notify for the same claim never overlap.
 type Node interface {
 	Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (Claim, fsm.Result, error)
-	Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (Claim, fsm.Result, error)
+	Attach(ctx context.Context, c fsm.Renew, notify func(fsm.Event)) (Claim, fsm.Result, error)
 	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
 	Status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	Ended(ctx context.Context, fence fsm.Fence) (fsm.Cause, error)
@@ -74,6 +74,7 @@ type session struct {
 	admit     func(net.Conn)             // starts the session of a stream that this connection carries; nil if it can carry none
 	waiting   bool                       // a LOCK waits, and waitEnd is the read deadline
 	waitEnd   time.Time                  // the deadline of a LOCK's wait; zero if it has none
+	rollCall  *rollCall                  // nil unless the waiting client owes a sign of life
 	client    *access.Caller             // nil until it is needed: see caller
 
 	mu           sync.Mutex
@@ -299,7 +300,7 @@ func (s *session) mustStop() bool {
 // apply to a client that waits for a lock, has a hold in s.held, or has an anchor here.
 func (s *session) readEnd() time.Time {
 	if s.waiting {
-		return s.waitEnd
+		return s.waitEndOrRollCall()
 	}
 	if len(s.held) > 0 || s.hasAnchor {
 		return time.Time{}
@@ -430,6 +431,8 @@ func causeWord(c fsm.Cause) string {
 		return "limit"
 	case fsm.CauseLease:
 		return "lease"
+	case fsm.CauseFailover:
+		return "failover"
 	case fsm.CauseBroken:
 		return "broken"
 	case fsm.CauseProcessGone:

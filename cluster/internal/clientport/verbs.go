@@ -139,9 +139,10 @@ func exitOf(e transport.Exit) fsm.Exit {
 
 // tellCause sends the client the reason why its hold has ended, if the node knows it. Suppose that
 // a client sends UNLOCK, loses the answer, and retries. The retry finds no hold. The cause then
-// shows the client that its first UNLOCK succeeded.
+// shows the client that its first UNLOCK succeeded. A RENEW gets the cause only if it has a setting of
+// the feature "failover".
 func (s *session) tellCause(q transport.Request) {
-	if s.proto != 2 || q.Fence == 0 {
+	if s.proto != 2 || q.Fence == 0 || q.Verb != transport.VerbUnlock && q.Pin.Turn == 0 && !q.StandIn {
 		return
 	}
 	cause, err := s.node.Ended(s.ctx, fsm.Fence(q.Fence))
@@ -287,20 +288,25 @@ func (s *session) renew(q transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
+	c := fsm.Renew{Owner: q.User, Fence: fsm.Fence(q.Fence), Pin: fsm.Pin(q.Pin)}
+	if q.StandIn {
+		return s.standIn(q, c)
+	}
 	h := s.held[fsm.Fence(q.Fence)]
 	var res fsm.Result
 	var err error
 	if h != nil && h.request.User == q.User {
-		res, err = s.node.Submit(s.ctx, fsm.Renew{Owner: q.User, Fence: h.fence})
+		res, err = s.node.Submit(s.ctx, c)
 	} else {
 		h = &sessionHold{request: q, fence: fsm.Fence(q.Fence)}
-		h.claim, res, err = s.node.Attach(s.ctx, q.User, h.fence, func(e fsm.Event) { s.notify(h, e) })
+		h.claim, res, err = s.node.Attach(s.ctx, c, func(e fsm.Event) { s.notify(h, e) })
 	}
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
 	case res.Code == fsm.NotHeld:
 		s.dropHold(h)
+		s.tellCause(q)
 		return s.answer(transport.Status{Owner: res.Owner, Fault: notHeldFault(q, res)})
 	case res.Code == fsm.Refused:
 		s.dropHold(h)
@@ -324,8 +330,6 @@ func (s *session) amend(q transport.Request, c fsm.Command) bool {
 		return s.refuse(fault(err))
 	case res.Code == fsm.NotHeld:
 		return s.refuse(notHeldFault(q, res))
-	case res.Code == fsm.Refused && res.Reason == fsm.ErrFormat.Error():
-		return s.refuse(transport.Faultf(transport.WordUnsupported, "%s", res.Reason))
 	case res.Code == fsm.Refused:
 		return s.refuse(refusedFault(res))
 	}

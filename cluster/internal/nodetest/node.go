@@ -105,9 +105,9 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 			continue
 		}
 		switch e.Kind {
-		case fsm.EventQueued, fsm.EventRenewed:
+		case fsm.EventQueued, fsm.EventRenewed, fsm.EventLate:
 			continue
-		case fsm.EventEnding:
+		case fsm.EventEnding, fsm.EventRollCall:
 		case fsm.EventGranted:
 			if !e.Waited {
 				continue
@@ -147,11 +147,12 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 	return c, n.Apply(a, c), nil
 }
 
-func (n *Node) Attach(_ context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (claim, fsm.Result, error) {
+func (n *Node) Attach(_ context.Context, r fsm.Renew, notify func(fsm.Event)) (claim, fsm.Result, error) {
 	c := &fakeClaim{n: n, notify: notify, attach: true}
-	res := n.Apply(fsm.Renew{Owner: owner, Fence: fence, Attach: true}, c)
+	r.Attach = true
+	res := n.Apply(r, c)
 	if e := res.Ending; e != nil {
-		notify(fsm.Event{Kind: fsm.EventEnding, Fence: fence, Cause: e.Cause, By: e.By})
+		notify(fsm.Event{Kind: fsm.EventEnding, Fence: r.Fence, Cause: e.Cause, By: e.By})
 	}
 	return c, res, n.Failure()
 }

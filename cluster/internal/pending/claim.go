@@ -22,6 +22,7 @@ type Claim struct {
 	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
 	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
 	noticed     bool          // the client has been told that its hold is ending
+	called      fsm.Millis    // the time of the latest EventRollCall
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
 	undone      chan struct{} // made when undo queues a Withdraw, and closed when that is answered
@@ -248,6 +249,10 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		}
 		c.fence = e.Fence
 		return true
+	case fsm.EventRollCall:
+		tell := c.fence == 0 && e.At > c.called
+		c.called = max(c.called, e.At)
+		return tell
 	case fsm.EventEnding:
 		// If the grant was missed, Reconcile delivers it, and then this event.
 		tell := c.fence != 0 && !c.noticed

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// failoverConnect limits a TCP handshake with Options.Failover. The kernel repeats a lost SYN ever
+// more slowly, and a holder has only a short head start when the network returns.
+const failoverConnect = 2 * time.Second
+
+// term returns how long a renewal lasts, or 0 if the hold needs none.
+func (o *Options) term() time.Duration { return cmp.Or(o.Lease, o.Failover) }
+
+// pin asks Hooks.Pinned. The turn is the time, because several processes of a host may renew one hold.
+func (o *Options) pin() transport.Pin {
+	if o.Failover == 0 {
+		return transport.Pin{}
+	}
+	return transport.Pin{Turn: uint64(bootTime().Microseconds()), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
+}
+
+// StandIn renews a hold with Options.Failover for a Locker that cannot, for example because its
+// process is stopped. It must run on the same host. Pass that Locker's options as o, with the hooks
+// Renewed and Pinned of the caller. Unlike with [Adopt], a loss is still reported to that Locker.
+//
+// StandIn returns the cause of ctx, or [ErrLost] a few seconds after the hold has ended or begun to end.
+func StandIn(ctx context.Context, o Options, g Grant) error {
+	if len(g.Locks) == 0 || g.Fence == 0 || o.Failover == 0 {
+		return errors.New("cannot stand in for the holder: that needs the option Failover, and a grant with a lock and a fence")
+	}
+	o.HoldLimit = NoLimit // the cluster reports the limit
+	l, err := New(o)
+	if err != nil {
+		return err
+	}
+	h := (&hold{Grant: g, l: l, proto: 2, at: l.servers.first(), standIn: true}).start()
+	defer func() {
+		if h.stopMonitor(); h.conn != nil {
+			h.conn.close()
+		}
+	}()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case loss := <-h.lost:
+		if loss.Cause == CauseSuspended {
+			return ErrSuspended
+		}
+		return fmt.Errorf("%w: %v", ErrLost, loss)
+	}
+}

@@ -1,0 +1,105 @@
+package clientport
+
+import (
+	"net"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	rollCallTime = time.Duration(fsm.RollCallTime) * time.Millisecond
+
+	// headStartPause is the time between two tries of a LOCK without "block" during a holder's head start.
+	headStartPause = 500 * time.Millisecond
+)
+
+// rollCall is a check whether a waiter can still be reached. A connection outlasts an outage of the
+// network, and a silent holder must not lose its lock to a waiter that is just as silent.
+type rollCall struct {
+	began    time.Time
+	answered bool // the client has shown a sign of life
+	missed   bool // rollCallTime has passed, and the waiter has left the queue
+}
+
+// beginRollCall asks the waiting client for a sign of life. If the client knows no probes, its kernel
+// answers instead.
+func (s *session) beginRollCall(h *sessionHold) {
+	if s.rollCall != nil {
+		return
+	}
+	s.rollCall = &rollCall{began: time.Now()}
+	if h.request.Probe {
+		s.out = transport.AppendProbe(s.out)
+	} else if tcp, ok := transport.Find[*net.TCPConn](s.conn); ok {
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: -1}) // if it fails, the connection has ended
+	}
+}
+
+// endRollCall ends the roll call, if there is one.
+func (s *session) endRollCall() {
+	if s.rollCall != nil {
+		s.rollCall = nil
+		_ = transport.SetSilence(s.conn, clientProbe, transport.ClientSilence)
+	}
+}
+
+// isAbsent reports whether a roll call is waiting for a sign of life. It ends one that has got it.
+func (s *session) isAbsent(h *sessionHold) bool {
+	here := false
+	for s.proto >= 2 && s.in.TakeHere() { // a late answer would hide a CANCEL behind it
+		here = true
+	}
+	r := s.rollCall
+	if r == nil {
+		return false
+	}
+	r.answered = r.answered || here || !h.request.Probe && transport.Silence(s.conn) < time.Since(r.began)
+	if r.answered && !s.node.Stopped(processOf(h.request)) {
+		s.endRollCall()
+	}
+	return s.rollCall != nil
+}
+
+// waitEndOrRollCall returns the read deadline of a waiting LOCK.
+func (s *session) waitEndOrRollCall() time.Time {
+	if r := s.rollCall; r != nil && !r.missed {
+		if end := r.began.Add(rollCallTime); s.waitEnd.IsZero() || end.Before(s.waitEnd) {
+			return end
+		}
+	}
+	return s.waitEnd
+}
+
+// waitWhileAbsent takes a waiter that has missed its roll call out of the queue, and repeats its LOCK
+// when it is back. It reports whether the session goes on.
+func (s *session) waitWhileAbsent(h *sessionHold) bool {
+	s.rollCall.missed = true
+	s.withdraw(h.claim)
+	return s.waitWhileStopped(h, func() bool { return s.isAbsent(h) })
+}
+
+// awaitHeadStart repeats a LOCK without "block" after a pause: see fsm.ReasonHeadStart.
+func (s *session) awaitHeadStart(h *sessionHold) bool {
+	s.waiting = true
+	defer func() { s.waiting = false }()
+	return s.waitWhileStopped(h, func() bool { return time.Since(h.arrived) < headStartPause })
+}
+
+// standIn answers a RENEW that leaves the hold's notices with their connection.
+func (s *session) standIn(q transport.Request, c fsm.Renew) bool {
+	res, err := s.node.Submit(s.ctx, c)
+	switch {
+	case err != nil:
+		return s.refuse(fault(err))
+	case res.Code == fsm.NotHeld:
+		s.tellCause(q)
+		return s.refuse(notHeldFault(q, res))
+	case res.Code == fsm.Refused:
+		return s.refuse(refusedFault(res))
+	case res.Ending != nil:
+		s.out = transport.AppendEnding(s.out, q.Fence, causeWord(res.Ending.Cause), res.Ending.By)
+	}
+	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: q.Fence})
+}

@@ -1,0 +1,259 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+const (
+	// MaxFailover is the longest [Extras].Failover: one week.
+	MaxFailover = Millis(7 * 24 * 3_600_000)
+
+	// RollCallTime is how long a waiter has to show a sign of life after an [EventRollCall].
+	RollCallTime = Millis(2000)
+
+	// The bounds of a holder's head start. A client needs the lower one to reconnect. A request
+	// without Block waits for the head start, and must get its answer within ten seconds.
+	minHeadStart = Millis(3000)
+	maxHeadStart = Millis(6000)
+
+	// ReasonHeadStart is the Reason of a Busy result if the request would be granted after the head
+	// start of silent holders. The node should repeat the request until the result changes.
+	ReasonHeadStart = "a silent holder has a few seconds left to return"
+)
+
+// Contact says how far a hold with Failover is from losing its locks: see the package comment.
+type Contact uint8
+
+const (
+	ContactFresh    Contact = iota // renewed recently, or pinned, or without Failover
+	ContactWatched                 // not renewed, but a connected node watches its process
+	ContactLate                    // its time is nearly over
+	ContactUnwanted                // its time is over, and no request has come for its locks
+	ContactWanted                  // a request has come, and the holder has its head start
+	ContactForfeit                 // it ends as soon as that lets the table grant a request
+
+	contacts = iota
+)
+
+func (c Contact) String() string {
+	return word(int(c), "fresh", "watched", "late", "unwanted", "wanted", "forfeit")
+}
+
+// Pin is a holder's report whether it can pause its whole job. A pinned hold never fails over.
+// Renewals can overtake each other, so only the report with the highest Turn counts.
+type Pin struct {
+	Turn   uint64 // 0 = no report
+	Pinned bool
+}
+
+// Vouch says that connected nodes watch the processes of these holds. With Lost, it says that they no
+// longer do, and the holds' Failover starts again. Vouch skips holds that have ended or are fresh.
+type Vouch struct {
+	Fences []Fence
+	Lost   bool
+}
+
+// Reprieve makes all holds that are late or beyond that late anew. It is the first command of a new
+// leader, because no holder could renew while the cluster had none.
+type Reprieve struct{}
+
+func (Vouch) isCommand()    {}
+func (Reprieve) isCommand() {}
+
+// Overdue reports whether the hold's host has been silent for longer than Failover.
+func (h *Hold) Overdue(now Millis) bool {
+	return h.Contact >= ContactLate && now-min(now, h.Renewed) > h.Failover
+}
+
+// headStart is how long a silent holder has to return after a request has reached the cluster.
+func (h *Hold) headStart() Millis { return min(max(h.Failover*3/10, minHeadStart), maxHeadStart) }
+
+// lateTime is how long a hold stays late.
+func (h *Hold) lateTime() Millis { return RollCallTime + h.headStart() }
+
+// contactDeadline returns when Contact changes by itself. A hold is fresh and then late for at least
+// Failover together. The holder relies on that.
+func (h *Hold) contactDeadline() (at Millis, ok bool) {
+	if h.Failover == 0 || h.Pin.Pinned || h.Contact != ContactFresh {
+		return h.Due, h.Due != 0
+	}
+	return expiry(h.Renewed, h.Failover-min(h.Failover/2, h.lateTime()))
+}
+
+// refresh starts the lease or the Failover of a hold again. h must not be in the table yet.
+func (h *Hold) refresh(now Millis) { h.Renewed, h.Contact, h.Due = now, ContactFresh, 0 }
+
+// setContact changes a hold's Contact. If span is not 0, the next change comes after that time, but
+// no earlier than it was due.
+func (m *Machine) setContact(c *claim, to Contact, span Millis) {
+	h := *c.hold
+	h.Contact, h.Due = to, 0
+	if due, ok := expiry(m.now, span); ok {
+		h.Due = max(due, c.hold.Due)
+	}
+	m.replaceHold(c, &h)
+}
+
+// loseContact takes the next step for a hold whose contactDeadline has come. The caller must call
+// grantWaiters.
+func (m *Machine) loseContact(c *claim) {
+	hasQueue := func(s seat) bool { return s.lock.queue.head != nil }
+	switch h := *c.hold; {
+	case h.Contact == ContactFresh:
+		m.markLate(c)
+	case h.Contact == ContactLate && !slices.ContainsFunc(c.seats, hasQueue):
+		m.setContact(c, ContactUnwanted, 0)
+	default:
+		// The end of this hold would count as a run. Requests that it would skip must not end it.
+		h.Contact, h.Due, h.Run = ContactForfeit, 0, m.confirm(h.Run)
+		confirmed := h.Run != c.hold.Run
+		if m.replaceHold(c, &h); confirmed {
+			m.skipWaiters(h.Locks[0])
+		}
+		m.markAllDirty(c)
+	}
+}
+
+// markLate makes a hold late, and calls the roll of its queues. All late holds of a lock share one roll call.
+func (m *Machine) markLate(c *claim) {
+	m.events = append(m.events, m.holdEvent(EventLate, c.hold))
+	for i := range c.seats {
+		if l := c.seats[i].lock; l.contacts[ContactLate] == 0 {
+			for s := l.queue.head; s != nil; s = s.next {
+				m.events = append(m.events, m.waitEvent(EventRollCall, s.claim.wait))
+			}
+		}
+	}
+	m.setContact(c, ContactLate, c.hold.lateTime())
+}
+
+// want begins the head start of the silent holders of a request's locks. Call it before the request
+// joins the queues. A lock that has a queue needs none: its waiters show that there was no outage.
+func (m *Machine) want(a *Acquire) {
+	if len(m.unrenewed) == 0 || m.drained(a.Process) {
+		return
+	}
+	for _, name := range a.Locks {
+		l := m.locks[name]
+		if l == nil || l.queue.head != nil {
+			continue
+		}
+		for s := l.holders.head; l.contacts[ContactUnwanted] > 0 || a.Block && l.contacts[ContactLate] > 0; s = s.next {
+			if h := s.claim.hold; h.Contact == ContactUnwanted || a.Block && h.Contact == ContactLate {
+				m.setContact(s.claim, ContactWanted, h.headStart())
+			}
+		}
+	}
+}
+
+// chooseLocks is Acquire.choose for the table's locks. It prefers locks for which no hold has to end.
+// Holds whose Contact is from or higher count as ended. turn(i) returns the lock a.Locks[i], or nil if
+// that is unused, and whether the request is next in its queue.
+func (m *Machine) chooseLocks(a *Acquire, from Contact, turn func(i int) (*lock, bool)) []string {
+	without := func(from Contact) []string {
+		return a.choose(func(i int) bool {
+			l, next := turn(i)
+			return next && (l == nil || l.admitsWithout(from, a.Mode, a.Slots)) && !m.paused(a.Locks[i])
+		})
+	}
+	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 {
+		return locks
+	}
+	return without(from)
+}
+
+// makeRoom ends forfeit holds, the oldest first, until the locks admit the request. The caller must
+// call grantWaiters.
+func (m *Machine) makeRoom(a *Acquire, locks []string) {
+	if len(m.unrenewed) == 0 {
+		return
+	}
+	for _, name := range locks {
+		l := m.locks[name]
+		if l == nil {
+			continue
+		}
+		for s := l.holders.head; !l.admits(a.Mode, a.Slots); {
+			c := s.claim
+			if s = s.next; c.hold.Contact == ContactForfeit {
+				m.endHold(c, CauseFailover, "")
+			}
+		}
+	}
+}
+
+func (m *Machine) vouch(c Vouch) Result {
+	for _, f := range c.Fences {
+		switch cl := m.unrenewed[f]; {
+		case cl == nil:
+		case !c.Lost:
+			m.setContact(cl, ContactWatched, 0)
+		case cl.hold.Contact == ContactWatched:
+			h := *cl.hold
+			h.refresh(m.now)
+			m.replaceHold(cl, &h)
+		}
+	}
+	return Result{}
+}
+
+func (m *Machine) reprieve() Result {
+	holds := m.Unrenewed()
+	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
+	for _, h := range holds {
+		if h.Contact >= ContactLate {
+			m.markLate(m.unrenewed[h.Fence])
+		}
+	}
+	return Result{}
+}
+
+// Unrenewed returns the holds whose Contact is not ContactFresh, in no order.
+func (m *Machine) Unrenewed() []*Hold {
+	holds := make([]*Hold, 0, len(m.unrenewed))
+	for _, c := range m.unrenewed {
+		holds = append(holds, c.hold)
+	}
+	return holds
+}
+
+func (m *Machine) checkFailover() error {
+	unrenewed := 0
+	for _, c := range m.holds.claims {
+		h := c.hold
+		if h.Contact != ContactFresh {
+			unrenewed++
+		}
+		timed := h.Contact == ContactLate || h.Contact == ContactWanted
+		switch {
+		case (m.unrenewed[h.Fence] == c) != (h.Contact != ContactFresh):
+			return fmt.Errorf("I8: the index of unrenewed holds is wrong about fence %d", h.Fence)
+		case h.Failover > MaxFailover || h.Failover != 0 && h.Lease != 0:
+			return fmt.Errorf("I23: fence %d has too long a failover time, or also a lease", h.Fence)
+		case h.Contact != ContactFresh && (h.Failover == 0 || h.Pin.Pinned), h.Due != 0 && !timed:
+			return fmt.Errorf("I23: fence %d cannot be %v", h.Fence, h.Contact)
+		case h.Contact >= ContactLate && (!timed || h.Due != 0) && !h.Overdue(max(m.now, h.Due)):
+			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
+		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats, func(s seat) bool { return s.lock.queue.head != nil }):
+			return fmt.Errorf("I23: fence %d is unwanted, but has waiters", h.Fence)
+		}
+	}
+	if unrenewed != len(m.unrenewed) {
+		return fmt.Errorf("I8: %d holds are unrenewed, but their index has %d", unrenewed, len(m.unrenewed))
+	}
+	return nil
+}
+
+func appendPin(b []byte, p Pin) []byte { return appendBool(appendUvarints(b, p.Turn), p.Pinned) }
+
+func (r *reader) pin() Pin { return Pin{Turn: r.uvarint(), Pinned: r.bool()} }
+
+func appendFailover(b []byte, h *Hold) []byte {
+	return appendPin(append(appendUvarints(b, h.Failover, h.Due), byte(h.Contact)), h.Pin)
+}
+
+func (r *reader) failover(h *Hold) {
+	h.Failover, h.Due, h.Contact, h.Pin = r.millis(), r.millis(), Contact(r.upTo(contacts-1, "contact")), r.pin()
+}

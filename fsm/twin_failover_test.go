@@ -1,0 +1,113 @@
+package fsm
+
+import "slices"
+
+// addFailover gives many requests a Failover, and lets enough time pass for it.
+func (s *script) addFailover(c Command) Command {
+	if !s.failover && len(s.b)%32 != 2 {
+		return c
+	}
+	s.now += Millis(s.next(4) * 500)
+	switch c := c.(type) {
+	case Acquire:
+		if s.next(8) != 0 {
+			c.Lease, c.Limit, c.Once = 0, c.Limit*500, c.Once*300
+			c.Failover = [...]Millis{1, 2000, 4000, 14_000, 30_000}[s.next(5)]
+		}
+		return c
+	case Renew:
+		c.Pin = Pin{Turn: uint64(s.next(4)), Pinned: s.next(2) == 0}
+		return c
+	case Release, Break:
+		switch h := s.hold(); {
+		case s.next(16) == 0:
+			return Reprieve{}
+		case h != nil && s.next(4) != 0:
+			return Vouch{Fences: []Fence{h.Fence, Fence(s.next(60))}, Lost: s.next(4) != 0}
+		}
+	}
+	return c
+}
+
+func twinHeadStart(h Hold) Millis { return min(max(h.Failover, 10_000), 20_000) * 3 / 10 }
+
+// queuedLocks returns the locks whose queues are not empty.
+func (t *twin) queuedLocks() (names []string) {
+	for _, w := range t.waits {
+		if !t.away(w) {
+			names = append(names, w.Request.Locks...)
+		}
+	}
+	return names
+}
+
+func (t *twin) loseContact(h *Hold) {
+	switch {
+	case h.Contact == ContactFresh:
+		t.markLate(h)
+	case h.Contact == ContactLate && !meet(h.Locks, t.queuedLocks()):
+		h.Contact, h.Due = ContactUnwanted, 0
+	default:
+		if h.Contact, h.Due = ContactForfeit, 0; h.Run != nil && h.Run.Once {
+			h.Run = &Start{At: h.Run.At, Once: true, Sure: true}
+		}
+		t.skip()
+	}
+}
+
+func (t *twin) markLate(h *Hold) {
+	t.event(EventLate, holdEvent(*h))
+	for _, name := range h.Locks {
+		called := slices.ContainsFunc(t.holds, func(o Hold) bool { return o.Contact == ContactLate && slices.Contains(o.Locks, name) })
+		for _, w := range t.queue() {
+			if !called && !t.away(w) && slices.Contains(w.Request.Locks, name) {
+				t.event(EventRollCall, waitEvent(w))
+			}
+		}
+	}
+	h.Contact, h.Due = ContactLate, t.now+2000+twinHeadStart(*h)+1
+}
+
+// want begins head starts for a request that arrives or returns. queued is queuedLocks before that.
+func (t *twin) want(w Wait, queued []string) {
+	for i, h := range t.holds {
+		first := slices.ContainsFunc(w.Request.Locks, func(name string) bool { return slices.Contains(h.Locks, name) && !slices.Contains(queued, name) })
+		if first && !t.away(w) && (h.Contact == ContactUnwanted || h.Contact == ContactLate && w.Request.Block) {
+			t.holds[i].Contact, t.holds[i].Due = ContactWanted, max(h.Due, t.now+twinHeadStart(h)+1)
+		}
+	}
+}
+
+func (t *twin) makeRoom(a Acquire, locks []string) {
+	for _, name := range locks {
+		holders := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) })
+		left := len(holders)
+		for _, h := range holders {
+			if h.Contact == ContactForfeit && (h.Mode != a.Mode || a.Mode == Exclusive || a.Mode == Slots && left >= int(a.Slots)) {
+				t.drop(h, CauseFailover, "")
+				left--
+			}
+		}
+	}
+}
+
+// spare applies a Vouch or a Reprieve.
+func (t *twin) spare(c Command) Result {
+	if t.format < 6 {
+		return Result{Code: Refused}
+	}
+	v, vouches := c.(Vouch)
+	for i := range t.holds {
+		switch h := &t.holds[i]; {
+		case h.Contact == ContactFresh:
+		case !vouches && h.Contact != ContactWatched:
+			t.markLate(h)
+		case !slices.Contains(v.Fences, h.Fence):
+		case !v.Lost:
+			h.Contact, h.Due = ContactWatched, 0
+		case h.Contact == ContactWatched:
+			h.Contact, h.Renewed = ContactFresh, t.now
+		}
+	}
+	return Result{}
+}
