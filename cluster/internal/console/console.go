@@ -166,7 +166,7 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 			h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
 		}
 		w.WriteHeader(code)
-		_, _ = w.Write(b.Bytes()) // if this fails, the client has gone
+		_, _ = w.Write(relativeLinks(b.Bytes(), r.URL.EscapedPath())) // if this fails, the client has gone
 	}
 }
 

@@ -237,7 +237,7 @@ func markupStaysText(b *tab) {
 	b.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: markup, By: markup, Reason: markup})
 	b.await("lock " + markup) // by a live update
 	check()
-	for _, path := range []string{eval[string](b, `document.querySelector("#waits a").getAttribute("href")`), "/console/search?q=%22'%3E%3C/title", "/console/graph"} {
+	for _, path := range []string{eval[string](b, `document.querySelector("#waits a").href.slice(location.origin.length)`), "/console/search?q=%22'%3E%3C/title", "/console/graph"} {
 		b.open(path)
 		b.await("Signed in")
 		b.await(markup[:18])

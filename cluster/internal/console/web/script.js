@@ -3,6 +3,7 @@
 
 const $ = (id) => document.getElementById(id);
 const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+const changes = new URL("changes", document.currentScript.src); // a proxy may serve the console under a path
 
 // The token is in sessionStorage and not in a cookie: a browser would send a cookie to every
 // port of this host.
@@ -73,7 +74,7 @@ async function listen() {
 	while (!signal.aborted && !document.hidden) {
 		if ($("main").hasAttribute("data-live")) {
 			try {
-				const answer = await fetch("/console/changes", { signal });
+				const answer = await fetch(changes, { signal });
 				const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
 				for (let part; !(part = await reader.read()).done; ) if (answer.ok && part.value.trim()) refresh();
 			} catch {
