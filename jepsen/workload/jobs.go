@@ -35,16 +35,20 @@ type JobHost struct {
 
 const (
 	// lingerTime is how long workers go on after their job was cut short. A lock that is freed too
-	// early has that long to reach the next job. The time is far below lockersh's --grace, so a
-	// break or a limit allows no overlap even if a fault keeps the news from lockersh.
-	lingerTime = 1500 * time.Millisecond
+	// early has that long to reach the next job. It is longer than the cluster waits for lockersh
+	// to take over from a killed shepherd.
+	lingerTime = 3 * time.Second
 	// drainTime is how long a job still waits for its lock after the end of the run.
 	drainTime = 45 * time.Second
 	jobPoll   = 25 * time.Millisecond
 )
 
-// jobOptions are the options of every lockersh.
-var jobOptions = []string{"--connect-tries", "1000", "--connect-delay", "0.2"}
+// jobOptions are the options of every lockersh. The grace is far longer than lingerTime, so a break
+// or a limit allows no overlap even if a fault keeps the news from lockersh.
+var jobOptions = []string{"--connect-tries", "1000", "--connect-delay", "0.2", "--grace", "60"}
+
+// exitLost is the status of a lockersh that has lost its lock.
+const exitLost = 76
 
 // A jobEnd is one way in which a job ends.
 type jobEnd struct {
@@ -92,9 +96,14 @@ func (c *Client) runJob(ctx context.Context, a gen.Action) error {
 		return err
 	}
 	if !awaitStart(ctx, j) {
-		outcome := history.Info // the check "nothing is left behind" finds the waiter
-		if op.Error = "the job still waits"; j.Exit() != nil {
-			outcome, op.Error = history.Fail, fmt.Sprintf("lockersh: %v: %q", j.Exit(), j.Output())
+		outcome := history.Info
+		switch exit := j.Exit(); {
+		case exit == nil:
+			op.Error = "the job still waits" // the check "nothing is left behind" finds it
+		case exit.ExitCode() == exitLost && slices.Contains(end.options, "--hold"):
+			op.Error = "the limit came before the start"
+		default:
+			outcome, op.Error = history.Fail, fmt.Sprintf("lockersh: %v: %q", exit, j.Output())
 		}
 		record(outcome, history.Acquire)
 		return j.Finish()
