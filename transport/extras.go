@@ -191,7 +191,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		_, turn := word(rest)
 		n, err := strconv.ParseUint(firstWord(turn), 10, 64)
 		if err != nil || n == 0 {
-			return Faultf(WordBadRequest, "pinned needs 0 or 1, and then a turn of 1 or more, not %s", quote(string(rest)))
+			return Faultf(WordBadRequest, "pinned needs 0 or 1, and then a turn of 1 or more")
 		}
 		x.Pin = Pin{Turn: n, Pinned: isTrue(rest)}
 	case "stand_in":

@@ -26,6 +26,10 @@ type Hold struct {
 	Suspended  *Suspension `json:"suspended,omitempty"` // set while the job is on disk; the lock is kept for the job
 	Ending     *Ending     `json:"ending,omitempty"`    // set while the holder ends its job
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
+
+	Failover int64 `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
+	Overdue  bool  `json:"overdue,omitempty"`     // its host has been silent for longer than that
+	Pinned   bool  `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over
 }
 
 // Ending says why a holder has been told to end its job.
@@ -61,7 +65,7 @@ type Waiter struct {
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.
 type Event struct {
-	// For a lock, Kind is granted, queued, ending, released, suspended, withdrawn, superseded,
+	// For a lock, Kind is granted, queued, late, roll-call, ending, released, suspended, withdrawn, superseded,
 	// renewed, away or back. For an order, it is order-opened, order-freezing, order-frozen,
 	// order-ended or order-closed.
 	Kind string `json:"kind"`

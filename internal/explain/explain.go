@@ -40,6 +40,14 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		case h.Command != "":
 			say("  its command is %s", transport.Printable(h.Command))
 		}
+		switch {
+		case h.Pinned:
+			say("  the hold is pinned: its job has a process that cannot be paused, so the lock does not fail over")
+		case h.Overdue:
+			say("  the hold is overdue: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
+		case h.Failover > 0:
+			say("  the lock fails over if its host is silent for %s", Duration(h.Failover))
+		}
 		if e := h.Ending; e != nil {
 			reason := "its time limit has passed"
 			if e.Cause != "limit" {

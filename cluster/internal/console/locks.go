@@ -38,6 +38,8 @@ func (p *page) holder(h *fsm.Hold) *party {
 		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
 	case h.Ending != nil:
 		r.Note = (&record{Kind: fsm.EventEnding, Cause: h.Ending.Cause, By: h.Ending.By}).what()
+	case h.Overdue(p.table.Now):
+		r.Note = "overdue"
 	case h.Mode != fsm.Exclusive:
 		r.Note = h.Mode.String()
 	}
@@ -162,6 +164,7 @@ func (c *Console) past(p *page, name string) (list []past, gap time.Time) {
 var causes = map[fsm.Cause]string{
 	fsm.CauseLimit:       "the hold limit passed",
 	fsm.CauseLease:       "the lease ran out",
+	fsm.CauseFailover:    "its host was silent, and the lock failed over",
 	fsm.CauseProcessGone: "the process ended",
 }
 
@@ -170,6 +173,10 @@ func (r *record) what() string {
 	switch {
 	case r.Kind == fsm.EventAway:
 		s = "passed over"
+	case r.Kind == fsm.EventLate:
+		s = "late with its renewal"
+	case r.Kind == fsm.EventRollCall:
+		s = "asked for a sign of life"
 	case r.Kind == fsm.EventBack:
 		s = "no longer passed over"
 	case r.Cause == fsm.CauseBroken && r.Kind != fsm.EventEnding:

@@ -75,6 +75,7 @@ func (v *View) Hold(i int) api.Hold {
 		Fence: uint64(h.Fence), Mode: h.Mode.String(), Slots: h.Slots,
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(now - h.Granted), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy),
+		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
 	}
 	if h.Limit > 0 {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
