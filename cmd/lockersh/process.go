@@ -100,7 +100,7 @@ func lockForProcess(s *settings) (code int, err error) {
 		if len(got) < len(s.locker.Locks) {
 			s.notice("process %d holds %s, which is one of %s", s.process, showNames(got), s.shownNames())
 		}
-	case s.locker.HoldLimit == client.NoLimit || os.Getppid() != int(s.shells.caller()): // otherwise the holder renews its limit
+	case s.locker.HoldLimit == client.NoLimit || os.Getppid() != int(s.shells.caller()) || l.User() != s.shells.owner(): // otherwise the holder renews its limit
 		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.process, showNames(got))
 	}
 	return 0, nil
@@ -126,7 +126,9 @@ func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 	answer := make(chan error, 1)
 	go func() {
 		var err error
-		holds, err = s.holdsOf(ctx, l, s.shells.inTurn())
+		inTurn := s.shells.inTurn()
+		holds, err = s.holdsOf(ctx, l, s.shells)
+		holds = slices.DeleteFunc(holds, func(h shellHold) bool { return !inTurn.has(h.shell) && !s.renews(h) })
 		answer <- err
 	}()
 	select {
@@ -155,6 +157,12 @@ func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 		s.locker.All = true
 	}
 	return earlier, err
+}
+
+// renews reports whether the request renews a time limit that the main shell has set. Scripts do that
+// in a background loop.
+func (s *settings) renews(h shellHold) bool {
+	return s.locker.HoldLimit != client.NoLimit && h.Left != nil && h.Owner == s.shells[:1].owner()
 }
 
 // holdsOf returns the holds of the wanted locks that belong to one of the shells.

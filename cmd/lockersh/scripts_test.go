@@ -74,6 +74,7 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 		{"parallel any of two", first + `(take --lock $B; holds $B); >end; wait`, "1", "/B, which is one of"},
 		{"shell waits for its subshell", first + `(await queued; echo waits; >end) & take; echo $?; wait; holds`, "waits 0 1", ""},
 		{"subshell beside its shell", `take; (take; echo $?; >end) & (await test -e end); wait; holds`, "77 1", "its own shell"},
+		{"renewal in the background", `take --hold 100; (take --hold 100; echo $?; >end) & (await test -e end); wait; holds`, "0 1", "takes nothing more"},
 		{"orphaned subshell", `take; ( (await test -e go; take; echo $?; >end) & ); >go; await test -e end`, "77", "its own shell"},
 		{"subshell ends without release", `(take; >in; await queued) & await test -e in; (take; echo $?); drop; holds`, "77 0", "has ended"},
 		{"release of a neighbour", first + `(drop --for $$; echo $?); holds; >end; wait`, "76 1", "still running"},
