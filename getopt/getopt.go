@@ -173,9 +173,10 @@ func names(f *pflag.Flag) []option {
 //	2  a prefix of a name that IPC::Locker has
 //	3  a prefix of a name that we have added, and that is not negated
 //	4  a prefix of a negated name that we have added
+//	5  a prefix of a name that a later release has added: see [Later]
 func find(fs *pflag.FlagSet, text string) (option, error) {
 	text = strings.ToLower(text)
-	var fit [5][]option // the matches of each kind
+	var fit [6][]option // the matches of each kind
 	fs.VisitAll(func(f *pflag.Flag) {
 		for _, o := range names(f) {
 			rank := 2
@@ -186,6 +187,8 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 				rank = 0
 			case o.name == text:
 				rank = 1
+			case f.Annotations[later] != nil:
+				rank = 5
 			case o.added && o.negated:
 				rank = 4
 			case o.added:
@@ -246,4 +249,14 @@ func Original(fs *pflag.FlagSet, names ...string) {
 			_ = fs.SetAnnotation(f.Name, New, []string{}) // it fails for unknown names only
 		}
 	})
+}
+
+const later = "later"
+
+// Later declares that the named options were added after a release. A prefix that also fits an older
+// option keeps its meaning.
+func Later(fs *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		_ = fs.SetAnnotation(name, later, []string{}) // it fails for unknown names only
+	}
 }

@@ -2,7 +2,6 @@ package job
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"sync"
 	"time"
@@ -13,9 +12,10 @@ import (
 // A deadline is a timer of the kernel (timerfd_create(2)) that the wrapper sets, and the shepherd
 // waits for. Neither needs the other to run. Its clock keeps counting while the host sleeps.
 type deadline struct {
-	mu    sync.Mutex
-	fd    int // -1 after close
-	until time.Duration
+	mu     sync.Mutex
+	fd     int      // -1 after close
+	file   *os.File // fd, once it is watched
+	wasSet bool
 }
 
 func newDeadline() (*deadline, error) {
@@ -33,39 +33,62 @@ func (d *deadline) extend(until time.Duration) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.set(max(until, d.until))
+	// The other process may have set a later time.
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
+	if left := d.left(); left == 0 || until > time.Duration(now.Nano())+left {
+		d.set(until)
+	}
 }
 
 func (d *deadline) set(until time.Duration) {
-	d.until = max(until, 1) // 0 would turn the timer off
-	_ = unix.TimerfdSettime(d.fd, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d.until))}, nil)
+	d.wasSet, until = true, max(until, 1) // 0 would turn the timer off
+	_ = unix.TimerfdSettime(d.fd, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(until))}, nil)
 }
 
 func (d *deadline) isSet() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.until != 0
+	return d.wasSet
 }
 
 // passed reports whether a deadline that has been set is over.
-func (d *deadline) passed() bool {
-	var left unix.ItimerSpec
-	return unix.TimerfdGettime(d.fd, &left) != nil || left.Value.Nano() == 0
+func (d *deadline) passed() bool { return d.left() == 0 }
+
+func (d *deadline) left() time.Duration {
+	var timer unix.ItimerSpec
+	_ = unix.TimerfdGettime(d.fd, &timer) // after an error, no time is left
+	return time.Duration(timer.Value.Nano())
 }
 
-// watch returns a channel that receives once, at the deadline.
+// watch returns a channel that receives whenever the deadline passes, until close.
 func (d *deadline) watch() <-chan struct{} {
-	expired := make(chan struct{}, 1)
+	d.file = os.NewFile(uintptr(d.fd), "deadline")
+	alarm := make(chan struct{}, 1)
 	go func() {
-		_, _ = io.ReadFull(os.NewFile(uintptr(d.fd), "deadline"), make([]byte, 8))
-		expired <- struct{}{}
+		for ticks := make([]byte, 8); ; {
+			if _, err := d.file.Read(ticks); err != nil {
+				return
+			}
+			if len(alarm) == 0 {
+				alarm <- struct{}{}
+			}
+		}
 	}()
-	return expired
+	return alarm
 }
 
+// close accepts a nil deadline.
 func (d *deadline) close() {
+	if d == nil {
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_ = unix.Close(d.fd)
+	if d.file != nil {
+		_ = d.file.Close()
+	} else {
+		_ = unix.Close(d.fd)
+	}
 	d.fd = -1
 }

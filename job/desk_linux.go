@@ -17,9 +17,12 @@ import (
 // A desk is the socket at which a shepherd tells its descendants about their job. The environment
 // cannot do that, because sudo, su and env -i replace it. The socket is abstract (unix(7)), so every
 // user can reach it, and nothing has to be cleaned up. Its name is the shepherd's last argument.
+//
+// An ancestor can ask the shepherd to pause its job. One byte each requests the pause, confirms it, and
+// ends it.
 type desk struct{ listener *net.UnixListener }
 
-// answer is the only message of a desk.
+// answer is the message to a descendant.
 type answer struct {
 	Command int
 	Changes words // the changes that [Job.Open] has made to the environment
@@ -42,42 +45,96 @@ func openDesk(name string) *desk {
 	return &desk{listener}
 }
 
-// serve answers our descendants as long as this process lives.
-func (d *desk) serve(a answer) {
+// serve answers as long as this process lives.
+func (d *desk) serve(a answer, pauses chan<- outerPause) {
 	for d != nil {
 		c, err := d.listener.AcceptUnix()
 		if err != nil {
 			_ = d.listener.Close()
 			return
 		}
-		for s := range ancestors(peerOf(c)) {
-			if int(s.PID) == os.Getpid() {
-				_ = c.SetDeadline(time.Now().Add(deskTime))
-				_ = json.NewEncoder(c).Encode(a)
-				break
-			}
+		switch peer := peerOf(c); {
+		case descends(os.Getpid(), peer):
+			go servePause(c, pauses)
+			continue
+		case descends(peer, os.Getpid()):
+			_ = c.SetDeadline(time.Now().Add(deskTime))
+			_ = json.NewEncoder(c).Encode(a)
 		}
 		_ = c.Close()
 	}
 }
 
+// servePause pauses the job for an outer one.
+func servePause(c *net.UnixConn, pauses chan<- outerPause) {
+	defer c.Close()
+	one, begun := []byte{0}, make(chan struct{})
+	if _, err := c.Read(one); err != nil {
+		return
+	}
+	pauses <- outerPause{begun: begun}
+	<-begun
+	_, _ = c.Write(one)
+	_, err := c.Read(one)
+	pauses <- outerPause{killed: err != nil}
+}
+
+// pauseTime is how long an inner shepherd may take to pause its job.
+const pauseTime = 250 * time.Millisecond
+
+// requestPause makes the shepherd of an inner job pause that job until endPause. It returns nil if that fails.
+func requestPause(pid int) *net.UnixConn {
+	c := dialDesk(pid)
+	if c == nil {
+		return nil
+	}
+	_, _ = c.Write([]byte{0})
+	_ = c.SetReadDeadline(time.Now().Add(pauseTime))
+	if _, err := c.Read([]byte{0}); err != nil {
+		endPause(c)
+		return nil
+	}
+	return c
+}
+
+func endPause(c *net.UnixConn) {
+	_, _ = c.Write([]byte{0})
+	_ = c.Close()
+}
+
 // askShepherd asks the desk of one of our ancestors. If that fails, the answer is empty.
 func askShepherd(pid int) (a answer) {
-	text, _ := os.ReadFile(procfs.Of(pid).Path("cmdline"))
-	argv := words(text).list()
-	if len(argv) == 0 {
-		return a
-	}
-	c, err := net.DialUnix("unix", nil, deskAddress(argv[len(argv)-1]))
-	if err != nil {
-		return a
-	}
-	defer c.Close()
-	if peerOf(c) == pid { // any process can take an abstract name
+	if c := dialDesk(pid); c != nil {
+		defer c.Close()
+		_ = c.CloseWrite()
 		_ = c.SetDeadline(time.Now().Add(deskTime))
 		_ = json.NewDecoder(io.LimitReader(c, maxOpening)).Decode(&a)
 	}
 	return a
+}
+
+// dialDesk connects to the desk of a shepherd. It returns nil if that fails.
+func dialDesk(pid int) *net.UnixConn {
+	text, _ := os.ReadFile(procfs.Of(pid).Path("cmdline"))
+	argv := words(text).list()
+	if len(argv) == 0 {
+		return nil
+	}
+	c, err := net.DialUnix("unix", nil, deskAddress(argv[len(argv)-1]))
+	if err == nil && peerOf(c) != pid { // any process can take an abstract name
+		_ = c.Close()
+		return nil
+	}
+	return c
+}
+
+func descends(pid, from int) bool {
+	for s := range ancestors(pid) {
+		if int(s.PID) == from {
+			return true
+		}
+	}
+	return false
 }
 
 // peerOf returns the pid of the process at the other end, or 0.

@@ -30,7 +30,8 @@
 // shepherd goes on as the wrapper ([AtShepherd]). It has a session of its own, so that a kill of our
 // group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too.
 //
-// The rule for the end of a job is in herd.go, and the rule for daemons in census.go.
+// The rule for the end of a job is in herd.go, and the rule for daemons in census.go. At a deadline
+// ([Job.Extend]), the shepherd kills its tree, or pauses it (pause.go).
 //
 // # The gate
 //

@@ -27,6 +27,14 @@ type herd struct {
 	wake   <-chan time.Time
 	ending bool      // the processes were told to end
 	giveUp time.Time // when the survivors of SIGKILL count as stuck; zero before the first SIGKILL
+
+	// See pause.go. The owner calls review when alarm or again fires, and followOuter for outer.
+	deadline    *deadline
+	alarm       <-chan struct{} // nil if no deadline is set
+	again       <-chan time.Time
+	outer       <-chan outerPause
+	outerPauses int
+	pauser      *pauser // nil unless threads are paused
 }
 
 // terms are the [Options] that say how a job ends.
@@ -35,6 +43,7 @@ type terms struct {
 	Grace      time.Duration
 	WaitAll    bool
 	Rest       Rest
+	Pause      bool
 }
 
 // progress says how far a job has got.
@@ -51,6 +60,9 @@ type progress struct {
 	Lost      bool
 	Expired   bool // the deadline has caused the loss
 	Stuck     bool // processes have survived SIGKILL for killPatience
+
+	Paused  bool   // the job is paused, because its deadline has passed
+	Refuses string // see Exit.Unpausable
 }
 
 // over is the rule for the end of a job.
@@ -123,6 +135,9 @@ func (h *herd) obey(o order) {
 	}
 	if o.Lose && !h.Lost {
 		h.Lost, h.Daemons = true, nil
+		if h.pauser != nil || h.alarm != nil && h.deadline.passed() { // the job must never run again
+			h.Grace = 0
+		}
 		h.end(h.LostSignal, h.Grace)
 	}
 	switch {
@@ -152,14 +167,6 @@ func (h *herd) survive() {
 	h.cancel()
 	if h.Lost {
 		h.end(h.LostSignal, h.Grace)
-	}
-}
-
-// expire kills the job at its deadline.
-func (h *herd) expire() {
-	if !h.over() {
-		h.Lost, h.Expired, h.Daemons = true, true, nil
-		h.end(syscall.SIGKILL, 0)
 	}
 }
 

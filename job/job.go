@@ -33,9 +33,15 @@ type Options struct {
 	// killed. The program must then call [AtShepherd] in main, and [Job.Close] after the job. Systems
 	// other than Linux ignore this option.
 	Shepherd bool
+	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
+	// It goes on when the deadline is extended. Its daemons are not paused. The Job calls Pause after
+	// each change.
+	Pause func(paused bool)
 }
 
-func (o *Options) terms() terms { return terms{o.LostSignal, o.Grace, o.WaitAll, o.Rest} }
+func (o *Options) terms() terms {
+	return terms{o.LostSignal, o.Grace, o.WaitAll, o.Rest, o.Pause != nil}
+}
 
 // Rest says what happens to the processes that a command leaves running when it is cut short. A
 // command is cut short if a signal kills it, if it exits with the status 128+n, if it exits after we
@@ -70,6 +76,8 @@ type Exit struct {
 	// Expired says that the shepherd has killed the job at the deadline of [Job.Extend]. Lost is then
 	// set too.
 	Expired bool
+	// Unpausable names the process because of which an expired job was killed in spite of Options.Pause.
+	Unpausable string
 	// Left is the number of descendants that still exist 5 s after SIGKILL. They are in
 	// uninterruptible sleep, or belong to another user. [Job.Running] names them.
 	Left int

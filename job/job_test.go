@@ -40,11 +40,11 @@ func TestMain(m *testing.M) {
 	if os.Getenv("WRAP_NO_PIDFD") != "" {
 		pidfdOpen = func(int, int) (int, error) { return -1, syscall.EPERM }
 	}
-	AtShepherd(func(j *Job, _ []byte) {
+	AtShepherd(Heir{Inherit: func(j *Job, _ []byte) {
 		if j != nil {
 			j.Wait()
 		}
-	})
+	}})
 	if len(os.Args) > 2 && os.Args[1] == "getenv" {
 		fmt.Println(Getenv(os.Args[2]))
 		os.Exit(0)

@@ -8,7 +8,7 @@ import (
 )
 
 // AtShepherd does nothing: shepherds run only on Linux.
-func AtShepherd(heir func(j *Job, will []byte)) {}
+func AtShepherd(Heir) {}
 
 // Getenv is os.Getenv. Only the Linux version also finds a variable that sudo has removed.
 func Getenv(name string) string { return os.Getenv(name) }
@@ -17,6 +17,15 @@ func isShepherd(int) bool { return false }
 
 type deadline struct{}
 
-func (*deadline) extend(time.Duration) {}
-func (*deadline) isSet() bool          { return false }
-func (*deadline) close()               {}
+func (*deadline) extend(time.Duration)   {}
+func (*deadline) isSet() bool            { return false }
+func (*deadline) close()                 {}
+func (*deadline) passed() bool           { return false }
+func (*deadline) watch() <-chan struct{} { return nil }
+
+// Without a deadline, nothing is ever paused.
+type pauser struct{}
+
+func newPauser() *pauser                   { return nil }
+func (*pauser) pause(func() []process) int { return 0 }
+func (*pauser) resume() bool               { return true }

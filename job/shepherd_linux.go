@@ -1,6 +1,7 @@
 package job
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"runtime"
 	"strconv"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -39,11 +41,7 @@ func isShepherd(pid int) bool {
 
 // AtShepherd must be called early in main by a program that uses Options.Shepherd. In a shepherd,
 // it does the shepherd's work, and does not return.
-//
-// If the wrapper is killed after [Job.Bequeath], or exits after [Job.Leave], the shepherd calls heir
-// with the job and the data of Bequeath. The shepherd exits when heir has returned. If the command
-// was never started, the job is nil.
-func AtShepherd(heir func(j *Job, will []byte)) {
+func AtShepherd(heir Heir) {
 	if len(os.Args) != 4 || os.Args[0] != procfs.ShepherdName {
 		return
 	}
@@ -56,14 +54,14 @@ func AtShepherd(heir func(j *Job, will []byte)) {
 	unix.CloseOnExec(timer)
 	s := &shepherd{
 		wrapper: os.Getppid(), link: newLink(os.NewFile(uintptr(sock), "wrapper")), deadline: &deadline{fd: timer},
-		signals: Notify(),
+		signals: Notify(), heir: heir,
 	}
 	_ = os.WriteFile(procfs.Self.Path("comm"), []byte(procfs.ShepherdName), 0) // until now it is "exe"
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
 	if j := s.serve(); s.will != nil {
 		closeInherited()
-		heir(j, s.will)
+		heir.Inherit(j, s.will)
 	}
 	os.Exit(0)
 }
@@ -76,11 +74,11 @@ type shepherd struct {
 	desk     *desk
 	signals  chan os.Signal
 	will     []byte
+	heir     Heir
 
-	job     *Job // reaps the children; later the heir gets it
-	herd    herd
-	expired <-chan struct{}
-	halted  bool // SIGTSTP was passed on, and no SIGCONT since
+	job    *Job // reaps the children; later the heir gets it
+	herd   herd
+	halted bool // SIGTSTP was passed on, and no SIGCONT since
 }
 
 // serve returns when the wrapper has ended. The result is nil if the command was not started.
@@ -113,6 +111,7 @@ func (s *shepherd) start(o *opening) (r report) {
 		<-s.signals
 	}
 	s.job = newJob(Options{Signals: s.signals})
+	s.job.pid, s.job.deadline = os.Getpid(), s.deadline
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the kernel kills the command when this thread ends
@@ -135,9 +134,11 @@ func (s *shepherd) start(o *opening) (r report) {
 	// stopped for ever (POSIX.1-2024, _exit).
 	_, _ = unix.Setsid()
 	if o.Deadline {
-		s.expired = s.deadline.watch()
+		s.herd.watch(s.deadline)
 	}
-	go s.desk.serve(answer{s.job.command, o.Changes})
+	outer := make(chan outerPause)
+	s.herd.outer = outer
+	go s.desk.serve(answer{s.job.command, o.Changes}, outer)
 	return report{progress: s.herd.progress}
 }
 
@@ -200,11 +201,17 @@ func (s *shepherd) follow(r report) {
 			s.link.send(r, nil)
 		}
 	}()
+	if s.herd.Pause && s.heir.StandIn != nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		go s.standIn(ctx)
+	}
 	requests, changes, halts := messages[request](s.link), s.job.changes, notifyStops()
 	for sent, left := r, false; ; {
 		var news chan<- report
 		if r.progress = s.herd.progress; !reflect.DeepEqual(r, sent) {
 			news = outbox
+			s.job.latest.Store(new(r.progress))
 		}
 		select {
 		case news <- r:
@@ -226,7 +233,7 @@ func (s *shepherd) follow(r report) {
 				continue
 			case c.ended():
 				s.herd.reaped(c)
-			case c.status.Stopped() && (s.herd.isCommand(c.pid) || s.herd.Ended):
+			case c.status.Stopped() && s.herd.pauser == nil && (s.herd.isCommand(c.pid) || s.herd.Ended):
 				r.Stops, r.Stopped, r.StopStatus = r.Stops+1, c.pid, c.status
 			}
 			s.job.resume <- true
@@ -236,9 +243,33 @@ func (s *shepherd) follow(r report) {
 			s.relay(sig.(syscall.Signal))
 		case <-s.herd.wake:
 			s.herd.tick()
-		case <-s.expired:
-			s.herd.expire()
+		case <-s.herd.alarm:
+			s.herd.review()
+		case <-s.herd.again:
+			s.herd.review()
+		case p := <-s.herd.outer:
+			s.herd.followOuter(p)
 		}
+	}
+}
+
+// standInInterval is how often the shepherd checks whether its wrapper is stopped. The kernel tells
+// only the wrapper's parent.
+const standInInterval = 500 * time.Millisecond
+
+// standIn runs Heir.StandIn whenever the wrapper is stopped, until ctx ends.
+func (s *shepherd) standIn(ctx context.Context) {
+	await := func(stopped bool) bool {
+		for ctx.Err() == nil && isStopped(s.wrapper) != stopped {
+			time.Sleep(standInInterval)
+		}
+		return ctx.Err() == nil
+	}
+	for await(true) {
+		stop, cancel := context.WithCancel(ctx)
+		go s.heir.StandIn(stop, s.job, s.will)
+		await(false)
+		cancel()
 	}
 }
 
@@ -260,9 +291,8 @@ func (s *shepherd) relay(sig syscall.Signal) {
 
 // succeed makes the shepherd the job's wrapper.
 func (s *shepherd) succeed() *Job {
-	s.job.pid = os.Getpid()
 	next := newSupervisor(s.job)
-	next.herd, next.phase, next.signals, next.expired = s.herd, phaseRunning, s.signals, s.expired
+	next.herd, next.phase, next.signals = s.herd, phaseRunning, s.signals
 	if s.herd.Ended {
 		next.commandEnded()
 	}

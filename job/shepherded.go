@@ -1,6 +1,7 @@
 package job
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -48,6 +49,16 @@ func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, er
 	return w, nil
 }
 
+// Heir says what a shepherd does in the wrapper's place. Both functions get the data of [Job.Bequeath].
+type Heir struct {
+	// Inherit is called if the wrapper is killed, or exits after [Job.Leave]. The shepherd exits when
+	// Inherit has returned. If the command was never started, the job is nil.
+	Inherit func(j *Job, will []byte)
+	// StandIn is called for a job with Options.Pause while the wrapper is stopped, as by Ctrl-Z. It may
+	// call [Job.Extend] and [Job.Pinned], and must return when ctx ends. It may be nil.
+	StandIn func(ctx context.Context, j *Job, will []byte)
+}
+
 // Bequeath gives the shepherd the data that it needs to go on without us: see [AtShepherd]. Call it
 // before Open. Without a shepherd, it does nothing.
 func (j *Job) Bequeath(will []byte) {
@@ -57,8 +68,8 @@ func (j *Job) Bequeath(will []byte) {
 }
 
 // Extend sets the job's deadline, a time on CLOCK_BOOTTIME, or moves it forward. At the deadline the
-// shepherd kills the job, even if we are stopped or hang. The first call must come before Open. Any
-// goroutine may call Extend, and it never blocks. Without Options.Shepherd, it does nothing.
+// shepherd kills or pauses the job, even if we are stopped or hang. The first call must come before
+// Open. Any goroutine may call Extend, and it never blocks. Without Options.Shepherd, it does nothing.
 func (j *Job) Extend(until time.Duration) { j.deadline.extend(until) }
 
 // Alone is closed if the shepherd is killed before the job is over. The command is then killed too,
@@ -106,16 +117,22 @@ func (j *Job) Close() {
 // Running names the processes of the job, parents first, in the form "make (4711)". It leaves out
 // the daemons that the job does not wait for. A process can put any bytes into its name.
 func (j *Job) Running() (names []string) {
+	for _, p := range j.members() {
+		names = append(names, p.String())
+	}
+	return names
+}
+
+func (p process) String() string { return fmt.Sprintf("%s (%d)", p.name(), p.pid) }
+
+func (j *Job) members() []process {
 	root := j.pid
 	select {
 	case <-j.shepherdGone:
 		root = os.Getpid()
 	default:
 	}
-	for _, p := range below(root, j.latest.Load().isDaemon) {
-		names = append(names, fmt.Sprintf("%s (%d)", p.name(), p.pid))
-	}
-	return names
+	return below(root, j.latest.Load().isDaemon)
 }
 
 // reported handles a report of the shepherd.
@@ -173,8 +190,12 @@ func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
 		s.herd.Ended, s.herd.Status = true, status
 		s.commandEnded()
 	}
+	if s.deadline.isSet() {
+		s.herd.watch(s.deadline)
+	}
 	s.herd.survive()
 	s.herd.reaped(change{})
+	s.herd.review()
 	close(s.alone)
 }
 
@@ -193,6 +214,5 @@ func (s *supervisor) forgetShepherd() {
 	if s.phase != phaseAtGate { // before that, the socket belongs to the caller of Open or Abandon
 		_ = s.gate.Close()
 	}
-	s.deadline.close()
 	close(s.shepherdGone)
 }

@@ -46,7 +46,6 @@ type supervisor struct {
 	resumed      time.Time                    // when we were last continued
 
 	nextLinger <-chan time.Time // when to send to Job.lingers; stays set after it has fired
-	expired    <-chan struct{}  // in a shepherd that has lost its wrapper: receives at the deadline
 }
 
 func newSupervisor(j *Job) *supervisor {
@@ -68,6 +67,7 @@ func (s *supervisor) run() {
 	for s.reaping {
 		s.stepAfterDone()
 	}
+	s.deadline.close()
 }
 
 func (s *supervisor) isDone() bool { return s.herd.over() || s.herd.Lost && s.herd.Stuck }
@@ -75,7 +75,9 @@ func (s *supervisor) isDone() bool { return s.herd.over() || s.herd.Lost && s.he
 // publish makes the herd's progress known to [Job.Running] and [Job.Lingers].
 func (s *supervisor) publish() {
 	h := &s.herd
-	s.latest.Store(new(h.progress))
+	if old := s.latest.Swap(new(h.progress)); old.Paused != h.Paused && s.opts.Pause != nil {
+		s.opts.Pause(h.Paused)
+	}
 	if s.nextLinger == nil && h.cutShort() && (h.Rest == AwaitRest && !h.WaitAll || h.Stuck) {
 		s.nextLinger = time.After(dyingTime)
 	}
@@ -113,8 +115,12 @@ func (s *supervisor) step() {
 		s.tell(order{Lose: true})
 	case <-s.herd.wake:
 		s.herd.tick()
-	case <-s.expired:
-		s.herd.expire()
+	case <-s.herd.alarm:
+		s.herd.review()
+	case <-s.herd.again:
+		s.herd.review()
+	case p := <-s.herd.outer:
+		s.herd.followOuter(p)
 	case <-s.nextLinger:
 		if !s.herd.Lost && len(s.lingers) == 0 {
 			s.lingers <- s.result()
@@ -186,6 +192,9 @@ func (s *supervisor) finish() {
 	}
 	signal.Stop(s.halts)
 	s.endWitness()
+	if s.herd.pauser != nil && s.herd.over() {
+		s.herd.pauser.resume()
+	}
 	s.exit = s.result()
 	close(s.done)
 }
@@ -196,7 +205,7 @@ func (s *supervisor) result() Exit {
 	if !h.Ended { // the command has survived SIGKILL, and we no longer wait for it
 		status = syscall.WaitStatus(syscall.SIGKILL)
 	}
-	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired}
+	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired, Unpausable: h.Refuses}
 	e.Interrupted = (s.tty || !s.groupSignals[syscall.SIGINT].IsZero()) && e.Signaled && status.Signal() == syscall.SIGINT
 	switch {
 	case h.Stuck:

@@ -75,7 +75,7 @@ func (s *settings) readBatch(r *raw) error {
 	}
 	s.batch.Every = time.Duration(r.every)
 	s.locker.NeedFence = true
-	if r.lease == 0 {
+	if r.lease == 0 && s.locker.Failover == 0 {
 		r.lease = getopt.Seconds(batchLeaseDefault)
 		s.locker.Lease = batchLeaseDefault
 	}

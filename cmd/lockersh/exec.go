@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"strconv"
@@ -107,7 +106,7 @@ func keeperMain(socket string) int {
 		defer anchor.Close()
 	}
 	var c keptLock
-	if err != nil || json.Unmarshal(text, &c) != nil {
+	if err != nil || c.decode(text) != nil {
 		return exitInternal // there is no lock to keep
 	}
 	_ = job.Notify() // signals from the terminal must not end the keeper
@@ -116,7 +115,7 @@ func keeperMain(socket string) int {
 		return exitInternal // the process has ended, and the lock with it
 	}
 	job.Acknowledge(fd)
-	l, err := c.adopt()
+	l, err := c.adopt(nil)
 	if err != nil {
 		return exitInternal
 	}

@@ -78,7 +78,7 @@ complete checkpoint. On SIGTERM, lockersh saves the command and ends it. When
 the command ends by itself, lockersh removes the checkpoints, and each lockersh
 that waits for the lock ends with the same status. --checkpoint needs:
   - root, and the program CRIU
-  - a lease (30 s if you do not give --lease)
+  - a lease (30 s if you give neither --lease nor --failover)
   - output to files
   - a command that can safely repeat the work since the last checkpoint. It
     must read the current fencing token from the file that the variable
@@ -142,6 +142,7 @@ type settings struct {
 	list, json, verbose, quiet bool
 	ignoreDefaults             bool
 
+	config  clientconfig.Config
 	locker  client.Options
 	job     job.Options
 	fenceFD int // -1 for none
@@ -198,6 +199,7 @@ type raw struct {
 	getopt.Standard
 	hosts, port, path      string
 	locks                  nameList
+	failover               failoverTime
 	timeout, hold, lease   getopt.Seconds
 	grace, connectDelay    getopt.Seconds
 	slots                  uint32
@@ -241,6 +243,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "if nested locks would deadlock, end with status 77 instead of printing a warning")
 	fs.Var(&r.hold, "hold", "lose the lock when it has been held for this time; 0 means no limit")
 	fs.Var(&r.lease, "lease", "lose the lock when the cluster has received no renewal from lockersh for this time. The command is killed before the time is over. 0 means no lease")
+	fs.Var(&r.failover, "failover", "let a waiting job have the lock if this host is silent for this time. A job that has lost contact pauses before that, and goes on only if it still has the lock. off means no failover")
 	r.onLost = onLostDefault
 	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
 	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, in addition to the signal of --on-lost. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
@@ -273,6 +276,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)
+	getopt.Later(fs, "failover")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -305,6 +309,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
+	s.config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil
 	}
@@ -359,6 +364,9 @@ func (at site) parse(args []string) (*settings, error) {
 	}
 	s.warnOfNames(&r)
 	if err := checkSystem(at.goos, &r, fs.Changed("for")); err != nil {
+		return nil, err
+	}
+	if err := s.readFailover(&r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
 	if err := s.readTerms(&r, fs, at); err != nil {

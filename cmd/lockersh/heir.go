@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
 const (
-	// On a host without a node, nothing but a release ends a hold. So the shepherd there tries for
-	// unwatchedTime.
-	unwatchedTime = time.Hour
+	// longReleaseTime is how long the shepherd tries to release a hold with keptLock.MustRelease.
+	longReleaseTime = time.Hour
 	// heirDelay is the pause between two tries to reach a server.
 	heirDelay = 500 * time.Millisecond
 )
@@ -29,13 +30,17 @@ type keptLock struct {
 	Port    string
 	Family  client.Family
 	Local   bool
+	Servers []string  // from the configuration, as lockersh has read it
+	Keys    [4]string // likewise: the fields of keys.Files
 	Locks   []string
 	Fence   uint64
 	Request [16]byte
 
-	Since, Limit, Once, Lease, Notice time.Duration
-	OnLostRun                         string
-	Unwatched                         bool // no node watches the process
+	Since, Limit, Once, Lease, Failover, Notice time.Duration
+	OnLostRun                                   string
+	// MustRelease says that the end of the process cannot replace a release: no node watches the
+	// process, or --once-retry needs the exit status.
+	MustRelease bool
 
 	// Only the keeper needs these.
 	ID         string // the mark of the command's processes: see newID
@@ -45,49 +50,75 @@ type keptLock struct {
 }
 
 // describe describes the hold l, which is tied to the process pid.
-func (s *settings) describe(l *client.Locker, pid int) keptLock {
+func (s *settings) describe(l *client.Locker, pid int) *keptLock {
 	g, o := l.Grant(), &s.locker
-	return keptLock{
+	files := s.config.Keys
+	return &keptLock{
 		PID: pid, User: transport.ToUTF8(l.User()),
 		Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: s.local,
+		Servers: transport.ListToUTF8(s.config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
 		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID,
-		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Notice: o.Notice, OnLostRun: transport.ToUTF8(s.onLostRun),
+		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Failover: o.Failover, Notice: o.Notice,
+		OnLostRun:  transport.ToUTF8(s.onLostRun),
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
 	}
 }
 
-func (k keptLock) encode() []byte {
+func (k *keptLock) encode() []byte {
 	text, _ := json.Marshal(k) // cannot fail for these types
 	return text
 }
 
-// adopt takes the hold over.
-func (k keptLock) adopt() (*client.Locker, error) {
+// decode reads the result of encode. From then on, this process uses the configuration of lockersh.
+func (k *keptLock) decode(text []byte) error {
+	if err := json.Unmarshal(text, k); err != nil {
+		return err
+	}
+	files := transport.ListFromUTF8(k.Keys[:])
+	clientconfig.Pin(clientconfig.Config{
+		Servers: transport.ListFromUTF8(k.Servers),
+		Keys:    keys.Files{Keys: files[0], Cert: files[1], CertKey: files[2], CA: files[3]},
+	})
+	return nil
+}
+
+// hold returns the hold in the form that package client needs. The job may be nil.
+func (k *keptLock) hold(j *job.Job) (client.Options, client.Grant) {
 	o := client.Options{
 		PID: k.PID, User: transport.FromUTF8(k.User), Hosts: transport.ListFromUTF8(k.Hosts), Port: transport.FromUTF8(k.Port), Family: k.Family,
-		Locks: transport.ListFromUTF8(k.Locks), All: len(k.Locks) > 1, HoldLimit: k.Limit, Once: k.Once, Lease: k.Lease, Notice: k.Notice,
-		Autounlock: true, KeepOnClose: true, ConnectTries: int(unwatchedTime / heirDelay), ConnectDelay: heirDelay,
+		Locks: transport.ListFromUTF8(k.Locks), All: len(k.Locks) > 1, HoldLimit: k.Limit, Once: k.Once,
+		Lease: k.Lease, Failover: k.Failover, Notice: k.Notice,
+		Autounlock: true, KeepOnClose: true, ConnectTries: int(longReleaseTime / heirDelay), ConnectDelay: heirDelay,
 	}
 	if k.Local {
 		o.Dial = local.Dial
 	}
+	if j != nil && k.Failover > 0 {
+		setDeadlineHooks(&o, j)
+	}
+	return o, client.Grant{Locks: o.Locks, Fence: k.Fence, ID: k.Request, Since: k.Since}
+}
+
+// adopt takes the hold over. The job may be nil.
+func (k *keptLock) adopt(j *job.Job) (*client.Locker, error) {
+	o, grant := k.hold(j)
 	if k.Fence == 0 { // a server of IPC::Locker knows a hold only by its owner, and grants it again
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 		defer cancel()
 		o.Try = true
 		return client.Acquire(ctx, o)
 	}
-	return client.Adopt(o, client.Grant{Locks: o.Locks, Fence: k.Fence, ID: k.Request, Since: k.Since})
+	return client.Adopt(o, grant)
 }
 
 // inherit runs in the shepherd when lockersh has ended before its job. It does what lockersh would
-// have done: see job.AtShepherd.
+// have done: see job.Heir.
 func inherit(j *job.Job, will []byte) {
 	var k keptLock
 	var l *client.Locker
-	err := json.Unmarshal(will, &k)
+	err := k.decode(will)
 	if err == nil {
-		l, err = k.adopt()
+		l, err = k.adopt(j)
 	}
 	switch {
 	case err != nil && j != nil:
@@ -97,11 +128,21 @@ func inherit(j *job.Job, will []byte) {
 		release(l)
 	default:
 		r := &lockedJob{job: j, lock: l, heir: true, patience: releaseTime, onLost: lostHook{command: transport.FromUTF8(k.OnLostRun)}}
-		if k.Unwatched && k.Lease == 0 {
-			r.patience = unwatchedTime
+		if k.MustRelease {
+			r.patience = longReleaseTime
 		}
 		r.lossKnown = j.Losing()
 		r.keep()
 		r.onLost.wait(nil)
+	}
+}
+
+// standIn runs in the shepherd while lockersh is stopped, and renews a hold with --failover. If the hold
+// is lost, the job pauses at its deadline, and lockersh ends it when it continues.
+func standIn(ctx context.Context, j *job.Job, will []byte) {
+	var k keptLock
+	if k.decode(will) == nil {
+		o, grant := k.hold(j)
+		_ = client.StandIn(ctx, o, grant)
 	}
 }

@@ -41,6 +41,9 @@ func runAsChild(s *settings) (code int, err error) {
 	}
 	signals := s.batch.notify(s)
 	s.job.Shepherd = true
+	if s.locker.Failover > 0 {
+		s.job.Pause = s.reportPause
+	}
 	r := &lockedJob{patience: releaseTime, onLost: lostHook{command: s.onLostRun}}
 	if r.job, err = job.Prepare(s.job); err != nil {
 		return job.StartCode(err), err
@@ -72,15 +75,15 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		o.PID = os.Getpid() // this system has no shepherds, and the hold must outlast the command
 	}
 	o.Notice = s.endingTime()
-	o.Hooks.Renewed = func(until time.Duration) { r.job.Extend(until - leaseMargin(o.Lease)) }
+	setDeadlineHooks(o, r.job)
 	if r.lock, err = client.New(*o); err != nil {
 		return exitUsage, misuse{err}
 	}
 	if code, err := s.awaitLock(r.lock, signals, r.job.Done(), nil); err != nil {
 		return code, err
 	}
-	if o.Lease > 0 {
-		o.Hooks.Renewed(r.lock.Grant().Since + o.Lease)
+	if term := max(o.Lease, o.Failover); term > 0 {
+		o.Hooks.Renewed(r.lock.Grant().Since + term)
 	}
 	will := s.describe(r.lock, o.PID)
 	r.job.Bequeath(will.encode())
@@ -88,8 +91,8 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		release(r.lock)
 		return exitInternal, err
 	}
-	if r.anchor = takeAnchor(context.Background(), r.lock); r.anchor == nil {
-		will.Unwatched = true
+	if r.anchor = takeAnchor(context.Background(), r.lock); o.Lease == 0 && (r.anchor == nil || o.Retry) {
+		will.MustRelease, r.mustRelease = true, true
 		r.job.Bequeath(will.encode())
 	}
 	return 0, nil
@@ -119,7 +122,7 @@ func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err 
 	case sig != 0:
 		return 0, signalled(sig)
 	case errors.Is(err, job.ErrExpired):
-		return exitLost, leaseOver(s.shownNames())
+		return exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time", s.shownNames())
 	}
 	return job.StartCode(err), err
 }

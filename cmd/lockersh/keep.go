@@ -38,7 +38,8 @@ type lockedJob struct {
 	anchor   *os.File      // nil if no node watches the job, and in the shepherd
 	warn     func()        // if not nil, it is called before the job is ended after a loss
 
-	lossKnown bool // the loss has been reported
+	mustRelease bool // see keptLock.MustRelease
+	lossKnown   bool // the loss has been reported
 }
 
 func (r *lockedJob) names() string {
@@ -55,8 +56,7 @@ func (r *lockedJob) keep() job.Exit {
 	defer r.job.Close()
 	names := r.names()
 	if exit.Expired && !r.lossKnown {
-		fmt.Fprintln(os.Stderr, "lockersh:", leaseOver(names))
-		r.onLost.start(lostVariables(r.lock, client.CauseLease, r.job.CommandPID()))
+		r.reportExpiry(exit)
 	}
 	if exit.Lost {
 		exit.Code, exit.Interrupted = exitLost, false
@@ -69,7 +69,7 @@ func (r *lockedJob) keep() job.Exit {
 	case errors.Is(err, client.ErrSuspended):
 		fmt.Fprintf(os.Stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", names)
 		exit.Code, exit.Interrupted = exitSuspended, false
-	case !isReleased(err) && r.anchor == nil:
+	case !isReleased(err) && r.mustRelease:
 		r.job.Leave() // the shepherd goes on trying
 	}
 	return exit
@@ -124,6 +124,16 @@ func (r *lockedJob) reportLoss(loss client.Loss) {
 		r.onLost.start(lostVariables(r.lock, loss.Cause, r.job.CommandPID()))
 	}
 	r.lossKnown = true
+}
+
+// reportExpiry is reportLoss for a job that the shepherd has killed at its deadline.
+func (r *lockedJob) reportExpiry(exit job.Exit) {
+	cause, why := client.CauseLease, "the lease of "+r.names()+" was almost over; no server had renewed it in time, or lockersh had been stopped"
+	if exit.Unpausable != "" {
+		cause, why = client.CauseFailover, "contact with the cluster was lost, and ptrace(2) may not pause "+transport.Printable(exit.Unpausable)+"; run such a job with --failover off"
+	}
+	fmt.Fprintln(os.Stderr, "lockersh: the command was killed, because", why)
+	r.onLost.start(lostVariables(r.lock, cause, r.job.CommandPID()))
 }
 
 func (r *lockedJob) reportRest(exit job.Exit) {
@@ -195,9 +205,4 @@ func (r *lockedJob) renewAnchor(ctx context.Context) {
 			r.anchor = anchor
 		}
 	}
-}
-
-// leaseOver returns the error that explains why the shepherd has killed the job.
-func leaseOver(names string) error {
-	return fmt.Errorf("the command was killed, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped", names)
 }

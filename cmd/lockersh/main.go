@@ -39,7 +39,7 @@ var program = getopt.Program{Name: "lockersh", Version: version, Usage: usage, U
 
 func main() {
 	job.AtGate()
-	job.AtShepherd(inherit)
+	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))
 	}

@@ -33,7 +33,7 @@ const testTimeout = time.Minute
 
 func TestMain(m *testing.M) {
 	job.AtGate()
-	job.AtShepherd(inherit)
+	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	checkpoint.AtStage()
 	if os.Args[0] == batch.Name {
 		os.Exit(runner.Run(os.Args[1:]))

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/account"
@@ -49,7 +50,21 @@ type Default struct {
 
 // Load reads the files and the environment. An error in a file is one line, with the file's name,
 // the line and the cause.
-func Load() (Config, error) { return load(systemFile) }
+func Load() (Config, error) {
+	if c := pinned.Load(); c != nil {
+		return *c, nil
+	}
+	return load(systemFile)
+}
+
+var pinned atomic.Pointer[Config]
+
+// Pin makes Load return c until unpin is called. It is for a process that takes over a hold: the
+// files may have changed since the grant, and may now be wrong or name another cluster.
+func Pin(c Config) (unpin func()) {
+	pinned.Store(&c)
+	return func() { pinned.Store(nil) }
+}
 
 func load(system string) (c Config, err error) {
 	for _, path := range files(system) {

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/job"
+)
+
+// failoverTime is the value of --failover: a time, or "off". A false in client.toml also means off.
+type failoverTime struct{ getopt.Seconds }
+
+// Set implements pflag.Value.
+func (f *failoverTime) Set(text string) error {
+	if word := strings.ToLower(strings.TrimSpace(text)); word == "off" || word == "false" {
+		text = "0"
+	}
+	return f.Seconds.Set(text)
+}
+
+// readFailover reads --failover. hasPID means that the command line has --for.
+func (s *settings) readFailover(r *raw, hasPID bool) error {
+	switch s.locker.Failover = time.Duration(r.failover.Seconds); {
+	case s.locker.Failover == 0:
+	case r.exec || hasPID || r.release:
+		return errors.New("--failover cannot be used with --exec, --for or --release: lockersh has to keep running to pause the job")
+	case r.lease > 0:
+		return errors.New("--failover and --lease exclude each other: a job that loses contact is either paused or killed")
+	}
+	return nil
+}
+
+// setDeadlineHooks makes each renewal of a hold move the deadline of its job. With --failover, the job
+// pauses when a quarter of the time is left.
+func setDeadlineHooks(o *client.Options, j *job.Job) {
+	margin := max(leaseMargin(o.Lease), o.Failover/4)
+	o.Hooks.Renewed = func(until time.Duration) { j.Extend(until - margin) }
+	o.Hooks.Pinned = j.Pinned
+}
+
+func (s *settings) reportPause(paused bool) {
+	if paused {
+		s.notice("no contact with the cluster; the job is paused until it is known whether it still has the lock %s; kill -9 ends it", s.shownNames())
+	} else {
+		s.notice("the job still has the lock %s, and goes on", s.shownNames())
+	}
+}

@@ -1,0 +1,40 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/clientconfig"
+)
+
+func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	file, socket := filepath.Join(dir, "client.toml"), filepath.Join(dir, "first")
+	t.Setenv(clientconfig.Variable, file)
+	check(os.WriteFile(file, []byte("servers = '"+socket+"'"), 0o600))
+	s, err := parseArgs([]string{"--lock", "a", "true"})
+	check(err)
+	l, err := client.Adopt(s.locker, client.Grant{Locks: []string{"a"}, Fence: 1})
+	check(err)
+	defer l.Close()
+
+	check(os.WriteFile(file, []byte("servers = ["), 0o600))
+	var k keptLock
+	defer clientconfig.Pin(clientconfig.Config{})()
+	check(k.decode(s.describe(l, os.Getpid()).encode()))
+	heir, err := k.adopt(nil)
+	check(err)
+	defer heir.Close()
+	if got := heir.PingStatus(t.Context()).Status; !strings.HasSuffix(got, socket) {
+		t.Errorf("got %q, want the server %s", got, socket)
+	}
+}

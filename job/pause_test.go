@@ -1,0 +1,135 @@
+package job
+
+import (
+	"os"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// steps appends to the file $STEPS until the file $STEPS.end exists. It forks all the time.
+const steps = `until test -e "$STEPS.end"; do /bin/echo >>"$STEPS"; done`
+
+// pausable is a job with Options.Pause.
+type pausable struct {
+	*Job
+	file    string
+	changes chan bool
+}
+
+// startPausable runs a script, and waits for its first step. In the script, $0 is this program.
+func startPausable(t *testing.T, script string) *pausable {
+	t.Helper()
+	p := &pausable{file: t.TempDir() + "/steps", changes: make(chan bool, 8)}
+	var err error
+	p.Job, err = Prepare(Options{
+		Argv: []string{"sh", "-c", script, os.Args[0]}, Shepherd: true, Rest: AwaitRest, Grace: time.Hour,
+		Pause: func(paused bool) { p.changes <- paused },
+	})
+	if err == nil {
+		p.Extend(bootTime(t) + time.Hour)
+		err = p.Open([]string{"STEPS=" + p.file}, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { KillBelow(); p.Wait(); p.Close() })
+	await(t, "the first step", func() bool { return p.count() > 0 })
+	return p
+}
+
+func (p *pausable) count() int {
+	text, _ := os.ReadFile(p.file)
+	return len(text)
+}
+
+// move sets the deadline, also backward.
+func (p *pausable) move(t *testing.T, by time.Duration) {
+	p.deadline.mu.Lock()
+	defer p.deadline.mu.Unlock()
+	p.deadline.set(bootTime(t) + by)
+}
+
+// pause lets the deadline pass, and returns the number of steps when no process runs any more.
+func (p *pausable) pause(t *testing.T) int {
+	t.Helper()
+	p.move(t, 0)
+	await(t, "the pause", func() bool { return len(p.changes) > 0 && <-p.changes })
+	time.Sleep(2 * pauseInterval) // a write may still be in the kernel
+	return p.count()
+}
+
+func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
+	for name, script := range map[string]string{
+		"shell":     steps,
+		"sessions":  `setsid -w sh -c '` + steps + `' & ` + steps + `; wait`,
+		"threads":   `WRAP_GATE=1 "$0" wrap 0s sh -c '` + steps + `'`,
+		"inner job": `"$0" wrap 0s sh -c '` + steps + `'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := startPausable(t, script)
+			before := p.pause(t)
+			signalDescendants(syscall.SIGCONT) // as after a dropped login
+			time.Sleep(pauseInterval)
+			if got := p.count(); got != before {
+				t.Errorf("the paused job took %d steps", got-before)
+			}
+			p.move(t, time.Hour)
+			await(t, "the next step", func() bool { return p.count() > before })
+			if err := os.WriteFile(p.file+".end", nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if exit := p.Wait(); exit != (Exit{}) {
+				t.Errorf("got %+v, want a normal end", exit)
+			}
+		})
+	}
+}
+
+func TestPausedJobNeverRunsAgainIfItIsLostOrItsShepherdDies(t *testing.T) {
+	const script = `trap "echo cleanup >>$STEPS" TERM; ` + steps
+	for name, end := range map[string]func(*Job){
+		"lost":            (*Job).Lost,
+		"shepherd killed": func(j *Job) { _ = syscall.Kill(j.PID(), syscall.SIGKILL) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := startPausable(t, `"$0" wrap 0s sh -c '`+script+`' & (`+script+`) & wait`)
+			before := p.pause(t)
+			end(p.Job)
+			if exit := p.Wait(); exit.Code != 137 || p.count() != before {
+				t.Errorf("got %+v and %d more steps, want a kill and none", exit, p.count()-before)
+			}
+		})
+	}
+}
+
+func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
+	p := startPausable(t, `(`+steps+`) & wait`)
+	_ = syscall.Kill(p.PID(), syscall.SIGKILL)
+	<-p.Alone()
+	before := p.pause(t)
+	time.Sleep(pauseInterval)
+	if got := p.count(); got != before {
+		t.Errorf("the paused job took %d steps", got-before)
+	}
+	p.move(t, time.Hour)
+	await(t, "the next step", func() bool { return p.count() > before })
+}
+
+func TestJobThatCannotBePausedIsKilled(t *testing.T) {
+	p := startPausable(t, `echo >>"$STEPS"; exec sleep 1000`)
+	await(t, "the exec", func() bool { return strings.HasPrefix(p.Running()[0], "sleep") })
+	runtime.LockOSThread() // this thread is a debugger
+	defer runtime.UnlockOSThread()
+	if err := unix.PtraceSeize(p.CommandPID()); err != nil {
+		t.Fatal(err)
+	}
+	p.move(t, 0)
+	if exit := p.Wait(); !exit.Expired || !strings.HasPrefix(exit.Unpausable, "sleep") {
+		t.Errorf("got %+v, want a kill because of sleep", exit)
+	}
+}
