@@ -23,10 +23,7 @@ type Rule = access.Rule
 var ErrAccess = access.ErrConfig
 
 func (n *Node) openAccess() (err error) {
-	id := keys.Identity{Role: keys.Server, Name: n.cfg.Name, Hosts: append([]string{n.self.host, n.cfg.Host}, n.cfg.HTTPNames...)}
-	if n.cfg.Agent {
-		id.Role = keys.Agent
-	}
+	id := keys.Identity{Role: n.cfg.keyRole(), Name: n.cfg.Name, Hosts: append([]string{n.self.host, n.cfg.Host}, n.cfg.HTTPNames...)}
 	n.access, err = access.New(n.life.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.role.holds, Token: n.role.token}, n.log)
 	if err == nil {
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)

@@ -89,7 +89,8 @@ func TestPythonWithTLS(t *testing.T) {
 	d.expect(0, `^\d+\n$`, `mkdir etc; { echo 'key-file = "../client.key"'; printf 'tls-%s = "../client.pem"\n' cert key ca; } >etc/client.toml
 		export LOCKERD_CLIENT_CONFIG=etc/client.toml; lockersh --lock a true; `+lock)
 	d.expect(1, `lockerd.Error: cannot use the lock server .*refused`, lock)
-	d.expect(1, `lockerd.Error: .*lockctl keygen --cert`, "IPCLOCKER_KEY_FILE=client.key "+lock)
+	d.expect(1, `lockerd.Error: .*lockctl keygen --cert`, "IPCLOCKER_KEY_FILE=agent.key "+lock)
+	d.expect(0, `^\d+\n$`, "lockctl init --key-file server.key lock1 >steps; LOCKERD_CLIENT_CONFIG=lockerd-cluster/client/client.toml "+lock)
 	d.expect(1, `lockerd.Error: cannot load the certificate from .*client.key`, useCertificate+"IPCLOCKER_TLS_CERT=client.key "+lock)
 	d.expect(0, "", "lockctl keygen >other.key; lockctl keygen --cert other.key >other.pem")
 	d.expect(1, `lockerd.Error: .*CERTIFICATE_VERIFY_FAILED`, useCertificate+"IPCLOCKER_TLS_CA=other.pem "+lock)

@@ -1555,6 +1555,9 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
 
     tls = None
     if credentials:
+        stem, suffix = os.path.splitext(credentials.get("key-file", ""))
+        if suffix == ".key" and not any(credentials.get(key) for key in _TLS_KEYS) and os.path.exists(stem + ".pem"):
+            credentials = dict.fromkeys(_TLS_KEYS, stem + ".pem")
         if not all(credentials.get(key) for key in _TLS_KEYS):
             raise Error(f"{credentials_source} asks for TLS, but Python has no TLS without a certificate; {_EXPORT_ADVICE}")
         tls = _Tls(*[os.path.abspath(credentials[key]) for key in _TLS_KEYS])

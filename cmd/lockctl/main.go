@@ -166,7 +166,7 @@ signal n ended the command. Otherwise:
   lockctl restart --node n2 --file /shared/render.ckpt
   lockctl orders
   lockctl --addr lock1,lock2,lock3 members
-  lockctl keygen >server.key
+  lockctl init lock1 lock2 lock3
   lockctl doctor`,
 		Version:           product.Version,
 		SilenceErrors:     true,
@@ -208,7 +208,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.checkpointCommand(), p.restartCommand())
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
-	root.AddCommand(p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
+	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	getopt.Decimal(root)
 	return root

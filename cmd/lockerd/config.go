@@ -282,7 +282,7 @@ func (o *options) validateReach(ctx context.Context) error {
 		if !mayOpen && !loopback(ctx, host) {
 			return usagef("--%s %s is open to other hosts, and the node has no key: %s; or give --insecure if you trust everyone on the network", p.flag, p.addr, makeKey)
 		}
-		if ip := net.ParseIP(host); o.advertise == "" && (host == "" || ip != nil && ip.IsUnspecified()) {
+		if o.advertise == "" && len(o.join) == 0 && isWildcard(p.addr) { // with --join, see chooseAdvertised
 			return usagef("--%s %s means all addresses of this host, but other nodes need a single one to connect to: name it with --advertise", p.flag, p.addr)
 		}
 	}

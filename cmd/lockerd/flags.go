@@ -19,7 +19,7 @@ import (
 
 // options are the settings of a node, from the command line, the environment and the file.
 type options struct {
-	help, version, debug, nofork bool
+	help, version, debug, nofork, check bool
 
 	host, port, path string
 	pidstat          string
@@ -70,7 +70,8 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.gossip, "gossip", "127.0.0.1:1754", "`address` for gossip between nodes, over UDP and TCP; off for a cluster of one node")
 	fs.StringVar(&o.http, "http", "127.0.0.1:1755", "`address` of the console, the HTTP API and the metrics, or off")
 	fs.StringSliceVar(&o.httpNames, "http-names", nil, "more host `names` that browsers and scripts may use for the HTTP port")
-	fs.StringVar(&o.advertise, "advertise", "", "host `name` or address that other nodes use for this one (default the address of --peer)")
+	fs.BoolVar(&o.access.HTTPPrivate, "http-private", false, "other hosts need a key or a token for the HTTP port, except for /healthz, /readyz and /metrics")
+	fs.StringVar(&o.advertise, "advertise", "", "host `name` or address that other nodes use for this one (default the address of --peer; with 0.0.0.0, this host's entry in --join, or else its address on the route to those nodes)")
 	fs.StringVar(&o.access.KeyFile, "key-file", "", "`file` with the cluster's key, from lockctl keygen. With it, nodes encrypt their traffic and accept only nodes that have the key")
 	fs.StringVar(&o.access.TLSCert, "tls-cert", "", "PEM `file` with the node's certificate, for a site with its own authority; its subject needs OU=lockerd-server or OU=lockerd-agent")
 	fs.StringVar(&o.access.TLSKey, "tls-key", "", "PEM `file` with the private key of --tls-cert")
@@ -90,6 +91,8 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.local, "local", false, "serve this user on this host alone, without any port; lockersh --local starts such a server. Ignores LOCKERD_* variables")
 	fs.DurationVar(&o.idleExit, "idle-exit", 10*time.Minute, "with --local: end when nothing has been held or requested for this `time`")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
+	fs.BoolVar(&o.check, "check", false, "test the options, keys, certificates and lock rules, and exit; a node may be running")
+	getopt.Later(fs, "check", "http-private")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
 	fs.BoolVar(&o.version, "version", false, "print the version")
@@ -100,7 +103,7 @@ func flags(o *options) *pflag.FlagSet {
 }
 
 // flagOnly are the options that make no sense in a file or in the environment.
-var flagOnly = map[string]bool{"help": true, "version": true, "nofork": true, "local": true, "idle-exit": true}
+var flagOnly = map[string]bool{"help": true, "version": true, "nofork": true, "check": true, "local": true, "idle-exit": true}
 
 // usageError is an error in the options. lockerd then exits with exitUsage.
 type usageError struct{ error }
@@ -362,10 +365,11 @@ Options:
 `
 
 const helpTail = `
-Every option except --help, --version, --nofork, --local and --idle-exit can
-also be set by a variable (LOCKERD_DATA_DIR for --data-dir). The same options,
-except --config, can be set in the file of --config (data-dir = "..."). The
-command line overrides the environment, and the environment overrides the file.
+Every option except --help, --version, --check, --nofork, --local and
+--idle-exit can also be set by a variable (LOCKERD_DATA_DIR for --data-dir).
+The same options, except --config, can be set in the file of --config
+(data-dir = "..."). The command line overrides the environment, and the
+environment overrides the file. lockctl init writes such files for a cluster.
 
 lockerd stays in the foreground and logs to stderr. Under systemd it reports
 when it is ready (Type=notify). SIGTERM and SIGINT stop it within 5 s. It first
@@ -376,7 +380,7 @@ certificates and lock rules again. The rules are the [[rule]] tables in the
 file of --config.
 
 Exit status:
-   0  stopped by a signal, or idle with --local
+   0  stopped by a signal, idle with --local, or --check found no error
   64  wrong option, variable or file
   69  cannot serve, for example because the data directory cannot be used
   70  internal error, or lockerd did not stop cleanly

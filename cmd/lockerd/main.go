@@ -94,6 +94,16 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 		log.Warn("unknown LOCKERD_ variables in the environment: are they misspelled?", "names", names)
 	}
 
+	if err := o.chooseAdvertised(ctx); err != nil {
+		return printError(stderr, err)
+	}
+	if o.check {
+		if err := o.runCheck(ctx, stdout, log); err != nil {
+			return printError(stderr, err)
+		}
+		return exitOK
+	}
+
 	ports, err := o.listen(ctx, log)
 	if err != nil {
 		return printError(stderr, err)

@@ -33,6 +33,10 @@ type Config struct {
 	// or "off". Clients on a UNIX socket always may.
 	Plaintext string
 
+	// HTTPPrivate makes callers on other hosts need a key or a token for the HTTP port, except for
+	// probes and metrics.
+	HTTPPrivate bool
+
 	// Break says who may break a lock: "any" (the default), "owner" or "admin". It does
 	// not limit operators and administrators.
 	Break string

@@ -149,6 +149,10 @@ func (p *webPort) routes() http.Handler {
 			failNode(w, p.access.Refuse(connected(r), access.Origin, describe(r), "%v", err))
 			return
 		}
+		if err := p.checkPrivate(r); err != nil {
+			failNode(w, err)
+			return
+		}
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		m.ServeHTTP(w, r)
 	})
@@ -158,8 +162,7 @@ func (p *webPort) routes() http.Handler {
 // metrics are exempt, because they name no locks. So load balancers and scrapers may send any Host
 // header.
 func (p *webPort) checkOrigin(r *http.Request) error {
-	switch r.URL.Path {
-	case "/healthz", "/readyz", "/metrics":
+	if isProbe(r) {
 		return nil
 	}
 	if p.origin.Check(r) != nil {

@@ -92,6 +92,17 @@ func Open(dir string) (*Identity, error) {
 	return id, nil
 }
 
+// Check returns the error that Open would return for the content of dir. It writes nothing.
+func Check(dir string) error {
+	_, err := os.Stat(filepath.Join(dir, IdentityFile))
+	if err == nil {
+		_, err = Open(dir)
+	} else if err = refuseForeign(dir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 // ForAgent makes a new identity for an agent. If an earlier start has saved Machine, Boot and Past
 // in dir, they are kept. The agent also works without a writable directory. But then, after a
 // reboot of its machine, it cannot report that the processes of earlier boots have ended.

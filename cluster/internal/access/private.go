@@ -1,0 +1,17 @@
+package access
+
+import "github.com/lockerd/lockerd/internal/keys"
+
+// HTTPIsPrivate reports whether MayRead can return an error.
+func (a *Control) HTTPIsPrivate() bool { return a.cfg.HTTPPrivate }
+
+// IsStranger reports whether the caller is on another host, and has no key, certificate or token.
+func (c Caller) IsStranger() bool { return c.Role == keys.None.String() && !c.IP.IsLoopback() }
+
+// MayRead returns an error if Config.HTTPPrivate keeps the caller out of the HTTP port.
+func (a *Control) MayRead(c Caller, what string) error {
+	if a.cfg.HTTPPrivate && c.IsStranger() {
+		return a.Refuse(c, Plaintext, what, "this node runs with --http-private, so other hosts need a key or a token; for the console, use an SSH tunnel")
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cmd/internal/sitefiles"
+	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+func (p *program) initCommand() *cobra.Command {
+	var site sitefiles.Site
+	var dir string
+	c := &cobra.Command{
+		Use:   "init SERVER...",
+		Short: "Write the keys and the configuration of a new cluster",
+		Long: `init writes three folders: server, agent and client. Each has the keys and the configuration for
+all hosts of that role, and a script that installs them. Name the hosts of the servers, usually three
+or five. init needs no node, and never overwrites a file.
+
+In the new cluster, other hosts need a key for everything but health probes and metrics.
+With --key-file, init uses that server key instead of a new one.`,
+		Example: `  lockctl init lock1 lock2 lock3
+  lockctl init --ipc-locker --dir farm 192.0.2.1 192.0.2.2 192.0.2.3`,
+		RunE: func(_ *cobra.Command, args []string) (err error) {
+			if site.Servers, err = sitefiles.ParseServers(args); err != nil {
+				return err
+			}
+			if site.Keys = []keys.Key{keys.New()}; p.keyFile != "" {
+				if site.Keys, err = keys.ReadFile(p.keyFile); err != nil {
+					return err
+				}
+			}
+			if rest, ok := strings.CutPrefix(dir, "~/"); ok && account.Home() != "" {
+				dir = filepath.Join(account.Home(), rest) // shells do not expand --dir=~/farm
+			}
+			if err := site.Write(dir); err != nil {
+				return fmt.Errorf("%w: %w", errRefused, err)
+			}
+			if n := len(site.Servers); n%2 == 0 {
+				fmt.Fprintf(p.errs, "lockctl: warning: %d servers survive no more failures than %d: use an odd number\n", n, n-1)
+			}
+			if site.IPCLocker {
+				fmt.Fprintln(p.errs, "lockctl: warning: with --ipc-locker, everybody who reaches port 1751 or 1752 can free locks: use a firewall")
+			}
+			if p.json {
+				return json.NewEncoder(p.out).Encode(map[string]any{"dir": dir, "servers": site.Servers, "key": site.Keys[0].ID()})
+			}
+			fmt.Fprintf(p.out, nextSteps, plain(dir), strings.Join(site.Servers, ", "))
+			return nil
+		},
+	}
+	c.Flags().StringVar(&dir, "dir", "lockerd-cluster", "`directory` for the three folders")
+	c.Flags().BoolVar(&site.IPCLocker, "ipc-locker", false, "admit clients without a key, such as those of IPC::Locker, and turn pidstat on")
+	return c
+}
+
+const nextSteps = `Wrote the folders server, agent and client to %s. Keep them secret: they have the keys.
+
+1. Install lockerd on %s, copy the folder server there, and run:
+     sudo sh server/install && sudo systemctl enable --now lockerd
+2. Do the same with the folder agent on all other hosts that run jobs:
+     sudo sh agent/install && sudo systemctl enable --now lockerd
+3. On desks, and other hosts without lockerd:
+     sudo sh client/install
+4. Delete the copied folders. Then try, on any of these hosts:
+     lockctl status
+     lockersh --lock hello -- echo it works
+
+Servers need the TCP ports 1751, 1753 and 1755. Servers and agents need 1754, for TCP and UDP.
+To administer the cluster from a desk, give lockctl --key-file server/server.key.
+`

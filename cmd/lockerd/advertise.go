@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// chooseAdvertised sets --advertise for a node that listens on all addresses, so that all nodes can
+// share one configuration file. A failure is not a usage error: at boot, the network or the name
+// server may be late, and systemd must start lockerd again.
+func (o *options) chooseAdvertised(ctx context.Context) error {
+	if o.advertise != "" || !isWildcard(o.gossip) && (o.agent || !isWildcard(o.peer)) {
+		return nil
+	}
+	for _, addr := range []string{o.peer, o.gossip} {
+		if host, _, _ := net.SplitHostPort(addr); !isWildcard(addr) && !loopback(ctx, host) {
+			o.advertise = host // one of the two ports listens only there
+			return nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	routes := make([][]route, len(o.join))
+	var lookups sync.WaitGroup
+	for i, addr := range o.join {
+		lookups.Go(func() { routes[i] = routesTo(ctx, addr) })
+	}
+	lookups.Wait()
+	if o.advertise = ownAddress(o.join, routes); o.advertise == "" {
+		return fmt.Errorf("cannot find this host's address, because no route leads to another host of --join %s: check these names and the network, or give --advertise", strings.Join(o.join, ","))
+	}
+	return nil
+}
+
+// isWildcard reports whether host:port means all addresses of this host.
+func isWildcard(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	return err == nil && (host == "" || net.ParseIP(host).IsUnspecified())
+}
+
+// route has the source address that the kernel chooses for a destination.
+type route struct {
+	from  netip.Addr
+	local bool // this host has the destination address
+}
+
+// routesTo returns a route for each usable address of host:port. It sends no packet to that host.
+func routesTo(ctx context.Context, addr string) (routes []route) {
+	host, port, _ := splitAddress(addr)
+	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // one name that resolves is enough
+	own, _ := net.InterfaceAddrs()
+	for _, ip := range ips {
+		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, port)))
+		if err != nil {
+			continue
+		}
+		local := ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+			n, ok := a.(*net.IPNet)
+			return ok && n.IP.Equal(ip.AsSlice())
+		})
+		routes = append(routes, route{conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), local})
+		_ = conn.Close()
+	}
+	return routes
+}
+
+// ownAddress returns the host in join that means only this host. That includes a name that resolves to
+// 127.0.1.1 here, as on Debian. Otherwise it returns this host's address on the way to the other nodes,
+// or "". routes[i] belongs to join[i].
+func ownAddress(join []string, routes [][]route) string {
+	for i, addr := range join {
+		host, _, _ := splitAddress(addr)
+		elsewhere := slices.ContainsFunc(routes[i], func(r route) bool { return !r.local })
+		if len(routes[i]) > 0 && !elsewhere && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+			return host
+		}
+	}
+	for _, r := range slices.Concat(routes...) {
+		if r.from.IsGlobalUnicast() {
+			return r.from.String()
+		}
+	}
+	return ""
+}

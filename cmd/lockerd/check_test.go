@@ -1,0 +1,63 @@
+package main
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/keys/keystest"
+)
+
+func TestCheckFindsWhatAStartWouldAndWritesNothing(t *testing.T) {
+	busy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	const valid = "is valid for server"
+	data, file := filepath.Join(t.TempDir(), "data"), configFile(t, "")
+	for args, want := range map[string]string{
+		"--http " + busy.Addr().String(): valid,
+		"--c " + file:                    valid,
+		"--key-file " + keystest.File(t, keys.Agent, keys.New()): "needs one for the role server",
+		"--key-file " + data: "no such file",
+		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\ntake = ['ann']"): "lock rule",
+		"--config " + configFile(t, "check = true"):                           "unknown key",
+		"--port no-such-service":                                              "neither a port",
+		"--data-dir " + filepath.Dir(file):                                    "not a lockerd data directory",
+		"--backup-dir " + file:                                                "not a directory",
+	} {
+		var out strings.Builder
+		code := run(append([]string{"--check", "--data-dir", data}, strings.Fields(args)...), env(), nil, &out, &out)
+		if !strings.Contains(out.String(), want) || want == valid && code != exitOK || want != valid && code != exitUsage {
+			t.Errorf("%s: got status %d and %q, want %q", args, code, &out, want)
+		}
+	}
+	if _, err := os.Stat(data); err == nil {
+		t.Error("--check has created the data directory")
+	}
+}
+
+func TestNodeFindsItsOwnAddress(t *testing.T) {
+	own := netip.MustParseAddr("192.0.2.1")
+	here, there, lo := route{own, true}, route{own, false}, route{netip.MustParseAddr("127.0.0.1"), true}
+	for _, c := range []struct {
+		name, join string
+		routes     [][]route
+		want       string
+	}{
+		{"a server", "a:1 b:1", [][]route{{there}, {here}}, "b"},
+		{"its own name is 127.0.1.1", "a:1 b:1", [][]route{{there}, {lo}}, "b"},
+		{"an agent, and an unknown name", "a:1 b:1", [][]route{nil, {there}}, "192.0.2.1"},
+		{"one name for all servers", "all:1", [][]route{{here, there}}, "192.0.2.1"},
+		{"only loopback", "localhost:1 127.0.0.1:1", [][]route{{lo}, {lo}}, ""},
+	} {
+		if got := ownAddress(strings.Fields(c.join), c.routes); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
