@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"sync/atomic"
@@ -79,7 +80,30 @@ func (a *agent) servers() map[string]string {
 			m[s.ID] = s.Addr
 		}
 	}
+	if a.roster.gossip != nil && !undecided {
+		a.addMissedServers(m)
+	}
 	return m
+}
+
+// addMissedServers adds the servers that work although gossip lacks them, for example after a change of
+// address. These are the servers that this agent is connected to, and the leader that they name.
+func (a *agent) addMissedServers(m map[string]string) {
+	missed := make(map[string]string)
+	for _, l := range a.router.allLinks() {
+		if cluster := l.cluster(); l.up() && (cluster == "" || cluster == a.self.clusterID()) {
+			missed[l.id] = l.address()
+		}
+	}
+	if lead := a.router.leader(); lead.ID != "" && len(missed) > 0 {
+		missed[lead.ID] = cmp.Or(missed[lead.ID], lead.Addr)
+	}
+	for _, s := range a.roster.gossip.Foreign() {
+		delete(missed, s.ID)
+	}
+	for id, addr := range missed {
+		m[id] = cmp.Or(m[id], addr)
+	}
 }
 
 // voterIDs asks the leader, because only servers have Raft's configuration. Without a leader, the

@@ -47,6 +47,9 @@ func (n *Node) Close(ctx context.Context) error {
 	}
 	if n.roster.gossip != nil {
 		n.roster.gossip.Close()
+		if n.cfg.Agent {
+			n.router.sayGoodbye(ctx)
+		}
 	}
 
 	n.life.stop()

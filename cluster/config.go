@@ -157,7 +157,9 @@ type Config struct {
 	LongWait time.Duration
 
 	machine     *datadir.Machine       // where the node runs; tests set it
-	liveServers func() []gossip.Member // lists the live servers; set by simulations, since they have no gossip
+	liveServers func() []gossip.Member // lists the live servers; set by simulations without gossip
+
+	gossipNetwork gossip.Network // set by simulations with gossip
 
 	// Logger is required.
 	Logger hclog.Logger

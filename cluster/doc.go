@@ -89,7 +89,7 @@
 //     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes.
 //  2. processes.go: the callback Report in Node.newLiveness submits the report like a client's
-//     command, and also spreads it by gossip. Gossip may reach the leader when this node cannot, and
+//     command. Until the answer comes, gossip spreads it too. Gossip may reach the leader when this node cannot, and
 //     after an election it may be faster than the command. The leader's node then proposes the report
 //     (the callback Heard in Node.openGossip, gossip.go).
 //  3. ../fsm/release.go: Machine.processGone ends the holds, and the next waiters get the locks. There
@@ -114,6 +114,7 @@
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
 //	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
+//	departures.go                      agents that have stopped, or are silent
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go                           code that remove.go and transfer.go share
 //	retire.go                          how a removed server learns of its removal, and stops

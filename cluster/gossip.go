@@ -14,14 +14,14 @@ func (n *Node) openGossip() (err error) {
 	client := n.clientAddr() // only once, because it may look up a name
 	c := gossip.Config{
 		Log: n.log, Context: n.life.ctx, ID: n.self.id, Agent: n.cfg.Agent,
-		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join,
+		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join, Network: n.cfg.gossipNetwork,
 		Cluster:   n.self.clusterID,
 		Related:   datadir.Related,
 		Self:      func() gossip.Member { return n.selfForGossip(client) },
 		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.role.servers())) },
 		Deaths:    n.liveness.Pending,
 		Heard: func(gone fsm.ProcessGone) {
-			if lead := n.router.leading.Load(); lead != nil {
+			if lead := n.router.leading.Load(); lead != nil && lead.isNews(gone) {
 				lead.enqueue(fsm.Proposal{Command: gone}, func(fsm.Result, error) {})
 			}
 		},
@@ -34,6 +34,17 @@ func (n *Node) openGossip() (err error) {
 	n.secureGossip(&c)
 	n.roster.gossip, err = gossip.Open(c)
 	return err
+}
+
+// isNews reports whether the process still has a hold or waiter that the report names. A node that is
+// cut off from the leader gets no answer, and so repeats its report for as long as that lasts.
+func (lead *leaderTerm) isNews(gone fsm.ProcessGone) (news bool) {
+	lead.replica.View(func(m *fsm.Machine) {
+		holds, waits := m.ByProcess(gone.Process.Host, gone.Process.PID)
+		news = slices.ContainsFunc(holds, func(h *fsm.Hold) bool { return slices.Contains(gone.Fences, h.Fence) }) ||
+			slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return slices.Contains(gone.Tickets, w.Ticket) })
+	})
+	return news
 }
 
 func (n *Node) selfForGossip(client string) gossip.Member {

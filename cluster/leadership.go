@@ -214,7 +214,6 @@ func (lead *leaderTerm) giveUpNodes(ctx context.Context) {
 				return // after any other error, the next round tries again
 			}
 		}
-		lead.peers.forget(alive)
 		maps.DeleteFunc(since, func(inc fsm.Incarnation, _ time.Time) bool { return !alive[inc] })
 		select {
 		case <-ctx.Done():

@@ -43,6 +43,8 @@ type link struct {
 
 	mu        sync.Mutex
 	addr      string
+	ip        net.IP         // the server's address in gossip, or nil
+	conn      net.Conn       // the latest connection, or nil
 	out       *outbox.Outbox // nil while there is no connection
 	boot      string         // identifies the server's process, from the last welcome
 	name      string         // the server's name, from the last welcome
@@ -82,6 +84,27 @@ func (l *link) setAddr(addr string) {
 	if changed {
 		signal(l.redial)
 	}
+}
+
+// noteIP notes the server's address in gossip. If the server has moved, the link connects again. Nothing
+// answers at the old address, so the old connection would otherwise last until its timeout.
+func (l *link) noteIP(ip net.IP) {
+	l.mu.Lock()
+	moved, conn := l.ip != nil && !l.ip.Equal(ip), l.conn
+	l.ip = ip
+	l.mu.Unlock()
+	if !moved || conn == nil {
+		return
+	}
+	if to, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || !to.IP.Equal(ip) {
+		_ = conn.Close()
+	}
+}
+
+func (l *link) address() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.addr
 }
 
 func (l *link) up() bool {
@@ -159,9 +182,7 @@ func (l *link) serverName() string {
 
 // connect dials, and serves the connection until it ends.
 func (l *link) connect(ctx context.Context) error {
-	l.mu.Lock()
-	addr := l.addr
-	l.mu.Unlock()
+	addr := l.address()
 	dctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := l.owner.dial(dctx, addr)
@@ -188,7 +209,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.boot, l.clusterID, l.place = welcome.Boot, welcome.Cluster, welcome.Place
 	l.name, l.ended = welcome.Name, false
 	l.mayRest, l.rests = welcome.Rests, false
-	l.out = out
+	l.conn, l.out = conn, out
 	l.mu.Unlock()
 	if replaced {
 		// The new process has started before this node could notice that the old one had ended.

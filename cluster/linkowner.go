@@ -107,6 +107,12 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		}
 		n.pending.GivenUp(fsm.Incarnation(inc))
 		l.rest.end() // a ping must soon carry the new incarnation, or the leader ends that incarnation too
+	case peerwire.FrameSuspects:
+		ids, err := decoded[[]string](b, nil)
+		if err == nil && n.roster.gossip != nil {
+			n.life.run(func() { n.roster.gossip.Suspect(l.id, ids) })
+		}
+		return err
 	case peerwire.FrameRemoved:
 		n.role.toldRemoved(string(b))
 	}

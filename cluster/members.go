@@ -78,6 +78,10 @@ func (m *membership) addServers(ctx context.Context) {
 	blocked := blockedServers(servers, live)
 	states := lead.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
 	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, answered := states[id]; return !answered })
+	maps.DeleteFunc(m.lastWarning, func(id, _ string) bool {
+		_, removed := gone.Get(id)
+		return !removed && !slices.ContainsFunc(live, func(g gossip.Member) bool { return g.ID == id })
+	})
 	caughtUp := m.commit
 	m.commit = lead.raft.CommitIndex()
 	for _, g := range live {

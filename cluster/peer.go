@@ -62,6 +62,8 @@ type peer struct {
 	inc   fsm.Incarnation // the other node's latest incarnation; guarded by peers.mu
 	gone  chan struct{}   // closed when the connection has ended
 
+	stopped bool // the agent has said goodbye; guarded by peers.mu
+
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
 	rests   atomic.Bool // the node reports that it rests: see pings.go
 

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +22,7 @@ type peers struct {
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
 	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
 	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
+	departed      []departure                   // the oldest first
 	losses        int                           // how many connections have ended
 	closed        bool
 }
@@ -59,6 +59,7 @@ func (ps *peers) remove(p *peer) {
 	defer ps.mu.Unlock()
 	delete(ps.all, p)
 	ps.losses++
+	ps.noteDeparture(p, false)
 	for _, key := range p.hello.Place.Keys() {
 		ps.byPlace[key] = slices.DeleteFunc(ps.byPlace[key], func(q *peer) bool { return q == p })
 		if len(ps.byPlace[key]) == 0 {
@@ -117,13 +118,6 @@ func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
 		return time.Now()
 	}
 	return ps.lastContact[inc]
-}
-
-// forget deletes the contact times of the incarnations that are not in alive.
-func (ps *peers) forget(alive map[fsm.Incarnation]bool) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	maps.DeleteFunc(ps.lastContact, func(inc fsm.Incarnation, _ time.Time) bool { return !alive[inc] })
 }
 
 // push sends each event to the nodes that need it. An event about a request goes to the node of

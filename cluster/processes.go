@@ -18,9 +18,6 @@ func (n *Node) newLiveness() *liveness.Watch {
 		Unanchored: n.unanchored,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
-			if n.roster.gossip != nil {
-				n.roster.gossip.Spread(gone)
-			}
 			_, err := n.Submit(ctx, gone)
 			return err
 		},

@@ -28,11 +28,24 @@ func (ro *roster) watch(f func()) {
 	defer t.Stop()
 	for {
 		f()
+		ro.noteMoves()
 		select {
 		case <-ro.life.ctx.Done():
 			return
 		case <-changed:
 		case <-t.C:
+		}
+	}
+}
+
+// noteMoves tells each link the IP address of its server.
+func (ro *roster) noteMoves() {
+	if ro.gossip == nil {
+		return
+	}
+	for _, s := range ro.gossip.Servers() {
+		if l := ro.router.link(s.ID); l != nil {
+			l.noteIP(s.IP)
 		}
 	}
 }

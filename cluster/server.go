@@ -98,6 +98,7 @@ func (srv *server) start(mux *transport.Mux, control *access.Control) error {
 		}
 	})
 	run(srv.leadAlone)
+	run(srv.sweepDeparted)
 	if control.Strict() {
 		run(func() { srv.trans.KeepSpares(srv.raftServers) })
 	}

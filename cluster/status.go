@@ -92,8 +92,8 @@ func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 	return list
 }
 
-// Members lists the live nodes that belong to this cluster, or to no cluster yet. The list is sorted
-// by name.
+// Members lists the live nodes that belong to this cluster, or to no cluster yet. It also lists the
+// agents that became silent in the last five minutes, as Unreachable. The list is sorted by name.
 func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 	list := []api.Member{}
 	if n.roster.gossip == nil {
@@ -112,7 +112,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 }
 
 func (srv *server) members(ctx context.Context) []api.Member {
-	list := srv.roster.members(srv.voterIDs(ctx))
+	list := srv.peers.correctAgents(srv.roster.members(srv.voterIDs(ctx)))
 	srv.annotate(list)
 	return list
 }

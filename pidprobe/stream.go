@@ -86,7 +86,9 @@ func (s *Stream) Request(ctx context.Context, host string, pid int32, want Flags
 			return err
 		}
 		to = addrs[0]
-		s.addrs[host] = to
+		if net.ParseIP(host) == nil { // a leader asks ever new addresses, for months
+			s.addrs[host] = to
+		}
 	}
 	if s.waiting >= maxPending {
 		return ErrPending

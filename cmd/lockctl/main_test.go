@@ -75,7 +75,7 @@ func TestAnswersAreShownAsText(t *testing.T) {
 		}, "Table"},
 		{"status --digest", `{"ready":true,"digest":"abc","digest_index":5}`, "/v1/status?digest=1", []string{"Digest   abc at 5\n"}, ""},
 		{"members", `[{"name":"n1","kind":"server","host":"h","peer":"h:1753","client":"h:1751","version":"2.0","voter":true},{"name":"x","kind":"agent","unreachable":true}]`, "/v1/members", []string{
-			"n1    voter  h     h:1753  h:1751   2.0      yes\n", "x     agent  -     -       -        -        no\n",
+			"n1    voter  h     h:1753  h:1751   2.0      yes\n", "x     agent  -     -       -        -        no (silent)\n",
 		}, ""},
 		{"members", `[{"name":"n3","kind":"server","peer":"h:1753","note":"has come back without its data: run lockctl remove 6f0c to let it join again"}]`, "/v1/members", []string{
 			"\nn3 at h:1753 has come back without its data: run lockctl remove 6f0c to let it join again.\n",

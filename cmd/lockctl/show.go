@@ -127,7 +127,7 @@ func (p *program) printStatus(s api.Status) {
 func (p *program) membersCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "members",
-		Short: "List the live nodes of the cluster",
+		Short: "List the live nodes, and agents that have just become silent",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := show(cmd, p, (*admin.Client).Members, p.printMembers)
@@ -152,7 +152,11 @@ func (p *program) printMembers(list []api.Member) {
 		if m.Kind != "agent" {
 			r = role(m.Leader, m.Voter)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, orDash(m.Host), orDash(m.Peer), orDash(m.Client), orDash(m.Version), yesNo(!m.Unreachable))
+		reachable := "yes"
+		if m.Unreachable {
+			reachable = "no (silent)"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", plain(m.Name), r, orDash(m.Host), orDash(m.Peer), orDash(m.Client), orDash(m.Version), reachable)
 		keys := orDash(strings.Join(m.Keys, ","))
 		if m.Insecure {
 			keys += " (insecure)"

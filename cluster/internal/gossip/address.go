@@ -62,7 +62,9 @@ func (a addressing) advertised(name, bind string, join []string) (net.IP, error)
 	if err != nil {
 		return nil, fmt.Errorf("look up %s: %w", name, err)
 	}
-	if ip := usableByOthers(ips); ip != nil {
+	// During a move, the name may have both the old address and the new one.
+	own := slices.DeleteFunc(slices.Clone(ips), func(ip net.IP) bool { return !a.listens(bind, ip) })
+	if ip := usableByOthers(append(own, ips...)); ip != nil {
 		return ip, nil
 	}
 	if on := net.ParseIP(bind); on != nil && on.IsLoopback() || name == "localhost" || strings.HasSuffix(name, ".localhost") {
@@ -109,4 +111,12 @@ func (a addressing) bindAddress(host string) (string, error) {
 		return "", err
 	}
 	return ip.String(), nil
+}
+
+// hostOf returns the host of HOST or HOST:PORT.
+func hostOf(addr string) string {
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
+	}
+	return addr
 }

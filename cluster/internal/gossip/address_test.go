@@ -62,3 +62,29 @@ func TestAdvertisedAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestAdvertisedAddressFollowsTheName(t *testing.T) {
+	old, next := net.IPv4(192, 0, 2, 1), net.IPv4(192, 0, 2, 2)
+	type ips = []net.IP
+	for _, c := range []struct {
+		name, bind string
+		dns, own   ips
+		want       net.IP
+	}{
+		{"the name is late", "0.0.0.0", ips{old}, ips{next}, nil},
+		{"the name has followed", "0.0.0.0", ips{next}, ips{next}, next},
+		{"the name is early", "0.0.0.0", ips{next}, ips{old}, nil},
+		{"the name is missing", "0.0.0.0", nil, ips{next}, nil},
+		{"the name has both addresses", "0.0.0.0", ips{old, next}, ips{next}, next},
+		{"the host has both addresses", "0.0.0.0", ips{next}, ips{old, next}, next},
+		{"the port is bound to the old address", old.String(), ips{next}, ips{old, next}, nil},
+		{"round robin", "0.0.0.0", ips{next, old}, ips{old, next}, nil},
+		{"NAT", "0.0.0.0", ips{next}, nil, next},
+		{"Debian's entry for the host", "0.0.0.0", ips{net.IPv4(127, 0, 1, 1)}, ips{next}, next},
+	} {
+		a := addressing{lookup: func(string) (ips, error) { return c.dns, nil }, own: func() ips { return c.own }}
+		if got := a.movedTo("lock1", c.bind, nil, old); !got.Equal(c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}

@@ -19,10 +19,7 @@ func ClientAddr(ctx context.Context, listen *net.TCPAddr, advertise string) stri
 }
 
 func (a addressing) client(listen *net.TCPAddr, advertise string) string {
-	host := advertise
-	if h, _, err := net.SplitHostPort(advertise); err == nil {
-		host = h
-	}
+	host := hostOf(advertise)
 	switch ip := net.ParseIP(host); {
 	case host == "":
 		return listen.String()

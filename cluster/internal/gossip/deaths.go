@@ -2,23 +2,36 @@ package gossip
 
 import (
 	"encoding/json"
-
-	"github.com/hashicorp/memberlist"
+	"math/rand/v2"
 
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// NotifyMsg implements memberlist.Delegate. The message says that a process has ended.
+// NotifyMsg implements memberlist.Delegate. The message is an addressQuery, or says that a process has ended.
 func (g *Gossip) NotifyMsg(b []byte) {
 	var gone fsm.ProcessGone
-	if json.Unmarshal(b, &gone) == nil {
+	if len(b) > 0 && b[0] == addressMsg {
+		g.heardQuery(b[1:])
+	} else if json.Unmarshal(b, &gone) == nil {
 		g.Heard(gone)
 	}
 }
 
-// GetBroadcasts implements memberlist.Delegate.
-func (g *Gossip) GetBroadcasts(overhead, limit int) [][]byte {
-	return g.deaths.GetBroadcasts(overhead, limit)
+// GetBroadcasts implements memberlist.Delegate. It fills a datagram with a random choice of the reports
+// that the cluster has not answered yet. There is no queue, so an answered report is never sent.
+//
+// Gossip is a fallback for the node's own report to the leader. That report has to wait while an
+// election runs, or while this node cannot connect to the leader.
+func (g *Gossip) GetBroadcasts(overhead, limit int) (list [][]byte) {
+	deaths := g.Deaths()
+	for _, i := range rand.Perm(len(deaths)) {
+		b := broadcast(deaths[i])
+		if limit -= overhead + len(b); limit < 0 {
+			break
+		}
+		list = append(list, b)
+	}
+	return list
 }
 
 // LocalState implements memberlist.Delegate. It returns the ended processes whose report the
@@ -40,12 +53,8 @@ func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
 // broadcasts in the same datagram.
 const maxBroadcast = 1000
 
-// Spread tells the other members by a broadcast that a process has ended. The broadcast lists the
-// holds and waiters of that process. If they do not all fit, Spread leaves some of them out.
-//
-// The broadcast is a fallback for the node's own report to the leader. That report has to wait while
-// an election runs, or while this node cannot connect to the leader.
-func (g *Gossip) Spread(gone fsm.ProcessGone) {
+// broadcast encodes a report. If the holds and waiters of the process do not all fit, it leaves some out.
+func broadcast(gone fsm.ProcessGone) []byte {
 	b := encoded(gone)
 	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {
 		if n := len(gone.Tickets); n > 0 { // drop waiters first, because they block nobody
@@ -55,19 +64,5 @@ func (g *Gossip) Spread(gone fsm.ProcessGone) {
 		}
 		b = encoded(gone)
 	}
-	if g.list.Load().NumMembers() > 1 { // without other members, the broadcast would stay in the queue for ever
-		g.deaths.QueueBroadcast(broadcast(b))
-	}
+	return b
 }
-
-// broadcast is a broadcast that no later broadcast replaces.
-type broadcast []byte
-
-// Invalidates implements memberlist.Broadcast.
-func (broadcast) Invalidates(memberlist.Broadcast) bool { return false }
-
-// Message implements memberlist.Broadcast.
-func (r broadcast) Message() []byte { return r }
-
-// Finished implements memberlist.Broadcast.
-func (broadcast) Finished() {}

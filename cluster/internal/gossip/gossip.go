@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"maps"
@@ -32,8 +33,11 @@ const (
 	leaveTimeout = 500 * time.Millisecond
 
 	// reclaimTime is how long a dead member's name stays tied to its old address. After that,
-	// the member can return at another address.
-	reclaimTime = 5 * time.Second
+	// the member can return at another address. For memberlist, 0 would mean for ever.
+	reclaimTime = time.Millisecond
+
+	// maxRemembered bounds each map of nodes or clusters that are gone.
+	maxRemembered = 1024
 )
 
 // Member is the information that a node gives all others about itself. memberlist carries at
@@ -69,6 +73,7 @@ type Config struct {
 	Advertise string // HOST or HOST:PORT; only HOST is used; if empty, the host of Bind
 	Join      []string
 	Names     map[string]string // names of servers by id, saved before this node restarted
+	Network   Network           // nil outside simulations
 
 	Cluster   func() string              // id of this node's cluster; empty until the node has one
 	Self      func() Member              // the information for other nodes about this node
@@ -91,12 +96,12 @@ type Config struct {
 // addresses.
 type Gossip struct {
 	Config
-	log     hclog.Logger
-	conf    *memberlist.Config
-	list    atomic.Pointer[memberlist.Memberlist]
-	deaths  *memberlist.TransmitLimitedQueue
-	changed chan struct{} // signalled when members come, go or change
-	named   chan struct{} // signalled when lastName may have changed
+	log       hclog.Logger
+	conf      *memberlist.Config
+	list      atomic.Pointer[memberlist.Memberlist]
+	addresses addressing
+	changed   chan struct{} // signalled when members come, go or change
+	named     chan struct{} // signalled when lastName may have changed
 
 	// These channels wake the goroutines of Run. They are signalled when:
 	//   - regrouped: a member has come, gone or changed
@@ -106,20 +111,25 @@ type Gossip struct {
 	//   - joinNow: JoinNow was called
 	regrouped, proofNeeded, rekeyed, joinFailed, joinNow chan struct{}
 
-	sending string // id of the key that encrypts; after Open, only keepKeyed's goroutine uses it
+	newConflicts chan *conflict
+
+	switching sync.Mutex // held during a change of the key or the address; guards the addresses in conf
+	sending   string     // id of the key that encrypts; after Open, only keepKeyed's goroutine changes it
 
 	announcing  sync.Mutex  // held while Announce broadcasts
 	announceDue atomic.Bool // a call of Announce waits for its turn
 
 	replacing sync.Mutex // held while list is replaced or closed
+	port      Transport  // the transport of list
 	stopped   bool       // list has been shut down
 	closed    bool       // Close was called
 
 	mu         sync.Mutex
-	generation int               // how often a memberlist was created
-	members    map[string]Member // by id
-	unproved   map[string]Member // servers that Config.Prove has not confirmed yet, by id
-	foreign    map[string]bool   // ids of other clusters that the log has already reported
+	generation int                  // how often a memberlist was created
+	members    map[string]Member    // by id
+	unproved   map[string]Member    // servers that Config.Prove has not confirmed yet, by id
+	foreign    map[string]bool      // ids of other clusters that the log has already reported
+	conflicts  map[string]*conflict // by id, while they are being resolved
 
 	lost map[string]bool // members that were logged as lost, by logKey
 
@@ -140,9 +150,13 @@ func Open(c Config) (*Gossip, error) {
 		joinFailed:  make(chan struct{}, 1),
 		joinNow:     make(chan struct{}, 1),
 
-		members:  make(map[string]Member),
-		unproved: make(map[string]Member),
-		foreign:  make(map[string]bool),
+		addresses:    newAddressing(c.Context),
+		newConflicts: make(chan *conflict, maxConflicts),
+
+		conflicts: make(map[string]*conflict),
+		members:   make(map[string]Member),
+		unproved:  make(map[string]Member),
+		foreign:   make(map[string]bool),
 
 		lost:       make(map[string]bool),
 		lastGossip: make(map[string]string),
@@ -158,8 +172,10 @@ func Open(c Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip address %q: the port is not a number", c.Bind)
 	}
-	addresses := newAddressing(c.Context)
-	ip, err := addresses.bindAddress(host)
+	if c.Network != nil {
+		g.addresses = addressing{lookup: c.Network.Lookup, own: c.Network.Addresses, source: func(string) net.IP { return nil }}
+	}
+	ip, err := g.addresses.bindAddress(host)
 	if err != nil {
 		return nil, fmt.Errorf("gossip address %q: %w", c.Bind, err)
 	}
@@ -173,25 +189,20 @@ func Open(c Config) (*Gossip, error) {
 	conf.Name = c.ID
 	conf.BindAddr, conf.BindPort = ip, port
 	conf.AdvertisePort = port
-	if h := c.Advertise; h != "" {
-		if only, _, err := net.SplitHostPort(h); err == nil {
-			h = only
-		}
-		addr, err := addresses.advertised(h, ip, c.Join)
+	g.conf = conf
+	if c.Advertise != "" {
+		addr, err := g.addresses.advertised(hostOf(c.Advertise), ip, c.Join)
 		if err != nil {
 			return nil, fmt.Errorf("advertised address %q: %w", c.Advertise, err)
 		}
-		if conf.AdvertiseAddr = addr.String(); addr.To4() == nil && ip == "0.0.0.0" {
-			conf.BindAddr = "::"
-		}
+		g.advertise(addr)
 	}
-	g.deaths = &memberlist.TransmitLimitedQueue{NumNodes: g.size, RetransmitMult: conf.RetransmitMult}
 	conf.DeadNodeReclaimTime = reclaimTime
 	conf.Delegate = g
 	conf.Events = g
 	conf.Conflict = g
 	conf.Logger = log.New(&memberlistLog{out: g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), debug: g.log, refused: c.Refused}, "", 0)
-	if g.conf = conf; c.Keys != nil {
+	if c.Keys != nil {
 		choices := g.choices()
 		if g.sending = choices[0]; c.Insecure {
 			g.sending = plaintext // until this node knows that all members have keys
@@ -214,14 +225,19 @@ func (g *Gossip) create() error {
 	g.mu.Lock()
 	g.generation++
 	g.mu.Unlock()
-	conf := *g.conf
-	conf.GossipVerifyOutgoing = g.sending != plaintext
-	list, err := memberlist.Create(&conf)
-	if err == nil {
-		g.conf.BindPort, g.conf.AdvertisePort = conf.BindPort, conf.AdvertisePort // Create has chosen them if they were 0
-		g.list.Store(list)
+	port, err := g.listen()
+	if err != nil {
+		return err
 	}
-	return err
+	conf := *g.conf
+	conf.Transport, conf.GossipVerifyOutgoing = port, g.sending != plaintext
+	list, err := memberlist.Create(&conf)
+	if err != nil {
+		return errors.Join(err, port.Shutdown())
+	}
+	g.port = port
+	g.list.Store(list)
+	return nil
 }
 
 // Run does the regular work of gossip until the node stops.
@@ -234,13 +250,11 @@ func (g *Gossip) Run() {
 	if g.Prove != nil {
 		jobs.Go(g.keepProving)
 	}
+	if name := hostOf(g.Advertise); name != "" && net.ParseIP(name) == nil {
+		jobs.Go(func() { g.followName(name) })
+	}
+	jobs.Go(g.keepResolving)
 	g.keepJoined()
-}
-
-func (g *Gossip) size() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return max(len(g.members), 1)
 }
 
 // Close tells the other members that this node leaves, and stops gossip.
@@ -304,12 +318,18 @@ func (g *Gossip) NotifyUpdate(m *memberlist.Node) { g.note(m) }
 // NotifyLeave implements memberlist.EventDelegate.
 func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	g.mu.Lock()
+	if c := g.conflicts[m.Name]; c != nil && c.left != nil { // see moveMember
+		signal(c.left)
+		c.left = nil
+		g.mu.Unlock()
+		return
+	}
 	was := g.members[m.Name]
 	delete(g.members, m.Name)
 	delete(g.unproved, m.Name)
 	gone := g.logsAbout(was) && !g.hasRestarted(was)
 	if gone {
-		g.lost[logKey(was)] = true
+		remember(g.lost, logKey(was))
 	}
 	g.mu.Unlock()
 	if gone {
@@ -319,10 +339,32 @@ func (g *Gossip) NotifyLeave(m *memberlist.Node) {
 	signal(g.regrouped)
 }
 
-// NotifyConflict implements memberlist.ConflictDelegate.
-func (g *Gossip) NotifyConflict(existing, other *memberlist.Node) {
-	g.log.Error("two nodes have the same id, probably because a data directory was copied: stop one of them, and start it with an empty --data-dir",
-		"id", existing.Name, "addr", existing.Address(), "other", other.Address())
+// remember adds a key to a set that only serves the log. A full set loses a random key.
+func remember(set map[string]bool, key string) {
+	for old := range set {
+		if len(set) < maxRemembered {
+			break
+		}
+		delete(set, old)
+	}
+	set[key] = true
+}
+
+// forgetServers forgets the servers that are neither alive nor in the cluster, once there are many.
+func (g *Gossip) forgetServers() {
+	servers := g.ServerIDs()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.lastAddr) <= maxRemembered {
+		return
+	}
+	for id := range g.lastAddr {
+		if _, alive := g.members[id]; !alive && !slices.Contains(servers, id) {
+			delete(g.lastAddr, id)
+			delete(g.lastName, id)
+			delete(g.lastGossip, id)
+		}
+	}
 }
 
 // note handles a member that has joined or has changed its data.
@@ -344,7 +386,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 	}
 	warnOfCluster := own != "" && m.Cluster != "" && m.Cluster != own && !g.foreign[m.Cluster]
 	if warnOfCluster {
-		g.foreign[m.Cluster] = true
+		remember(g.foreign, m.Cluster)
 	}
 	g.mu.Unlock()
 	// Nodes of related clusters meet after a restore or a recovery, so that is not an error.
@@ -384,7 +426,7 @@ func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 // Named returns a channel that is signalled when the result of [Gossip.ServerNames] may have changed.
 func (g *Gossip) Named() <-chan struct{} { return g.named }
 
-// ServerNames returns the names, by id, of all servers that this node has ever heard of.
+// ServerNames returns the names, by id, of the servers that this node has heard of.
 func (g *Gossip) ServerNames() map[string]string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

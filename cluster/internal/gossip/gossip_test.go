@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,27 +14,80 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
-// TestLoneNodeQueuesNoDeathReports reports deaths on a node without others. The reports are
-// dropped, because there is nobody to send them to.
-func TestLoneNodeQueuesNoDeathReports(t *testing.T) {
-	g, err := Open(Config{
-		Log: hclog.NewNullLogger(), Context: t.Context(), ID: "a", Bind: "127.0.0.1:0",
-		Cluster: func() string { return "" },
-		Self:    func() Member { return Member{ID: "a", Name: "n1"} },
-		Deaths:  func() []fsm.ProcessGone { return nil },
+func TestOnlyUnansweredReportsAreSpread(t *testing.T) {
+	var unanswered []fsm.ProcessGone
+	for pid := range int32(50) {
+		unanswered = append(unanswered, fsm.ProcessGone{Process: fsm.Process{Host: "h", PID: pid}, Fences: make([]fsm.Fence, 1+20*pid)})
+	}
+	heard := make(map[int32]bool)
+	g := unconnected(Config{
+		Deaths: func() []fsm.ProcessGone { return unanswered },
+		Heard:  func(gone fsm.ProcessGone) { heard[gone.Process.PID] = true },
 	})
-	if err != nil {
-		t.Fatal(err)
+	const overhead, limit = 3, 1300
+	for i := 0; len(heard) < len(unanswered); i++ {
+		size := 0
+		for _, b := range g.GetBroadcasts(overhead, limit) {
+			size += overhead + len(b)
+			g.NotifyMsg(b)
+		}
+		if size > limit || i > 10_000 {
+			t.Fatalf("datagram %d has %d bytes, and %d reports have arrived", i, size, len(heard))
+		}
 	}
-	defer g.Close()
-	for range 100 {
-		g.Spread(fsm.ProcessGone{Process: fsm.Process{Host: "h", PID: 1}, Fences: []fsm.Fence{1}})
+	unanswered = nil
+	if list := g.GetBroadcasts(overhead, limit); len(list) > 0 {
+		t.Errorf("sent %q after all reports were answered", list)
 	}
-	if queued := g.deaths.NumQueued(); queued != 0 {
-		t.Errorf("got %d queued reports, want none", queued)
+}
+
+func TestMemoryOfFormerMembersIsBounded(t *testing.T) {
+	g := unconnected(Config{ID: "a", Cluster: func() string { return "c" }, ServerIDs: func() []string { return []string{"0"} }})
+	g.foreign = make(map[string]bool)
+	for i := range 3 * maxRemembered {
+		id := fmt.Sprint(i)
+		node := &memberlist.Node{Name: id, Meta: encoded(Member{ID: id, Name: id, Cluster: id, Addr: id + ":1"})}
+		g.NotifyJoin(node)
+		g.NotifyLeave(node)
+		g.forgetServers()
 	}
+	if n := max(len(g.lost), len(g.foreign), len(g.lastAddr), len(g.lastName), len(g.lastGossip)); n > maxRemembered || g.Address("0") == "" {
+		t.Errorf("remembers %d nodes, and the address %q for a server of the cluster", n, g.Address("0"))
+	}
+}
+
+// This test uses real sockets and a key, so it also checks the format of the packets of ingest.
+func TestKilledMemberReturnsAtAnotherAddress(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	a := startKeyed(t, "a", "x", false, nil)
+	b := startKeyed(t, "b", "x", false, a)
+	awaitTalk(t, a, b)
+	a.ingest(aliveMsg, news{Incarnation: 1, Node: "c", Addr: []byte{127, 0, 0, 1}, Port: b.list.Load().LocalNode().Port, Meta: encoded(Member{ID: "c"}), Vsn: a.conf.BuildVsnArray()})
+	awaitAddress := func(want string) {
+		await(t, "the address of c", func() error {
+			if !slices.ContainsFunc(a.All(), func(m Member) bool { return m.ID == "c" && m.gossipAddr == want }) {
+				return fmt.Errorf("got %+v, want c at %s", a.All(), want)
+			}
+			return nil
+		})
+	}
+	awaitAddress(b.addr) // another node has the old address by now
+	awaitAddress(startKeyed(t, "c", "x", false, a).addr)
+}
+
+func FuzzNotifyMsg(f *testing.F) {
+	f.Add(encoded(fsm.ProcessGone{Fences: []fsm.Fence{1}}))
+	f.Add([]byte(`@{"i":"a","a":"","r":"127.0.0.1:1"}`))
+	f.Add([]byte(`@{"i":"b","a":"127.0.0.1:1"}`))
+	f.Fuzz(func(_ *testing.T, b []byte) {
+		g := unconnected(Config{ID: "a", Heard: func(fsm.ProcessGone) {}}) // it has no socket
+		g.conflicts = map[string]*conflict{"b": {}}
+		g.NotifyMsg(b)
+	})
 }
 
 // An agent has a new id after each start. It still counts as the node that was lost.

@@ -45,6 +45,8 @@ func (g *Gossip) checkJoin() error {
 func (g *Gossip) keepJoined() {
 	wait, began, warned := joinEvery, time.Now(), false
 	for {
+		g.forgetServers()
+		g.joinMoved()
 		to, _ := g.toJoin()
 		if len(to) == 0 {
 			wait, began = joinEvery, time.Now()
@@ -99,6 +101,28 @@ func (g *Gossip) joinRound(addrs []string) (all bool, lastErr error) {
 		}
 	}
 	return all, lastErr
+}
+
+// joinMoved joins each lost server whose advertised name has a new address. Such a server may be unable
+// to find the others: the first server of a cluster often has no --join.
+func (g *Gossip) joinMoved() {
+	if g.Agent {
+		return
+	}
+	for _, id := range g.ServerIDs() {
+		g.mu.Lock()
+		_, alive := g.members[id]
+		name := hostOf(g.lastAddr[id])
+		old, port, err := net.SplitHostPort(g.lastGossip[id])
+		g.mu.Unlock()
+		if alive || err != nil || name == "" || net.ParseIP(name) != nil {
+			continue
+		}
+		ips, _ := g.addresses.lookup(name) // after an error, the next round tries again
+		if ip := usableByOthers(slices.DeleteFunc(ips, net.ParseIP(old).Equal)); ip != nil {
+			_, _ = g.list.Load().Join([]string{net.JoinHostPort(ip.String(), port)})
+		}
+	}
 }
 
 // JoinNow makes the node exchange its list of members with all addresses of --join.

@@ -149,6 +149,8 @@ func (g *Gossip) keepKeyed() {
 // memberlist, because memberlist reads its Config.GossipVerifyOutgoing without a lock. The result
 // says whether the memberlist was replaced.
 func (g *Gossip) switchKey(id string, members []Member) (replaced bool) {
+	g.switching.Lock()
+	defer g.switching.Unlock()
 	installKeys(g.conf.Keyring, g.Keys(), id)
 	was := g.sending
 	if g.sending = id; was == id {
@@ -162,17 +164,24 @@ func (g *Gossip) switchKey(id string, members []Member) (replaced bool) {
 	if (was == plaintext) == (id == plaintext) || !g.replaceList() {
 		return false
 	}
-	// Join a few members again. Members without keys come first, because the other members may
-	// not have heard of them. Servers come next.
+	g.rejoin(members)
+	return true
+}
+
+// rejoin joins a few members after replaceList. Members without keys come first, because the other
+// members may not have heard of them. Servers come next.
+func (g *Gossip) rejoin(members []Member) {
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	rank := func(m Member) int { return slices.Index([]bool{m.Keys == "", !m.Agent, true}, true) }
 	slices.SortStableFunc(members, func(a, b Member) int { return rank(a) - rank(b) })
 	for _, m := range members[:min(len(members), rejoinCount)] {
+		if g.Context.Err() != nil {
+			return
+		}
 		if _, err := g.list.Load().Join([]string{m.gossipAddr}); err != nil {
 			g.log.Debug("cannot join a member again", "name", m.Name, "error", inOneLine(err))
 		}
 	}
-	return true
 }
 
 // installKeys replaces the keys in a keyring. The key with the given id becomes the primary key,
@@ -198,8 +207,8 @@ func installKeys(ring *memberlist.Keyring, keys []Key, id string) {
 	}
 }
 
-// replaceList ends the memberlist without telling the others, and makes a new one at the same
-// address. It returns false if gossip has stopped.
+// replaceList ends the memberlist without telling the others, and makes a new one on the same
+// port. It returns false if gossip has stopped.
 func (g *Gossip) replaceList() bool {
 	g.replacing.Lock()
 	defer g.replacing.Unlock()

@@ -22,6 +22,7 @@ type memberlistLog struct {
 // routineLines are substrings of the lines that memberlist repeats while a node does not answer.
 var routineLines = []string{
 	"Suspect ", "Marking ", "Refuting ", "Failed UDP ping", "Failed fallback", "Got ping for unexpected", "Push/Pull with", "Was able to connect",
+	"Conflicting address", // see conflict.go
 }
 
 // unresolved matches the line that memberlist logs at each attempt to join a name that does not

@@ -36,6 +36,7 @@ const (
 	FrameReply        = 'y' // id, status, payload
 	FrameRemoved      = 'x' // id of the cluster from which the node was removed
 	FrameGivenUp      = 'g' // an incarnation of the node that the leader has ended
+	FrameSuspects     = 'S' // as JSON: ids of agents that have no connection, and answer no ping in gossip
 	FrameOrders       = 'd' // events of orders in which the node has a part; other nodes' parts are left out
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
@@ -115,6 +116,7 @@ const (
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
 	AskMembers  = 'm' // -> []Member
+	AskGoodbye  = 'B' // id of the asking agent, which stops now
 
 	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
 	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo
