@@ -108,6 +108,21 @@ func (h *host) cut() error { return command("bridge", "link set dev "+h.port+" s
 
 func (h *host) heal() error { return command("bridge", "link set dev "+h.port+" state 3") }
 
+// Cut is like [Node.Cut], for any host of a farm with [Options].Machines.
+func (f *Farm) Cut(machine *testhost.Host) error { return f.net.with(machine, (*host).cut) }
+
+// Heal connects a host to the network again after Cut.
+func (f *Farm) Heal(machine *testhost.Host) error { return f.net.with(machine, (*host).heal) }
+
+func (b bridge) with(machine *testhost.Host, do func(*host) error) error {
+	for _, h := range b {
+		if machine != nil && h.machine == machine {
+			return do(h)
+		}
+	}
+	return errors.New("the farm has no such host")
+}
+
 // newNamespace makes a network namespace that lives as long as its descriptor.
 func newNamespace() (netns *os.File, err error) {
 	err = onOwnThread(func() error {
