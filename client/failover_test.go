@@ -1,0 +1,45 @@
+package client
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+func TestFailoverLocksNothingAtAnOlderServer(t *testing.T) {
+	for _, proto := range []int{1, 2} {
+		f := newFake(t, proto, nil)
+		err := newLocker(t, Options{Failover: time.Minute}, f).Lock(t.Context())
+		if sent := f.requests(transport.VerbLock); !errors.Is(err, ErrUnsupported) || len(sent) > 0 {
+			t.Errorf("protocol %d: got %v after %d requests, want %v and none", proto, err, len(sent), ErrUnsupported)
+		}
+	}
+}
+
+func TestBadFailoverIsRefused(t *testing.T) {
+	for _, o := range []Options{{Failover: -1}, {Failover: time.Second}, {Failover: transport.MaxFailover + 1}, {Failover: time.Minute, Lease: time.Minute}} {
+		if _, err := New(o); err == nil {
+			t.Errorf("Failover %v with Lease %v: got no error", o.Failover, o.Lease)
+		}
+	}
+}
+
+func TestFailoverRenewsAfterAQuarterOfItsTime(t *testing.T) {
+	f := newFake(t, 2, nil)
+	l := newLocker(t, Options{Failover: time.Minute}, f)
+	c, err := dial(t.Context(), l.servers.first(), &l.opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.close()
+	h := &hold{l: l, conn: c, renewed: bootTime()}
+	p := h.startPinger()
+	defer p.timer.Stop()
+	for renewals, after := range []time.Duration{14 * time.Second, 15 * time.Second} {
+		if err := p.ping(h.renewed + after); err != nil || c.unansweredRenewals != renewals {
+			t.Errorf("after %v: got %d renewals and %v, want %d", after, c.unansweredRenewals, err, renewals)
+		}
+	}
+}
