@@ -83,6 +83,7 @@ var orderFree = map[string]string{
 	"checkIndexes": "it only adds up numbers",
 	"OnHost":       "its result is sorted by age",
 	"claims":       "its result is sorted by age",
+	"Unrenewed":    "the table sorts its result",
 	"unsorted":     "its callers sort the result, or treat each element by itself",
 }
 

@@ -161,6 +161,8 @@ func moveCheckpointedJob(t *testing.T) {
 	y := newYard(t, farm.Options{Bare: 2})
 	saved := filepath.Join(y.dir, "saved")
 	must(t, os.Mkdir(saved, 0o700))
+	// Keep the pids of the two hosts apart, as batchhost does.
+	must(t, y.Bare[0].Run(exec.Command("sh", "-c", "echo 20000 >/proc/sys/kernel/ns_last_pid")))
 	old := y.hold("b1", "lock", "--checkpoint", saved, "--checkpoint-every", "2s")
 	next := y.queue("b2", "lock", old.options...)
 	old.awaitSteps(20)
