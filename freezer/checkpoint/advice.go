@@ -38,6 +38,7 @@ func (m *Manifest) Advice() string {
 		contains := func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") }
 		switch {
 		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint contains its data
+		case hasRuntimeFile(m.Runtime, f.Path):
 		case slices.ContainsFunc(tempDirs, contains):
 			cleaned = append(cleaned, name)
 		case slices.ContainsFunc(m.risks.tmpdirs, contains):

@@ -226,10 +226,19 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return nil, err
 	}
 	seen := risks{tmpdirs: tmpdirs(members)}
-	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen()); err != nil {
+	mapped, err := findMappedFiles(all, members)
+	if err != nil {
+		return nil, err
+	}
+	defer mapped.close()
+	if dump, err = startCRIU(private, o.CRIU.Path, append(args, mapped.arguments()...), o.keepsFrozen() || mapped.needFreeze()); err != nil {
 		return nil, err
 	}
 	warnings, err := o.awaitImages(ctx, dump)
+	if err != nil {
+		return nil, err
+	}
+	runtimeFiles, err := o.saveRuntimeFiles(ctx, dump, mapped, seen.tmpdirs)
 	if err != nil {
 		return nil, err
 	}
@@ -245,6 +254,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 			return nil, err
 		}
 	}
+	r.Manifest.Runtime = runtimeFiles
 	o.completeManifest(r.Manifest, pipes, seen)
 	if o.User != nil {
 		if err := o.User.checkMayRead(private.images(), r.Manifest); err != nil {
@@ -267,7 +277,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 
 // awaitImages waits until CRIU has written the images, and returns the warnings in its log.
 func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []string, err error) {
-	if o.keepsFrozen() {
+	if dump.frozen != nil {
 		err = dump.waitFrozen(ctx)
 	} else {
 		err = dump.wait(ctx)
@@ -284,6 +294,20 @@ func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []
 		}
 	}
 	return nil, log.toError().prefix(fmt.Sprintf("checkpoint %v", o.Target))
+}
+
+// saveRuntimeFiles adds the runtime files to the images. A job that was kept frozen only for this
+// then runs on.
+func (o *Order) saveRuntimeFiles(ctx context.Context, dump *criuProcess, mapped mappedFiles, tmpdirs []string) ([]RuntimeFile, error) {
+	files, err := mapped.save(dump.private.images())
+	if err == nil && mapped.needFreeze() && !o.keepsFrozen() {
+		err = dump.finish(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	dirs, err := socketDirs(dump.private.images(), tmpdirs)
+	return append(files, dirs...), err
 }
 
 // completeManifest adds the facts that are not in CRIU's images.
@@ -308,12 +332,7 @@ func (o *Order) signalAndRelease(ctx context.Context, dump *criuProcess, m *Mani
 	if !o.keepsFrozen() {
 		return nil
 	}
-	if err := dump.release(); err != nil {
-		return err
-	}
-	err := dump.wait(context.WithoutCancel(ctx))
-	dump.exited = err == nil
-	return err
+	return dump.finish(ctx)
 }
 
 // ghostLimit is the largest size of a deleted but open file that is saved in the images.

@@ -90,6 +90,8 @@ var logRules = []logRule{
 	{[]string{"Can't dump half of stream unix connection"}, Env, syscall.ENOTCONN, "it is connected, over a UNIX socket, to a process that is not checkpointed"},
 	{[]string{"External socket is used"}, Env, syscall.ENOTCONN, "it is connected, over a UNIX socket, to a process that is not checkpointed"},
 	{[]string{"anon_inode:[io_uring]"}, Env, syscall.EOPNOTSUPP, "it uses io_uring, which cannot be checkpointed"},
+	{[]string{"Can't create link remap for /dev/shm/sem."}, Temp, syscall.EAGAIN, "it created a semaphore just as the checkpoint began, or has thousands of them: try again, or use fewer"},
+	{[]string{"Can't create link remap"}, Env, syscall.EOPNOTSUPP, ""},
 	{[]string{"Peer unresolved"}, Perm, syscall.ECONNREFUSED, ""},
 	{[]string{"is traced by"}, Temp, syscall.EBUSY, ""},
 	{[]string{"Unseizable non-zombie"}, Temp, syscall.EBUSY, "one of its processes cannot be stopped: another program traces it, such as strace or a debugger, or it is just ending; end that program, or try again"},
@@ -108,6 +110,7 @@ var fileMessages = []struct {
 	{regexp.MustCompile(`^File /?(.*) has bad mode (\d+) \(expect (\d+)\)$`), "/$1 has the mode $2, but had $3 at the time of the checkpoint"},
 	{regexp.MustCompile(`^File /?(.*) has bad build-ID.*$`), "/$1 is another version of the program or library than at the time of the checkpoint (its build-ID differs)"},
 	{regexp.MustCompile(`^Can't open file /?(.*?)(?: on restore)?: (.*)$`), "open /$1: $2"},
+	{regexp.MustCompile(`^Can't create link remap for (.*)\. Use .*$`), "it uses the deleted file $1, which has another hard link or is on NFS: checkpoint when the job has closed the file, or give the job a local TMPDIR"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=(\d+) path=(.*)$`), "it has $2 open as descriptor $1, on a mount that is not visible here, such as that of another container or service: close this descriptor when you start the job: in the shell, add $1>&- to its command"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=-\d+ path=(.*)$`), "it uses $1 on a mount that is not visible here, such as that of another container or service: start the job and the checkpoint where both see the same mounts"},
 }

@@ -197,6 +197,16 @@ func (c *criuProcess) release() error {
 	return c.verdict.Close()
 }
 
+// finish calls release, and waits for CRIU's end even if ctx ends.
+func (c *criuProcess) finish(ctx context.Context) error {
+	if err := c.release(); err != nil {
+		return err
+	}
+	err := c.wait(context.WithoutCancel(ctx))
+	c.exited = err == nil
+	return err
+}
+
 // end lets the processes run on, if they are still frozen, and waits for CRIU and the shell. If
 // early is true, it first makes CRIU give up. Afterwards the private directory is gone, and no
 // process writes there any more.

@@ -64,6 +64,7 @@
 // the file or the host.
 //
 // The contents of the job's open files are not saved. A restart opens these files again by their names.
+// The exceptions are deleted files and runtime files ([RuntimeFile]).
 // All pids are as seen in the caller's pid namespace. Checkpoints and restarts need root.
 //
 // A restart runs, as root, what the context file contains. So a file that other users could have

@@ -24,6 +24,21 @@ func (l *Lock) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
+// MarshalJSON encodes Path with package jsonname, because it need not be UTF-8.
+func (f RuntimeFile) MarshalJSON() ([]byte, error) {
+	type fields RuntimeFile // without this method
+	f.Path = jsonname.Encode(f.Path)
+	return json.Marshal(fields(f))
+}
+
+// UnmarshalJSON reads the JSON of MarshalJSON.
+func (f *RuntimeFile) UnmarshalJSON(text []byte) error {
+	type fields RuntimeFile // without this method
+	err := json.Unmarshal(text, (*fields)(f))
+	f.Path = jsonname.Decode(f.Path)
+	return err
+}
+
 // MarshalJSON encodes the paths with package jsonname, because they need not be UTF-8.
 func (o restoreOrder) MarshalJSON() ([]byte, error) {
 	type fields restoreOrder // without this method

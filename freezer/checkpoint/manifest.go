@@ -43,6 +43,8 @@ type Manifest struct {
 	Asker     *Asker     `json:"asker,omitempty"`
 	Parts     []Part     `json:"parts"`
 
+	Runtime []RuntimeFile `json:"runtime,omitempty"`
+
 	risks risks // not stored in the file
 }
 
@@ -68,7 +70,7 @@ type Terminal struct {
 }
 
 // File is a file that a process had open. The context file stores the file's name, but not its
-// contents.
+// contents, unless it is a [RuntimeFile].
 type File struct {
 	Path     string    `json:"path"`
 	Size     uint64    `json:"size"`
@@ -147,6 +149,11 @@ func (m *Manifest) check() error {
 			return damaged(manifestName, fmt.Sprintf("its part %.40q has an invalid name, the same name as another part, or a negative size", p.Name))
 		}
 		seen[p.Name] = true
+	}
+	for _, f := range m.Runtime {
+		if !strings.HasPrefix(f.Path, "/") || f.Part != "" && !seen[f.Part] {
+			return damaged(manifestName, fmt.Sprintf("its runtime file %.40q has a relative path or an unknown part", f.Path))
+		}
 	}
 	if m.process(m.Root) == nil {
 		return damaged(manifestName, "it has no eldest process")

@@ -185,7 +185,7 @@ func (p *Plan) open() (f *os.File, err error) {
 }
 
 // start starts the job from the unpacked and verified images.
-func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
+func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err error) {
 	m := j.Manifest
 	if err := m.checkHost(); err != nil {
 		return err
@@ -204,6 +204,11 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) error {
 	}
 	relocations, err := resolveNewPaths(p.Relocations)
 	if err != nil {
+		return err
+	}
+	var restored runtimeRestore
+	defer func() { restored.finish(err == nil && !p.NewPIDs) }()
+	if relocations, err = restored.create(m.Runtime, private.images(), relocations); err != nil {
 		return err
 	}
 	if err := editFiles(private.images(), relocations); err != nil {

@@ -1,0 +1,241 @@
+package checkpoint
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// RuntimeFile is a file that is a part of the job's memory, such as a named semaphore, or a private
+// directory for the job's sockets. Runtimes make and remove such files without the user's knowledge.
+// So the context file contains them, and a restart creates them again.
+type RuntimeFile struct {
+	Path string      `json:"path"`
+	UID  int         `json:"uid"`
+	GID  int         `json:"gid"`
+	Mode fs.FileMode `json:"mode"`           // only the permissions
+	Part string      `json:"part,omitempty"` // the part that has the contents; "" for a directory
+}
+
+// shmDir has the files of shm_open(3) and sem_open(3).
+const shmDir = "/dev/shm"
+
+// These limits apply to all runtime files of a job together. Further files are saved only by name.
+const (
+	maxRuntimeBytes = 256 << 20
+	maxRuntimeFiles = 4096
+)
+
+// javaCounters matches the file in which a JVM publishes its counters for jps(1) and jstat(1).
+var javaCounters = regexp.MustCompile(`/hsperfdata_[^/]+/[0-9]+$`)
+
+func inShmDir(path string) bool { return filepath.Dir(path) == shmDir }
+
+func describeRuntimeFile(path string, info fs.FileInfo, part string) RuntimeFile {
+	st := info.Sys().(*syscall.Stat_t)
+	return RuntimeFile{Path: path, UID: int(st.Uid), GID: int(st.Gid), Mode: info.Mode().Perm(), Part: part}
+}
+
+// mappedFile is a runtime file of a running job.
+type mappedFile struct {
+	handle  *os.File // opened with O_PATH
+	info    fs.FileInfo
+	path    string
+	renamed bool   // a process has mapped it under a name that is gone
+	key     string // identifies it in CRIU's option --external
+}
+
+// mappedFiles are declared to CRIU as external, and get their paths in the images afterwards.
+// CRIU would otherwise refuse a semaphore: sem_open(3) maps a new one under a temporary name, links
+// it to its real name, and removes the temporary one.
+type mappedFiles []*mappedFile
+
+// findMappedFiles opens the runtime files that only the job uses. The caller closes them.
+func findMappedFiles(all table, members []process) (kept mappedFiles, err error) {
+	found := openMappedFiles(members)
+	var outside map[fileID]int
+	if found.needFreeze() {
+		outside = shmUsers(all, members)
+	}
+	slices.SortStableFunc(found, func(a, b *mappedFile) int { return cmp.Compare(a.info.Size(), b.info.Size()) })
+	room := int64(maxRuntimeBytes)
+	for _, f := range found {
+		switch other := outside[idOf(f.info)]; {
+		case other != 0 && f.renamed:
+			found.close()
+			return nil, fail(Env, syscall.EBUSY, "the job shares its semaphore %q with process %d, which is outside the job: end that process, or checkpoint a parent of both", f.path, other)
+		case other != 0 || f.info.Size() > room:
+			closeAll(f.handle)
+		default:
+			kept, room = append(kept, f), room-f.info.Size()
+		}
+	}
+	return kept, nil
+}
+
+func openMappedFiles(members []process) (found mappedFiles) {
+	seen := map[fileID]*mappedFile{}
+	var names map[fileID]string
+	for _, p := range members {
+		for _, m := range sharedMappings(p.pid) {
+			if !m.writable || !inShmDir(m.path) && !javaCounters.MatchString(m.path) {
+				continue
+			}
+			path := m.path
+			if inShmDir(path) {
+				if names == nil {
+					names = shmNames()
+				}
+				path = names[m.id] // a file without any name is saved by CRIU
+			}
+			if seen[m.id] == nil && path != "" && len(found) < maxRuntimeFiles {
+				if f := openMappedFile(procfs.Of(p.pid).Path(m.link), path); f != nil {
+					seen[m.id], found = f, append(found, f)
+				}
+			}
+			if f := seen[m.id]; f != nil && strings.HasSuffix(m.path, " (deleted)") {
+				f.renamed = true
+			}
+		}
+	}
+	return found
+}
+
+// shmNames returns the paths of the files in shmDir.
+func shmNames() map[fileID]string {
+	names := map[fileID]string{}
+	entries, _ := os.ReadDir(shmDir)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			names[idOf(info)] = filepath.Join(shmDir, e.Name())
+		}
+	}
+	return names
+}
+
+// openMappedFile opens a file by its link in /proc, so the job's user cannot substitute another one.
+// It returns nil unless that is a regular file with the given path.
+func openMappedFile(link, path string) *mappedFile {
+	handle, err := os.OpenFile(link, unix.O_PATH, 0)
+	if err != nil {
+		return nil
+	}
+	info, errOpened := handle.Stat()
+	named, errNamed := os.Lstat(path)
+	_, mount, ok := procfs.Self.FDInfo(int(handle.Fd()))
+	if errOpened != nil || errNamed != nil || !ok || !info.Mode().IsRegular() || !os.SameFile(info, named) {
+		closeAll(handle)
+		return nil
+	}
+	return &mappedFile{handle: handle, info: info, path: path, key: fmt.Sprintf("file[%x:%x]", mount, idOf(info).inode)}
+}
+
+func (files mappedFiles) close() {
+	for _, f := range files {
+		closeAll(f.handle)
+	}
+}
+
+// needFreeze reports whether the files must be copied while the job is frozen. A JVM's counters
+// may be newer than its memory.
+func (files mappedFiles) needFreeze() bool {
+	return slices.ContainsFunc(files, func(f *mappedFile) bool { return inShmDir(f.path) })
+}
+
+func (files mappedFiles) arguments() (args []string) {
+	for _, f := range files {
+		args = append(args, "--external", f.key)
+	}
+	return args
+}
+
+// save copies the files to the images in dir, and puts their paths into the images.
+func (files mappedFiles) save(dir string) (saved []RuntimeFile, err error) {
+	if len(files) == 0 {
+		return nil, nil
+	}
+	paths, inUse := map[string]string{}, map[string]bool{}
+	for _, f := range files {
+		paths[f.key] = f.path
+	}
+	err = editImage(filepath.Join(dir, "files.img"), func(e *fdinfo.FileEntry) bool {
+		r := e.GetReg()
+		key := r.GetName()
+		if !r.GetExt() || paths[key] == "" {
+			return false
+		}
+		inUse[key] = true
+		r.Name, r.Ext, r.MntId, r.Mode = proto.String(paths[key]), nil, proto.Int32(anyMount), nil
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	room := int64(maxRuntimeBytes)
+	for i, f := range files {
+		if !inUse[f.key] { // the job closed it before the freeze
+			continue
+		}
+		part := fmt.Sprintf("runtime-%d.img", i)
+		size, err := f.copyTo(filepath.Join(dir, part), room+1)
+		if err != nil {
+			return nil, err
+		}
+		if room -= size; room < 0 {
+			return nil, fail(Temp, syscall.EAGAIN, "the job's shared memory grew while the checkpoint began: try again")
+		}
+		saved = append(saved, describeRuntimeFile(f.path, f.info, part))
+	}
+	return saved, nil
+}
+
+func (f *mappedFile) copyTo(path string, limit int64) (size int64, err error) {
+	from, err := os.Open(procfs.Self.FDPath(int(f.handle.Fd())))
+	if err != nil {
+		return 0, err
+	}
+	defer from.Close()
+	to, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	size, err = io.Copy(to, io.LimitReader(from, limit))
+	return size, cmp.Or(err, to.Close())
+}
+
+// socketDirs returns the directories that the job has made for its UNIX sockets with mkdtemp(3), as
+// Python does for a fork server or a manager. tmpdirs are the job's values of TMPDIR.
+func socketDirs(images string, tmpdirs []string) (dirs []RuntimeFile, err error) {
+	files, err := readFiles(images)
+	for _, e := range files {
+		dir := filepath.Dir(string(e.GetUsk().GetName()))
+		if !filepath.IsAbs(dir) || hasRuntimeFile(dirs, dir) {
+			continue
+		}
+		parent, _ := filepath.EvalSymlinks(filepath.Dir(dir))
+		if !slices.Contains(tempDirs, parent) && !slices.Contains(tmpdirs, parent) {
+			continue
+		}
+		if info, err := os.Lstat(dir); err == nil && info.IsDir() && info.Mode().Perm() == 0o700 {
+			dirs = append(dirs, describeRuntimeFile(dir, info, ""))
+		}
+	}
+	return dirs, err
+}
+
+func hasRuntimeFile(files []RuntimeFile, path string) bool {
+	return slices.ContainsFunc(files, func(f RuntimeFile) bool { return f.Path == path })
+}
