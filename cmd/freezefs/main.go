@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
@@ -239,7 +240,7 @@ func survey(o *options) int {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%-7s %-20s %s\n", "TYPE", "SOURCE", "MOUNT")
 	for _, s := range all {
-		fmt.Fprintf(&text, "%-7s %-20s %s\n", s.Type, freezer.OneLine(s.Source), freezer.OneLine(s.Mount))
+		fmt.Fprintf(&text, "%-7s %s %s\n", s.Type, columns.Pad(freezer.OneLine(s.Source), 20), freezer.OneLine(s.Mount))
 	}
 	return program.Print(text.String())
 }

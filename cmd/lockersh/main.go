@@ -16,6 +16,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/job"
@@ -143,7 +144,7 @@ func list(l *client.Locker, s *settings) int {
 				return cmp.Or(cmp.Compare(a.Lock, b.Lock), cmp.Compare(a.Owner, b.Owner))
 			})
 			for _, e := range locks {
-				fmt.Fprintf(&text, "%-20s %s\n", transport.Printable(e.Lock), transport.Printable(e.Owner))
+				fmt.Fprintf(&text, "%s %s\n", columns.Pad(transport.Printable(e.Lock), 20), transport.Printable(e.Owner))
 			}
 		}
 	}

@@ -5,15 +5,14 @@ package columns
 import (
 	"io"
 	"os"
-	"slices"
 	"strings"
-	"unicode/utf8"
 
+	"github.com/rivo/uniseg"
 	"golang.org/x/sys/unix"
 )
 
 const (
-	// maxColumn limits the width of a column, in characters, in a table whose cells are not
+	// maxColumn limits the width of a column, on a terminal, in a table whose cells are not
 	// shortened. A longer cell overflows its column, and shifts only the rest of its own line.
 	maxColumn = 60
 
@@ -66,7 +65,7 @@ func (t *Table) Flush() error {
 		for i, cell := range row {
 			b.WriteString(cell)
 			if i < len(row)-1 {
-				b.WriteString(strings.Repeat(" ", max(widths[i]-utf8.RuneCountInString(cell), 0)+gap))
+				b.WriteString(strings.Repeat(" ", max(widths[i]-uniseg.StringWidth(cell), 0)+gap))
 			}
 		}
 		b.WriteByte('\n')
@@ -83,7 +82,7 @@ func measure(rows [][]string, counts func(width int) bool) (widths []int) {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			if n := utf8.RuneCountInString(cell); counts(n) {
+			if n := uniseg.StringWidth(cell); counts(n) {
 				widths[i] = max(widths[i], n)
 			}
 		}
@@ -100,7 +99,7 @@ func fit(rows [][]string, width int) {
 		for i, cell := range row {
 			least[i] = max(least[i], minColumn)
 			if r == 0 || strings.Trim(cell, "0123456789") == "" {
-				least[i] = max(least[i], len(cell))
+				least[i] = max(least[i], uniseg.StringWidth(cell))
 			}
 		}
 	}
@@ -122,10 +121,30 @@ func fit(rows [][]string, width int) {
 	}
 	for _, row := range rows {
 		for i, cell := range row {
-			if r := []rune(cell); len(r) > widths[i] { // names often differ only at their ends, so leave out the middle
-				tail := (widths[i] - 1) / 2
-				row[i] = string(slices.Concat(r[:widths[i]-1-tail], []rune("…"), r[len(r)-tail:]))
-			}
+			row[i] = shorten(cell, widths[i])
 		}
 	}
+}
+
+// shorten leaves out the middle of a cell that is too wide, because names often differ only at their
+// ends. It keeps a letter together with its accents.
+func shorten(cell string, width int) string {
+	whole := uniseg.StringWidth(cell)
+	if whole <= width {
+		return cell
+	}
+	tail := (width - 1) / 2
+	headEnd, tailStart, used := 0, 0, 0
+	for g := uniseg.NewGraphemes(cell); whole-used > tail && g.Next(); {
+		_, tailStart = g.Positions()
+		if used += g.Width(); used <= width-1-tail {
+			headEnd = tailStart
+		}
+	}
+	return cell[:headEnd] + "…" + cell[tailStart:]
+}
+
+// Pad adds spaces to a text until it has the given width on a terminal.
+func Pad(text string, width int) string {
+	return text + strings.Repeat(" ", max(width-uniseg.StringWidth(text), 0))
 }

@@ -39,3 +39,21 @@ func TestTableFitsATerminalAndKeepsItsNumbers(t *testing.T) {
 		}
 	}
 }
+
+func TestWideAndCombiningCharactersLineUp(t *testing.T) {
+	const e = "e\u0301"
+	for width, want := range map[int]string{
+		0: "LOCK        N\n構築ロック  1\n" + strings.Repeat(e, 8) + "    2\n🔒          3\n",
+		9: "LOCK    N\n構…ク   1\n" + e + e + e + "…" + e + e + "  2\n🔒      3\n",
+	} {
+		var out strings.Builder
+		c := New(&out, width)
+		fmt.Fprintf(c, "LOCK\tN\n構築ロック\t1\n%s\t2\n🔒\t3\n", strings.Repeat(e, 8))
+		if err := c.Flush(); err != nil || out.String() != want {
+			t.Errorf("got %v and\n%s\nwant\n%s", err, out.String(), want)
+		}
+	}
+	if got := Pad("構築", 6); got != "構築  " {
+		t.Errorf("got %q, want two spaces at the end", got)
+	}
+}
