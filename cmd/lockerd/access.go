@@ -60,6 +60,8 @@ func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.L
 	}
 	if open(ports.http) && !o.secured() {
 		log.Warn("the HTTP port is open to other hosts, and the node has no key: everyone there can list and break locks; see --key-file and --break", "address", address(ports.http))
+	} else if open(ports.http) && o.access.Plaintext == "any" && o.access.Break != "admin" {
+		log.Warn("the HTTP port is open to other hosts, and everyone there can break locks without a key, unless a lock rule forbids it: see --plaintext loopback and --break admin", "address", address(ports.http))
 	}
 }
 

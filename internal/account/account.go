@@ -1,5 +1,6 @@
 // Package account finds the name and the home directory of this process's user. cron, sudo, systemd
 // and a login shell set different variables, and the results must be the same under all of them.
+// The package also finds the names of other users.
 package account
 
 import (
@@ -15,7 +16,7 @@ import (
 // entry returns the user's entry in passwd(5). A user without an entry gets the uid as a name.
 var entry = sync.OnceValue(func() *user.User {
 	uid := strconv.Itoa(os.Geteuid())
-	if u, err := user.LookupId(uid); err == nil {
+	if u, err := lookup(uid); err == nil {
 		return u
 	}
 	return &user.User{Username: uid}

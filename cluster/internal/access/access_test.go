@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -172,6 +173,15 @@ func lookupTwo(name string) []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
 }
 
+func namedTwo(name string) *hostName {
+	h := new(hostName)
+	h.set(lookupTwo(name))
+	return h
+}
+
+// The tests' addresses must not count as this host's, whichever it has.
+func init() { interfaceAddrs = func() ([]net.Addr, error) { return nil, nil } }
+
 func TestRuleWorksOnceItsHostHasAnAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newControl(t, Config{}, hclog.NewNullLogger())
@@ -214,11 +224,11 @@ func TestWrongRulesAreNamed(t *testing.T) {
 		{[]Rule{{Prefix: "a "}}, "blanks"},
 		{[]Rule{{Prefix: "a"}, {Prefix: "a"}}, "two rules have this prefix"},
 	} {
-		if _, err := compile(c.rules, lookupTwo); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := compile(c.rules, namedTwo); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v, want %q", c.rules, err, c.want)
 		}
 	}
-	if r, err := compile(entry("host:two"), lookupTwo); err != nil || !r.allow(At("192.0.2.1:1"), take, "a") || !r.allow(At("192.0.2.2:1"), take, "a") {
+	if r, err := compile(entry("host:two"), namedTwo); err != nil || !r.allow(At("192.0.2.1:1"), take, "a") || !r.allow(At("192.0.2.2:1"), take, "a") {
 		t.Errorf("a host with two addresses: got %+v, %v", r, err)
 	}
 }
@@ -228,7 +238,7 @@ func FuzzRule(f *testing.F) {
 	f.Add("role:client host:192.0.2.0/24 user:ann")
 	f.Add("host:[::1]")
 	f.Fuzz(func(t *testing.T, entry string) {
-		r, err := compile([]Rule{{Take: []string{entry}}}, lookupTwo)
+		r, err := compile([]Rule{{Take: []string{entry}}}, namedTwo)
 		if err == nil && r.allow(Caller{}, take, "x") != (strings.TrimSpace(entry) == "*") {
 			t.Fatalf("%q gives %+v", entry, r)
 		}

@@ -8,10 +8,10 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/user"
 	"regexp"
 	"strconv"
 
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -27,9 +27,10 @@ type Caller struct {
 	From string     // its address, or the path of a UNIX socket
 	IP   netip.Addr // 127.0.0.1 on a UNIX socket
 
-	proof string // where Role or User comes from, for the log
-	tls   bool
-	unix  bool
+	proof   string // where Role or User comes from, for the log
+	tls     bool
+	unix    bool
+	proxied bool // IP is the address of a proxy on this host
 }
 
 // String describes the caller for the log.
@@ -37,6 +38,9 @@ func (c Caller) String() string {
 	s := cmp.Or(transport.Excerpt(c.User), "unknown") + " (role " + cmp.Or(c.Role, keys.None.String())
 	if c.proof != "" {
 		s += ", " + c.proof
+	}
+	if c.proxied {
+		s += ", through a proxy"
 	}
 	return s + ")"
 }
@@ -49,6 +53,9 @@ func (c Caller) isOperator() bool { return c.IsAdmin() || c.Role == keys.Operato
 
 // OnSocket reports whether the caller has connected to a UNIX socket.
 func (c Caller) OnSocket() bool { return c.unix }
+
+// onLoopback reports whether the caller itself has connected to a loopback address or a UNIX socket.
+func (c Caller) onLoopback() bool { return c.IP.IsLoopback() && !c.proxied }
 
 // Claiming returns c with User set to user, an unverified name taken from a request. If c already
 // has a user, Claiming returns c unchanged.
@@ -74,7 +81,7 @@ func UserOf(owner string) string {
 func At(addr string) Caller {
 	c := Caller{Role: keys.None.String(), From: addr}
 	if a, err := netip.ParseAddrPort(addr); err == nil {
-		c.IP = a.Addr().Unmap().WithZone("")
+		c.IP = plain(a.Addr())
 	}
 	return c
 }
@@ -106,10 +113,7 @@ func onSocket(conn *net.UnixConn) Caller {
 		return c
 	}
 	uid := strconv.Itoa(int(cred.Uid))
-	c.User, c.proof = "uid"+uid, "uid "+uid
-	if u, err := user.LookupId(uid); err == nil {
-		c.User = u.Username
-	}
+	c.User, c.proof = cmp.Or(account.NameOf(cred.Uid), "uid"+uid), "uid "+uid
 	if cred.Uid == 0 || int(cred.Uid) == os.Getuid() {
 		c.Role = keys.Admin
 	}

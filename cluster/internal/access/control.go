@@ -82,9 +82,10 @@ type Control struct {
 	refused refusals
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
-	setting    sync.Mutex              // held while the rules are replaced
-	incomplete []Rule                  // all rules in use, if one of their hosts has no address; for KeepLookingUp
-	addresses  map[string][]netip.Addr // the addresses of the hosts in the rules, by host name
+	setting sync.Mutex                // held while the rules are replaced
+	names   atomic.Pointer[hostNames] // of the rules in use
+
+	proxyWarning sync.Once
 }
 
 // ErrConfig is wrapped by the errors about a wrong setting or file.
@@ -118,6 +119,7 @@ func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log h
 func Open(cluster Cluster, log hclog.Logger) *Control {
 	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log, lookup: net.DefaultResolver.LookupNetIP}
 	a.rules.Store(&rules{})
+	a.names.Store(&hostNames{})
 	return a
 }
 

@@ -13,6 +13,7 @@
 //   - Only a node with a server's certificate may open a Raft connection.
 //   - Only an administrator changes the cluster. A caller proves this role by its user id
 //     on a UNIX socket, by a server's certificate, or by a token.
+//   - The visitors of a proxy on this host get no rights from its address or user id.
 //   - Without lock rules and with the default settings, clients may do all that they could do
 //     with IPC::Locker.
 package access

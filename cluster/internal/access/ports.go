@@ -199,8 +199,10 @@ func (a *Control) MayConnect(c Caller, what string) error {
 	switch {
 	case a.cfg.Plaintext == "any", c.unix, c.Role != keys.None.String():
 		return nil
-	case a.cfg.Plaintext == "loopback" && c.IP.IsLoopback():
+	case a.cfg.Plaintext == "loopback" && c.onLoopback():
 		return nil
+	case c.proxied:
+		return a.Refuse(c, Plaintext, what, "this node runs with --plaintext %s, and the request seems to come through a proxy (by its headers, HTTP/1.0 or a web server's user): send a token", a.cfg.Plaintext)
 	}
 	return a.Refuse(c, Plaintext, what, "this node runs with --plaintext %s, so this client needs a key: set IPCLOCKER_KEY_FILE", a.cfg.Plaintext)
 }

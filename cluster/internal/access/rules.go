@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
@@ -58,14 +56,10 @@ type allowed struct {
 // match all callers.
 type match struct {
 	role, user string
-	hosts      []netip.Prefix
+	hosts      hostMatch
 }
 
-const (
-	maxRules    = 1000
-	lookupTime  = 10 * time.Second // for all host names together
-	lookupEvery = 30 * time.Second
-)
+const maxRules = 1000
 
 var roles = []string{
 	keys.None.String(), keys.Client.String(), keys.Agent.String(), keys.Server.String(), keys.Reader, keys.Operator, keys.Admin,
@@ -78,66 +72,24 @@ var roles = []string{
 func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 	a.setting.Lock()
 	defer a.setting.Unlock()
-	return a.setRules(ctx, given, false)
-}
-
-// setRules compiles and installs the rules. The caller holds a.setting. Each host name is looked up
-// once, and keeps its earlier addresses if the lookup fails. If retry is true, only the names
-// without an address are looked up.
-func (a *Control) setRules(ctx context.Context, given []Rule, retry bool) error {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
-	defer cancel()
-	var missing []string
-	found := make(map[string][]netip.Addr)
-	r, err := compile(given, func(name string) []netip.Addr {
-		ips, done := found[name]
-		if done {
-			return ips
-		}
-		if ips = a.addresses[name]; ips == nil || !retry {
-			if now, err := a.lookup(ctx, "ip", name); err == nil {
-				ips = now
-			}
-		}
-		if found[name] = ips; ips == nil {
-			missing = append(missing, name)
-		}
-		return ips
+	known, names := *a.names.Load(), hostNames{}
+	r, err := compile(given, func(name string) *hostName {
+		names[name] = cmp.Or(names[name], known[name], new(hostName))
+		return names[name]
 	})
 	if err != nil {
 		return err
 	}
+	a.lookUp(ctx, names)
 	a.rules.Store(r)
-	a.addresses = found
-	if a.incomplete = nil; len(missing) > 0 {
-		a.incomplete = given
-	}
-	if !retry && len(missing) > 0 {
+	a.names.Store(&names)
+	if missing := a.UnknownHosts(); len(missing) > 0 {
 		a.log.Error("lock rules name hosts that have no address, so these entries match nobody; will retry", "hosts", transport.ExcerptList(missing))
 	}
 	return nil
 }
 
-// KeepLookingUp retries the lookup of each host name in the rules that has no address yet. It runs
-// until ctx ends.
-func (a *Control) KeepLookingUp(ctx context.Context) {
-	t := time.NewTicker(lookupEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-		a.setting.Lock()
-		if a.incomplete != nil {
-			_ = a.setRules(ctx, a.incomplete, true) // these rules were valid before
-		}
-		a.setting.Unlock()
-	}
-}
-
-func compile(given []Rule, lookup func(string) []netip.Addr) (*rules, error) {
+func compile(given []Rule, lookup func(string) *hostName) (*rules, error) {
 	if len(given) > maxRules {
 		return nil, fmt.Errorf("%d lock rules are too many: use at most %d", len(given), maxRules)
 	}
@@ -177,7 +129,7 @@ func compile(given []Rule, lookup func(string) []netip.Addr) (*rules, error) {
 
 var errEntry = errors.New(`wants "*", or at most one each of role:NAME, user:NAME and host:ADDRESS, with blanks between them`)
 
-func parseMatch(text string, lookup func(string) []netip.Addr) (m match, err error) {
+func parseMatch(text string, lookup func(string) *hostName) (m match, err error) {
 	words := strings.Fields(text)
 	if len(words) == 1 && words[0] == "*" {
 		return m, nil
@@ -206,30 +158,9 @@ func parseMatch(text string, lookup func(string) []netip.Addr) (m match, err err
 	return m, nil
 }
 
-func parseHost(text string, lookup func(string) []netip.Addr) (hosts []netip.Prefix, err error) {
-	if strings.Contains(text, "/") {
-		p, err := netip.ParsePrefix(text)
-		if err != nil {
-			return nil, errors.New("a network is an address, a slash and a number of bits, as in 192.0.2.0/24")
-		}
-		return []netip.Prefix{p}, nil
-	}
-	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
-	ips := []netip.Addr{ip}
-	if err != nil {
-		ips = lookup(text)
-	}
-	hosts = []netip.Prefix{} // nil would match all hosts
-	for _, ip := range ips {
-		ip = ip.Unmap().WithZone("")
-		hosts = append(hosts, netip.PrefixFrom(ip, ip.BitLen()))
-	}
-	return hosts, nil
-}
-
 func (m match) has(c Caller) bool {
 	return (m.role == "" || m.role == c.Role) && (m.user == "" || m.user == c.User) &&
-		(m.hosts == nil || slices.ContainsFunc(m.hosts, func(p netip.Prefix) bool { return p.Contains(c.IP) }))
+		(m.hosts == nil || !c.proxied && m.hosts.has(c.IP))
 }
 
 // decides returns the rule with the longest prefix that applies to an action on a lock, or nil.

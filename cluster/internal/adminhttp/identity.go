@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/transport"
@@ -34,20 +35,40 @@ func (p *webPort) socketPath() string {
 	return ""
 }
 
-type connKey struct{}
+type (
+	connKey      struct{}
+	webServerKey struct{} // a func() bool that caches access.FromWebServer
+)
 
 // withConn lets a request find its connection. It cannot store an access.Caller instead: the
 // HTTP server calls withConn before the TLS handshake, when the client has proved nothing yet.
 func withConn(ctx context.Context, conn net.Conn) context.Context {
+	ctx = context.WithValue(ctx, webServerKey{}, sync.OnceValue(func() bool { return access.FromWebServer(conn) }))
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// connected returns who has opened the connection of a request.
+// connected returns what the connection proves about the sender of a request.
 func connected(r *http.Request) access.Caller {
+	c := access.At(r.RemoteAddr)
 	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok {
-		return access.CallerOf(conn)
+		c = access.CallerOf(conn)
 	}
-	return access.At(r.RemoteAddr)
+	if proxied(r) {
+		return c.BehindProxy()
+	}
+	return c
+}
+
+// proxied reports whether a request shows a sign of a proxy. A sign only takes rights away, so
+// nobody gains by forging one. By default, nginx adds no header, but speaks HTTP/1.0.
+func proxied(r *http.Request) bool {
+	for name := range r.Header {
+		if name == "Forwarded" || name == "Via" || name == "X-Real-Ip" || strings.HasPrefix(name, "X-Forwarded-") {
+			return true
+		}
+	}
+	fromWebServer, ok := r.Context().Value(webServerKey{}).(func() bool)
+	return !r.ProtoAtLeast(1, 1) || ok && fromWebServer()
 }
 
 // describe names a request for the log.
@@ -56,6 +77,7 @@ func describe(r *http.Request) string { return transport.Excerpt(r.Method + " " 
 // identify returns who has sent a request. A token in the request takes precedence over the
 // connection's certificate.
 func (p *webPort) identify(r *http.Request) (access.Caller, error) {
+	p.access.WarnOfProxy(connected(r))
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
 		return connected(r), nil // other schemes may be for a proxy in front of this node
@@ -90,6 +112,9 @@ func (p *webPort) admin(w http.ResponseWriter, r *http.Request) (c access.Caller
 		return c, ok
 	}
 	var ways []string
+	if !r.ProtoAtLeast(1, 1) {
+		ways = append(ways, "use HTTP/1.1 on the admin socket (HTTP/1.0 counts as a proxy)")
+	}
 	if socket := p.socketPath(); socket != "" {
 		ways = append(ways, fmt.Sprintf("run lockctl as root on host %s (admin socket %s)", hostname(), socket))
 	} else {

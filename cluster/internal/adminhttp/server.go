@@ -145,6 +145,7 @@ func (p *webPort) routes() http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
 		h.Set("Cache-Control", "no-store")
+		h.Set("X-Accel-Buffering", "no") // or nginx would hold back the lines of a stream
 		if err := p.checkOrigin(r); err != nil {
 			failNode(w, p.access.Refuse(connected(r), access.Origin, describe(r), "%v", err))
 			return

@@ -81,6 +81,9 @@ func startChromium(t *testing.T) context.Context {
 	return ctx
 }
 
+// proxyPath is where the tests serve the console, as a reverse proxy would.
+const proxyPath = "/ops/lockerd"
+
 // tab is the browser's tab, with a node of its own.
 type tab struct {
 	*consoletest.Node
@@ -110,8 +113,9 @@ func newTab(t *testing.T, browser context.Context) *tab {
 		}
 		port.ServeHTTP(w, r)
 	})
+	s.Config.Handler = http.StripPrefix(proxyPath, s.Config.Handler)
 	s.Start()
-	b.url = s.URL
+	b.url = s.URL + proxyPath
 	b.until("the recorder runs", b.Events.Watched)
 	return b
 }
@@ -237,7 +241,7 @@ func markupStaysText(b *tab) {
 	b.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: markup, By: markup, Reason: markup})
 	b.await("lock " + markup) // by a live update
 	check()
-	for _, path := range []string{eval[string](b, `document.querySelector("#waits a").href.slice(location.origin.length)`), "/console/search?q=%22'%3E%3C/title", "/console/graph"} {
+	for _, path := range []string{strings.TrimPrefix(eval[string](b, `document.querySelector("#waits a").href`), b.url), "/console/search?q=%22'%3E%3C/title", "/console/graph"} {
 		b.open(path)
 		b.await("Signed in")
 		b.await(markup[:18])

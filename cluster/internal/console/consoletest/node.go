@@ -51,7 +51,10 @@ type Node struct {
 }
 
 // New returns a healthy leader with a key and with lock rules.
-func New(t testing.TB, rules ...access.Rule) *Node {
+func New(t testing.TB, rules ...access.Rule) *Node { return NewWith(t, access.Config{Rules: rules}) }
+
+// NewWith is like [New], with any settings for access.
+func NewWith(t testing.TB, config access.Config) *Node {
 	n := &Node{Events: feed.New(), Stopped: make(chan struct{}), t: t, key: keys.New(), m: fsm.New()}
 	n.facts.Status = api.Status{
 		Name: "lock1", ID: "1", Role: "leader", Version: "1.0.0", Started: time.Now(), Ready: true, Term: 2,
@@ -61,7 +64,7 @@ func New(t testing.TB, rules ...access.Rule) *Node {
 	n.ask.Node = n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "lock1", Nonce: [16]byte{1}}}}}).Results[0].Node
 	n.Apply(fsm.UseFormat{Format: fsm.LatestFormat})
 	cluster := access.Cluster{Submit: n.Submit, Token: func(context.Context, access.TokenQuery) (bool, error) { return false, n.leader() }}
-	config := access.Config{KeyFile: keystest.File(t, keys.Server, n.key), Rules: rules}
+	config.KeyFile = keystest.File(t, keys.Server, n.key)
 	var err error
 	if n.Access, err = access.New(t.Context(), config, keys.Identity{}, cluster, hclog.NewNullLogger()); err != nil {
 		t.Fatal(err)
