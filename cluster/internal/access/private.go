@@ -5,8 +5,8 @@ import "github.com/lockerd/lockerd/internal/keys"
 // HTTPIsPrivate reports whether MayRead can return an error.
 func (a *Control) HTTPIsPrivate() bool { return a.cfg.HTTPPrivate }
 
-// IsStranger reports whether the caller is on another host, and has no key, certificate or token.
-func (c Caller) IsStranger() bool { return c.Role == keys.None.String() && !c.IP.IsLoopback() }
+// IsStranger reports whether the caller is on another host or behind a proxy, and has no key, certificate or token.
+func (c Caller) IsStranger() bool { return c.Role == keys.None.String() && !c.onLoopback() }
 
 // MayRead returns an error if Config.HTTPPrivate keeps the caller out of the HTTP port.
 func (a *Control) MayRead(c Caller, what string) error {
