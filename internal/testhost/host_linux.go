@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,7 @@ type Host struct {
 	Name string
 
 	init *exec.Cmd
+	off  atomic.Bool
 }
 
 // initScript is the host's first process. Its mounts are slaves: they reach no other namespace, and
@@ -61,9 +63,13 @@ func Boot(name string) (*Host, error) {
 // PowerOff kills all processes of the host, and waits until they are gone. That includes our own
 // children there, so other goroutines must be waiting for those.
 func (h *Host) PowerOff() {
+	h.off.Store(true)
 	_ = h.init.Process.Kill() // an error means that it has ended
 	_ = h.init.Wait()
 }
+
+// Off says whether PowerOff was called.
+func (h *Host) Off() bool { return h.off.Load() }
 
 // Within calls f on a thread that is on the host, in the directory /. Processes that f starts run
 // on the host. They must have no Pdeathsig, because the thread ends with the call.

@@ -192,6 +192,9 @@ func visibleDeaths(ops []history.Op) map[string]time.Duration {
 // dies, or its lease runs out while its owner is stopped. The end may be late by some seconds, plus the
 // delay that faults can excuse.
 func lateEnds(s *runData) Result {
+	if isFailoverRun(s) {
+		return lateFailovers(s) // such a hold outlasts its dead host until somebody waits
+	}
 	r := Result{Verdict: Pass}
 	died, stops := visibleDeaths(s.Ops), stopped(s.Ops)
 	trouble, injected := disturbances(s.Ops), readFaults(s.Ops)

@@ -1,9 +1,11 @@
 package db
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
+	"sync/atomic"
 
 	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/jepsen/netns"
@@ -12,10 +14,71 @@ import (
 
 // JobHost is a host for real jobs. It has a network, processes and a boot id of its own.
 type JobHost struct {
-	*testhost.Host
+	Name         string
 	Net          *netns.Host
 	Agent        *Node // nil if the host has no node. An agent has no Disk
 	NamesServers bool  // its jobs get the servers in IPCLOCKER_HOST
+
+	boot atomic.Pointer[testhost.Host] // nil while the power is off
+	cut  atomic.Bool
+}
+
+// Up returns the host's current boot, or nil if the host is off or cut off. Any goroutine may call it.
+func (h *JobHost) Up() *testhost.Host {
+	if h.cut.Load() {
+		return nil
+	}
+	return h.boot.Load()
+}
+
+// PowerOn boots the host, and starts its agent.
+func (h *JobHost) PowerOn() error {
+	err := h.Net.Within(func() error {
+		boot, err := testhost.Boot(h.Name)
+		h.boot.Store(boot)
+		return err
+	})
+	if err != nil || h.Agent == nil {
+		return err
+	}
+	h.Agent.machine = h.boot.Load()
+	return h.Agent.Start()
+}
+
+// PowerOff ends all processes of the host.
+func (h *JobHost) PowerOff() {
+	if h.Agent != nil {
+		h.Agent.Kill()
+	}
+	if boot := h.boot.Swap(nil); boot != nil {
+		boot.PowerOff()
+	}
+}
+
+// CutOff drops all packets between each of these hosts and all other hosts.
+func (c *Cluster) CutOff(hosts ...*JobHost) (err error) {
+	for _, h := range hosts {
+		h.cut.Store(true)
+		var others []string
+		for _, other := range c.net.Hosts() {
+			if other != h.Net {
+				others, err = append(others, other.IP), errors.Join(err, other.Cut(h.Net.IP))
+			}
+		}
+		err = errors.Join(err, h.Net.Cut(others...))
+	}
+	return err
+}
+
+// Reconnect undoes CutOff.
+func (c *Cluster) Reconnect() (err error) {
+	for _, h := range c.net.Hosts() {
+		err = errors.Join(err, h.Heal())
+	}
+	for _, h := range c.JobHosts {
+		h.cut.Store(false)
+	}
+	return err
 }
 
 // addJobHosts adds one host for each way in which jobs can reach a cluster. args are the options
@@ -27,20 +90,13 @@ func (c *Cluster) addJobHosts(o Options, args []string) error {
 			return err
 		}
 		name := fmt.Sprint("h", i+1)
-		h := &JobHost{Net: link, NamesServers: setup.namesServers}
-		err = link.Within(func() (err error) {
-			h.Host, err = testhost.Boot(name + ".test")
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		c.JobHosts = append(c.JobHosts, h)
+		h := &JobHost{Name: name + ".test", Net: link, NamesServers: setup.namesServers}
 		if setup.agent {
 			h.Agent = h.newAgent(o, name, args)
-			if err := h.Agent.Start(); err != nil {
-				return err
-			}
+		}
+		c.JobHosts = append(c.JobHosts, h)
+		if err := h.PowerOn(); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -54,7 +110,7 @@ func (h *JobHost) newAgent(o Options, name string, args []string) *Node {
 	}, args...)
 	return &Node{
 		Proc: &proc.Proc{Name: name, Path: o.Binary, Args: args, Log: filepath.Join(o.Logs, "lockerd-"+name+".log")},
-		Host: h.Net, machine: h.Host, web: endpoint{url: "http://" + web},
+		Host: h.Net, web: endpoint{url: "http://" + web},
 	}
 }
 

@@ -55,6 +55,16 @@ var Brisk = Rhythm{
 	Whole: true,
 }
 
+// Outages returns a rhythm whose faults end shortly before or well after a failover time. A run
+// that is too short for the longest of them gets one fault, for most of its time.
+func Outages(failover, total time.Duration) Rhythm {
+	r := Rhythm{Shortest: failover / 2, Longest: failover * 5 / 2, ShortestPause: 3 * time.Second, LongestPause: 8 * time.Second}
+	if total <= r.LongestPause+r.Longest {
+		return Rhythm{Shortest: total * 4 / 5, Longest: total * 4 / 5, ShortestPause: total / 6, LongestPause: total / 6}
+	}
+	return r
+}
+
 // Schedule plans faults of the given kinds, one after the other, that all end within total. The
 // schedule consists of rounds. Each round has every kind once, in a random order, and the last
 // round may be incomplete.

@@ -86,6 +86,8 @@ type Op struct {
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
 
+	Failover time.Duration `json:"failover,omitempty"` // --failover of a real job
+
 	// An Acquire with a Window asks to run the lock's job, like lockersh --once. The Acquire is
 	// skipped if another run of the job began later than the time of the call minus Window. A "firing"
 	// is one round of such requests, in which every client asks once, as cron does on every host.

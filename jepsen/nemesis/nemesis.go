@@ -70,6 +70,10 @@ var kinds = map[string]fault{
 	"clockrate": clockRate,
 	"slowlead":  slowLeader,
 	"strobe":    strobe,
+
+	"hostcut":    hostCut,
+	"hostcutall": hostCutAll,
+	"hostpower":  hostPower,
 }
 
 // Kinds returns the names of all faults.
@@ -90,6 +94,9 @@ func Damages(kind string) bool {
 
 // NeedsFar says whether a fault needs a host without a node.
 func NeedsFar(kind string) bool { return kind == "mute" }
+
+// NeedsFailover says whether a fault hits hosts whose jobs have --failover.
+func NeedsFailover(kind string) bool { return strings.HasPrefix(kind, "host") }
 
 // Removes says whether a fault removes servers from the cluster.
 func Removes(kind string) bool { return kind == "member" || kind == "replace" }

@@ -17,10 +17,11 @@ type Mutant struct {
 	Workload string
 	Nemesis  []string
 	Nodes    int
-	Rate     float64    // actions per second; 0 means the default
-	Clients  int        // 0 means the default
-	Rhythm   gen.Rhythm // zero means the default
-	NoGuard  bool       // in the workload "set", accept writes with old fences; refusing them would hide the fault
+	Rate     float64       // actions per second; 0 means the default
+	Clients  int           // 0 means the default
+	Rhythm   gen.Rhythm    // zero means the default
+	Time     time.Duration // shortest length of a run
+	NoGuard  bool          // in the workload "set", accept writes with old fences; refusing them would hide the fault
 }
 
 // Snapshots makes servers take, restore and send snapshots often: after every 16 KiB of log,
@@ -389,5 +390,20 @@ func drift() Ticket {
 		Check:    "one job at a time",
 		Patches:  []Patch{{"fsm/notice.go", "	if c.hold.Notice == 0 {\n		m.endHold(", "	if true {\n		m.endHold("}},
 		Workload: "jobs", Nodes: 3,
+	},
+	{
+		Name: "no-pause", About: "a job that has lost contact runs on",
+		Check:    "one job at a time",
+		Patches:  []Patch{{"job/pause.go", "case late || h.outerPauses > 0:", "case h.outerPauses > 0:"}},
+		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
+	},
+	{
+		Name: "early-resume", About: "a paused job goes on at the cluster's first answer, although no renewal has succeeded",
+		Check: "one job at a time",
+		Patches: []Patch{{
+			"job/herd.go", "func (h *herd) obey(o order) {\n",
+			"func (h *herd) obey(o order) {\n	if o.Lose && h.pauser != nil && h.pauser.resume() {\n		h.pauser = nil\n		time.Sleep(200 * time.Millisecond)\n	}\n",
+		}},
+		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 }

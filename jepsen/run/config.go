@@ -21,7 +21,7 @@ type Config struct {
 	Rate     float64       `json:"rate"`
 	Time     time.Duration `json:"time"`
 	Seed     uint64        `json:"seed"`
-	Rhythm   gen.Rhythm    `json:"rhythm"`             // the pace of the faults; zero means gen.DefaultRhythm
+	Rhythm   gen.Rhythm    `json:"rhythm"`             // the pace of the faults; zero means gen.DefaultRhythm. Jobs with --failover get gen.Outages
 	Clocks   bool          `json:"clocks,omitempty"`   // the binary's clock can be set
 	NoGuard  bool          `json:"no_guard,omitempty"` // the storage of the set workload does not check fences
 	Raw      bool          `json:"raw,omitempty"`      // clients speak the line protocol and never retry
@@ -50,6 +50,9 @@ func (c Config) Validate() error {
 		}
 		if nemesis.NeedsClock(k) && w.TrueClocks {
 			return fmt.Errorf("workload %s cannot run under fault %s, because it needs servers whose clocks agree", c.Workload, k)
+		}
+		if nemesis.NeedsFailover(k) && w.Failover == 0 {
+			return fmt.Errorf("fault %s is only for workload failover", k)
 		}
 		if nemesis.NeedsClock(k) && !c.Clocks {
 			return fmt.Errorf("fault %s needs servers with clocks that can be set", k)
@@ -88,7 +91,9 @@ func (c Config) Far() bool {
 // UsualFaults returns all faults under which a workload can run, except those that damage files.
 func UsualFaults(name string) []string {
 	w, _ := workload.Named(name)
-	return slices.DeleteFunc(nemesis.Usual(w.Far), func(k string) bool { return w.TrueClocks && nemesis.NeedsClock(k) })
+	return slices.DeleteFunc(nemesis.Usual(w.Far), func(k string) bool {
+		return w.TrueClocks && nemesis.NeedsClock(k) || w.Failover == 0 && nemesis.NeedsFailover(k)
+	})
 }
 
 func needsOthers(kind string) bool {

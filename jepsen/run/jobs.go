@@ -32,18 +32,15 @@ func (s *session) prepareJobs() (*workload.Jobs, error) {
 			return nil, err
 		}
 	}
-	jobs := &workload.Jobs{Site: site, Break: func(ctx context.Context, node int, lock string, fence uint64) error {
+	jobs := &workload.Jobs{Site: site, Failover: s.work.Failover, Break: func(ctx context.Context, node int, lock string, fence uint64) error {
 		return s.cluster.Nodes[node].Break(ctx, db.Hold{Locks: []string{lock}, Fence: fence}, "operator")
 	}}
 	for _, h := range s.cluster.JobHosts {
-		if err := site.Mount(h.Host); err != nil {
-			return nil, err
-		}
 		env := []string{"IPCLOCKER_KEY_FILE=" + key}
 		if h.NamesServers {
 			env = append(env, "IPCLOCKER_HOST="+strings.Join(s.env.Hosts, ","))
 		}
-		jobs.Hosts = append(jobs.Hosts, workload.JobHost{Host: h.Host, Env: env})
+		jobs.Hosts = append(jobs.Hosts, workload.JobHost{Up: h.Up, Env: env})
 	}
 	return jobs, nil
 }

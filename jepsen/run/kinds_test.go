@@ -77,6 +77,10 @@ var onServers = map[string]faultTest{
 	"truncate":  damagesFiles("truncate"),
 	"snapflip":  damagesFiles("snapflip"),
 	"snapcut":   damagesFiles("snapcut"),
+
+	"hostcut":    silencesHosts("hostcut"),
+	"hostcutall": silencesHosts("hostcutall"),
+	"hostpower":  silencesHosts("hostpower"),
 }
 
 // TestEveryFaultHasATest: for every fault, a test checks that the fault takes effect.

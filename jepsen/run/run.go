@@ -143,6 +143,9 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 	}
 	before := s.usage(ctx)
 	err = s.faultsAndClients(ctx, &end)
+	if err == nil && s.work.Failover > 0 {
+		err = s.env.ProbeLocks()
+	}
 	if err == nil {
 		s.conclude(ctx, &end)
 		end.Growth = s.growth(ctx, before)
@@ -177,6 +180,9 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	rhythm := s.Rhythm
 	if rhythm == (gen.Rhythm{}) {
 		rhythm = gen.DefaultRhythm
+	}
+	if s.work.Failover > 0 {
+		rhythm = gen.Outages(s.work.Failover, s.Time)
 	}
 	schedule := gen.Schedule(s.Seed, s.Nemesis, s.Time, rhythm)
 	err := nemesis.Run(faults, &nemesis.Env{Cluster: s.cluster, Rec: s.rec, Freezing: s.freezing, Clocks: s.Clocks}, schedule)

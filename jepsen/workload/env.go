@@ -137,6 +137,8 @@ type Workload struct {
 	Freezes bool
 	// Jobs says that the clients run real jobs under lockersh, on hosts of their own.
 	Jobs bool
+	// Failover is the jobs' --failover. If it is set, faults may hit their hosts.
+	Failover time.Duration
 	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
 	TrueClocks bool
 }

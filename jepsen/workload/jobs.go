@@ -16,21 +16,23 @@ import (
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
-// Jobs is what the clients of the workload "jobs" share.
+// Jobs is what the clients of a workload of real jobs share.
 type Jobs struct {
-	Site  *testjob.Site
-	Hosts []JobHost
+	Site     *testjob.Site
+	Hosts    []JobHost
+	Failover time.Duration // see Workload.Failover
 	// Break asks the node with the given index to break one hold.
 	Break func(ctx context.Context, node int, lock string, fence uint64) error
 
 	mu      sync.Mutex
+	mounted []*testhost.Host // the boots that see Site
 	started []*testjob.Job
 }
 
 // JobHost is a host, with the variables through which its jobs find the cluster.
 type JobHost struct {
-	Host *testhost.Host
-	Env  []string
+	Up  func() *testhost.Host // returns its boot, or nil while it is off or cut off
+	Env []string
 }
 
 const (
@@ -40,7 +42,9 @@ const (
 	lingerTime = 3 * time.Second
 	// drainTime is how long a job still waits for its lock after the end of the run.
 	drainTime = 45 * time.Second
-	jobPoll   = 25 * time.Millisecond
+	// pausedTime is longer than faults can keep a job paused.
+	pausedTime = 3 * time.Minute
+	jobPoll    = 25 * time.Millisecond
 )
 
 // jobOptions are the options of every lockersh. The grace is far longer than lingerTime, so a break
@@ -76,13 +80,17 @@ func signalJob(s syscall.Signal, target testjob.Target) func(*Client, *testjob.J
 	return func(_ *Client, j *testjob.Job) error { return j.Signal(s, target) }
 }
 
-// runJob runs one job, with a random shape, host and end. The history shows an Acquire from the
+// runJob runs one job on a random host, if that is up. The history shows an Acquire from the
 // start of lockersh to the start of the command, and then a Job until the last worker has ended.
-func (c *Client) runJob(ctx context.Context, a gen.Action) error {
-	c.newIdentity()
+func (c *Client) runJob(ctx context.Context, a gen.Action, shape testjob.Shape, end jobEnd) error {
 	jobs := c.env.Jobs
-	shape, host, end := pick(c, testjob.Shapes), pick(c, jobs.Hosts), pick(c, jobEnds)
-	op := history.Op{Process: c.process, Locks: namesOf(a.Locks), Owner: c.user, Node: host.Host.Name, Value: shape.Name}
+	host := pick(c, jobs.Hosts)
+	boot := host.Up()
+	if boot == nil {
+		return nil
+	}
+	c.newIdentity()
+	op := history.Op{Process: c.process, Locks: namesOf(a.Locks), Owner: c.user, Node: boot.Name, Value: shape.Name, Failover: jobs.Failover}
 	record := func(t history.Type, f string) {
 		op.Type, op.F = t, f
 		c.env.Rec.Add(op)
@@ -90,21 +98,18 @@ func (c *Client) runJob(ctx context.Context, a gen.Action) error {
 
 	record(history.Invoke, history.Acquire)
 	j, err := jobs.start(testjob.Spec{
-		Name: c.user, Lock: op.Locks[0], Host: host.Host, Env: host.Env, Shape: shape, Options: slices.Concat(jobOptions, end.options),
+		Name: c.user, Lock: op.Locks[0], Host: boot, Env: host.Env, Shape: shape, Options: slices.Concat(jobOptions, end.options),
 	})
 	if err != nil {
+		op.Error = err.Error()
+		if record(history.Info, history.Acquire); boot.Off() {
+			return nil
+		}
 		return err
 	}
 	if !awaitStart(ctx, j) {
-		outcome := history.Info
-		switch exit := j.Exit(); {
-		case exit == nil:
-			op.Error = "the job still waits" // the check "nothing is left behind" finds it
-		case exit.ExitCode() == exitLost && slices.Contains(end.options, "--hold"):
-			op.Error = "the limit came before the start"
-		default:
-			outcome, op.Error = history.Fail, fmt.Sprintf("lockersh: %v: %q", exit, j.Output())
-		}
+		var outcome history.Type
+		outcome, op.Error = whyNotStarted(j)
 		record(outcome, history.Acquire)
 		return j.Finish()
 	}
@@ -117,10 +122,11 @@ func (c *Client) runJob(ctx context.Context, a gen.Action) error {
 	if err := c.disturb(j, end, a.Hold); err != nil {
 		outcome, op.Error = history.Info, err.Error()
 	}
+	outlastCut(j, host)
 	if err := j.Finish(); err != nil {
 		return err
 	}
-	if !happens(opTime, func() bool { return workersGone(j) }) {
+	if !happens(pausedTime, func() bool { return workersGone(j) }) {
 		return fmt.Errorf("the workers of job %s do not end", j.Name)
 	}
 	record(outcome, history.Job)
@@ -139,13 +145,27 @@ func awaitStart(ctx context.Context, j *testjob.Job) bool {
 	return happens(drainTime, decided) && j.Started()
 }
 
+// whyNotStarted returns the outcome of the Acquire of a job that has not started.
+func whyNotStarted(j *testjob.Job) (history.Type, string) {
+	switch exit := j.Exit(); {
+	case exit == nil:
+		return history.Info, "the job still waits" // the check "nothing is left behind" finds it
+	case j.Host.Off():
+		return history.Info, "the host has lost its power"
+	case exit.ExitCode() == exitLost && (slices.Contains(j.Options, "--hold") || slices.Contains(j.Options, "--failover")):
+		return history.Info, "the hold ended before the start"
+	default:
+		return history.Fail, fmt.Sprintf("lockersh: %v: %q", exit, j.Output())
+	}
+}
+
 // disturb lets a job work for a time, and cuts it short. An error means that this may have had no effect.
 func (c *Client) disturb(j *testjob.Job, end jobEnd, work time.Duration) (err error) {
 	working := func() bool { begun, _ := j.Workers(); return begun == j.Shape.Workers }
 	if !happens(opTime, func() bool { return working() || j.Exit() != nil }) || !working() {
 		return errors.New("the workers have not begun")
 	}
-	time.Sleep(work)
+	happens(work, func() bool { return workersGone(j) })
 	if end.cut != nil {
 		err = end.cut(c, j)
 	}
@@ -171,10 +191,19 @@ func happens(within time.Duration, condition func() bool) bool {
 }
 
 func (s *Jobs) start(spec testjob.Spec) (*testjob.Job, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.mounted, spec.Host) {
+		if err := s.Site.Mount(spec.Host); err != nil {
+			return nil, err
+		}
+		s.mounted = append(s.mounted, spec.Host)
+	}
+	if s.Failover > 0 {
+		spec.Options = append(spec.Options, "--failover", s.Failover.String())
+	}
 	j, err := s.Site.Start(spec)
 	if err == nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
 		s.started = append(s.started, j)
 	}
 	return j, err

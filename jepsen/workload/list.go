@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testjob"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
 	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
@@ -154,8 +155,15 @@ var All = []Workload{
 		Name: "jobs", About: "real jobs under lockersh are cancelled, killed and broken; the kernel says whether two ran at once", Loses: true, Jobs: true,
 		Mix: func(m *gen.Mix) { m.Hold = 300 * time.Millisecond },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.runJob(ctx, a)
+			return c.runJob(ctx, a, pick(c, testjob.Shapes), pick(c, jobEnds))
 		},
+	},
+	{
+		Name: "failover", About: "like jobs, but with --failover 10s, and under faults of up to 25 s", Loses: true, Jobs: true,
+		// A job pauses in time only if the servers' clocks run about as fast as its own.
+		Failover: 10 * time.Second, TrueClocks: true,
+		Mix: func(m *gen.Mix) { m.Hold = 300 * time.Millisecond },
+		Act: runFailoverJob,
 	},
 }
 

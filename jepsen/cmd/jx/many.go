@@ -25,13 +25,15 @@ import (
 type job struct {
 	workload string
 	nemesis  []string
-	keys     bool   // the run uses keys even without --keys
-	seed     uint64 // 0 means --seed plus the job's index
+	least    time.Duration // the run takes this long even with a shorter --time
+	keys     bool          // the run uses keys even without --keys
+	seed     uint64        // 0 means --seed plus the job's index
 }
 
 // selection lists the runs for continuous integration. Together they cover most kinds of faults,
 // and the workloads that find the most bugs.
 var selection = []job{
+	{workload: "failover", nemesis: []string{"hostcut", "hostpower"}, least: 18 * time.Second},
 	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}, keys: true},
 	{workload: "mutex", nemesis: []string{"power", "powerall", "stall", "ioerror"}},
 	{workload: "freeze", nemesis: []string{"kill", "transfer"}, keys: true},
@@ -59,6 +61,7 @@ var sets = [][]string{
 	{"clockjump", "clockrate", "slowlead", "strobe"},
 	{"partition", "kill", "power", "pause", "clockjump"},
 	{"mute"},
+	{"hostcut", "hostcutall", "hostpower"},
 }
 
 // maxJobs is how many runs may go on at the same time.
@@ -182,7 +185,7 @@ func selects(filter []string, names ...string) bool {
 // canRun says whether a workload can run under all of the faults.
 func canRun(w workload.Workload, faults []string) bool {
 	return !slices.ContainsFunc(faults, func(k string) bool {
-		return nemesis.NeedsFar(k) && !w.Far || nemesis.NeedsClock(k) && w.TrueClocks
+		return nemesis.NeedsFar(k) && !w.Far || nemesis.NeedsClock(k) && w.TrueClocks || nemesis.NeedsFailover(k) && w.Failover == 0
 	})
 }
 
@@ -254,7 +257,7 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 		clock := j.needsClock()
 		next.Workload, next.Nemesis, next.Seed = j.workload, j.nemesis, cmp.Or(j.seed, o.Seed+uint64(i))
 		next.Binary, next.Clocks, next.Race = programs[clock], clock, o.Race && !clock
-		next.Keys = o.Keys || j.keys
+		next.Keys, next.Time = o.Keys || j.keys, max(o.Time, j.least)
 		// The deadline of ctx must not interrupt a run that has started.
 		if err := next.prepare(context.WithoutCancel(ctx)); err != nil {
 			m.ended(exitHarness, err)

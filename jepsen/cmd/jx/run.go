@@ -40,7 +40,7 @@ func defaults() options {
 func (o *options) flags(fs *pflag.FlagSet) {
 	fs.IntVar(&o.Nodes, "nodes", o.Nodes, "`number` of servers")
 	fs.StringVar(&o.Binary, "lockerd", o.Binary, "test this `program`; default: built from this source tree")
-	fs.StringVar(&o.Lockersh, "lockersh", o.Lockersh, "run the workload jobs with this `program`; default: built from this source tree")
+	fs.StringVar(&o.Lockersh, "lockersh", o.Lockersh, "run real jobs with this `program`; default: built from this source tree")
 	fs.BoolVar(&o.Snapshots, "snapshots", o.Snapshots, "build servers that take a snapshot after every 16 KiB of log")
 	fs.BoolVar(&o.Keys, "keys", o.Keys, "give the nodes a cluster key, and let the Go clients use TLS")
 	o.commonFlags(fs)

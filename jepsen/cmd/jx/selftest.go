@@ -77,6 +77,7 @@ func catch(ctx context.Context, o options, m overlay.Mutant, out io.Writer) (boo
 		return false, err
 	}
 	o.Workload, o.Nemesis, o.Nodes, o.Clocks, o.NoGuard = m.Workload, m.Nemesis, m.Nodes, true, m.NoGuard
+	o.Time = max(o.Time, m.Time)
 	if m.Rate > 0 {
 		o.Rate = m.Rate
 	}
