@@ -20,8 +20,8 @@ func (g *Gossip) Announce() {
 	if g.announceDue.Swap(true) {
 		return
 	}
-	g.announcing.Lock()
-	defer g.announcing.Unlock()
+	g.announcing <- struct{}{}
+	defer func() { <-g.announcing }()
 	g.announceDue.Store(false)
 	if err := g.list.Load().UpdateNode(leaveTimeout); err != nil {
 		g.log.Debug("cannot tell the other nodes about a change of this node", "error", err)

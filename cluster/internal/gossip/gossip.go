@@ -116,8 +116,8 @@ type Gossip struct {
 	switching sync.Mutex // held during a change of the key or the address; guards the addresses in conf
 	sending   string     // id of the key that encrypts; after Open, only keepKeyed's goroutine changes it
 
-	announcing  sync.Mutex  // held while Announce broadcasts
-	announceDue atomic.Bool // a call of Announce waits for its turn
+	announcing  chan struct{} // full while Announce broadcasts; waiting for a mutex would stop simulated time
+	announceDue atomic.Bool   // a call of Announce waits for its turn
 
 	replacing sync.Mutex // held while list is replaced or closed
 	port      Transport  // the transport of list
@@ -148,6 +148,7 @@ func Open(c Config) (*Gossip, error) {
 		proofNeeded: make(chan struct{}, 1),
 		rekeyed:     make(chan struct{}, 1),
 		joinFailed:  make(chan struct{}, 1),
+		announcing:  make(chan struct{}, 1),
 		joinNow:     make(chan struct{}, 1),
 
 		addresses:    newAddressing(c.Context),
@@ -260,11 +261,12 @@ func (g *Gossip) Run() {
 // Close tells the other members that this node leaves, and stops gossip.
 func (g *Gossip) Close() {
 	g.replacing.Lock()
-	defer g.replacing.Unlock()
-	if g.closed = true; g.stopped {
+	stopped := g.stopped
+	g.closed, g.stopped = true, true
+	g.replacing.Unlock()
+	if stopped {
 		return // Leave panics after Shutdown
 	}
-	g.stopped = true
 	if err := g.list.Load().Leave(leaveTimeout); err != nil {
 		g.log.Debug("cannot tell the other nodes that this node leaves", "error", err)
 	}
