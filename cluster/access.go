@@ -26,6 +26,7 @@ func (n *Node) openAccess() (err error) {
 	id := keys.Identity{Role: n.cfg.keyRole(), Name: n.cfg.Name, Hosts: append([]string{n.self.host, n.cfg.Host}, n.cfg.HTTPNames...)}
 	n.access, err = access.New(n.life.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.role.holds, Token: n.role.token}, n.log)
 	if err == nil {
+		n.policy.Store(access.Policy(n.cfg.Access.Break, n.cfg.Access.Rules))
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
 		n.life.run(func() { n.access.KeepLookingUp(n.life.ctx) })
 	}
@@ -39,7 +40,12 @@ func (n *Node) Reload(rules []Rule) error {
 	if n.roster.gossip != nil {
 		n.roster.gossip.Rekey()
 	}
-	return errors.Join(err, n.access.SetRules(n.life.ctx, rules))
+	errRules := n.access.SetRules(n.life.ctx, rules)
+	if errRules == nil {
+		n.policy.Store(access.Policy(n.cfg.Access.Break, rules))
+	}
+	n.roster.announce()
+	return errors.Join(err, errRules)
 }
 
 // SecureHTTP returns a listener for the HTTP port that also speaks TLS, if the node has keys or

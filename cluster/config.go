@@ -117,7 +117,8 @@ type Config struct {
 	SnapshotBytes int
 
 	// MinFreeBytes is the free space required on the data directory's file system. With less, a leader
-	// refuses new holds, and hands over to a server that has enough space. Default 64 MiB.
+	// refuses new holds, and hands over to a server that has enough space. Default 64 MiB. With less than
+	// twice as much, a server keeps its log short.
 	MinFreeBytes int64
 
 	// Host is the fully qualified name of this host. Local clients send it in their requests, together

@@ -53,6 +53,10 @@ func (n *Node) selfForGossip(client string) gossip.Member {
 		Agent: n.cfg.Agent, Version: n.cfg.Version, Client: client,
 		Keys: strings.Join(n.access.KeyIDs(), " "),
 	}
+	m.Policy, _ = n.policy.Load().(string)
+	if due := n.access.Validity().Due; !due.IsZero() {
+		m.CertDue = due.Unix()
+	}
 	m.Insecure = m.Keys != "" && n.cfg.Access.Insecure
 	if !n.cfg.Agent {
 		m.Addr, m.Expect = n.self.addr, n.cfg.BootstrapExpect

@@ -3,11 +3,13 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -50,6 +52,7 @@ func (srv *server) reportOf(ctx context.Context, name string) (api.Status, error
 
 func (n *Node) localFacts() health.Local {
 	l := health.Local{Stopped: n.Err(), ClosedPort: n.clients.ClosedPort(), DataDir: n.cfg.DataDir}
+	l.Clients, l.Now, l.Certificate = n.clients.Usage(), time.Now(), n.access.Validity()
 	l.DiskLow, l.DiskFree = n.role.diskSpace()
 	if l.Stopped == nil && n.life.ctx.Err() != nil {
 		l.Stopped = clientport.ErrClosed
@@ -71,6 +74,10 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 		Local: n.localFacts(), ID: n.self.id, Name: n.cfg.Name, Join: n.cfg.Join, Servers: servers,
 		Reports: map[string]health.Report{n.self.id: {}}, LongWait: n.cfg.LongWait,
 	}
+	f.Access, f.UnknownHosts = make(map[string]health.Access), n.access.UnknownHosts()
+	for _, m := range n.roster.all() {
+		f.Access[m.ID] = health.Access{Policy: m.Policy, Due: m.CertDue}
+	}
 	for _, l := range n.router.allLinks() {
 		if l.up() {
 			f.Reports[l.id] = l.reports.Report()
@@ -83,6 +90,19 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 		}
 	}
 	return f
+}
+
+// addLimits adds how full the server's disk, table and peer port are.
+func (srv *server) addLimits(f *health.Facts) {
+	if d := srv.volume.Load(); d != nil {
+		f.Disk = *d
+	}
+	if err := srv.compaction.failure.Load(); err != nil {
+		f.Snapshot = *err
+	}
+	now := srv.replica.Now()
+	srv.replica.View(func(m *fsm.Machine) { f.Limits = m.Usage(now) })
+	f.Limits = append(f.Limits, fsm.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})
 }
 
 // addHealth runs the health checks, and adds their results to a status.

@@ -69,6 +69,7 @@ type Node struct {
 	orders       *orders.Duties
 	events       *feed.Feed
 	access       *access.Control
+	policy       atomic.Value // a string: the access.Policy in use
 	mux          *transport.Mux
 	clients      *clientport.Server
 	backups      autobackup.Schedule

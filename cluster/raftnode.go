@@ -108,7 +108,7 @@ func (srv *server) checkLogExists() error {
 	path := filepath.Join(srv.cfg.DataDir, raftstore.LogFile)
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
-		return raftstore.Damaged(path, errors.New("it is gone, although this node belongs to a cluster"))
+		return raftstore.Damaged(path, fmt.Errorf("%w, although this node belongs to a cluster", raftstore.ErrGone))
 	}
 	return nil
 }
@@ -188,21 +188,6 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 	}
 	signal(srv.applied)
 	srv.noteLate(o.Events)
-}
-
-// logWritten takes a snapshot when enough has been written since the last one.
-func (srv *server) logWritten(size int) {
-	if srv.sinceSnapshot.Add(int64(size)) < int64(srv.cfg.SnapshotBytes) || !srv.snapshotting.CompareAndSwap(false, true) {
-		return
-	}
-	srv.life.run(func() {
-		defer srv.snapshotting.Store(false)
-		srv.sinceSnapshot.Store(0)
-		err := srv.raft.Snapshot().Error()
-		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && srv.life.ctx.Err() == nil {
-			srv.log.Error("snapshot failed: the log grows until a later one succeeds", "error", err)
-		}
-	})
 }
 
 // watchLeader passes each new leader that Raft reports to setLeader.

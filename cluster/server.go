@@ -48,12 +48,12 @@ type server struct {
 	elections     raftnet.Elections
 	bootstrapWait atomic.Value // a string: why this server has no cluster yet
 
-	disk          *raftstore.Disk
-	closers       []func() error // close the files, once all goroutines have ended
-	space         raftstore.Space
-	diskWrites    health.Mean
-	sinceSnapshot atomic.Int64 // bytes written to the log since the last snapshot
-	snapshotting  atomic.Bool  // a snapshot is being taken
+	disk       *raftstore.Disk
+	closers    []func() error // close the files, once all goroutines have ended
+	space      raftstore.Space
+	diskWrites health.Mean
+	volume     atomic.Pointer[health.Disk] // the latest measurement, or nil
+	compaction compaction
 
 	// All terms of this server share these.
 	applied   chan struct{}  // signalled after each entry, so that the leader rechecks deadlines

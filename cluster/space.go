@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 )
 
@@ -34,12 +36,17 @@ func (srv *server) watchDisk() {
 }
 
 func (srv *server) measureSpace() {
-	free, err := raftstore.FreeBytes(srv.cfg.DataDir)
-	if err != nil {
-		srv.log.Warn("cannot measure the free disk space", "error", err)
+	var s unix.Statfs_t
+	if err := unix.Statfs(srv.cfg.DataDir, &s); err != nil {
+		srv.log.Warn("cannot measure the free disk space", "path", srv.cfg.DataDir, "error", err)
 		return
 	}
-	if srv.space.Set(free, free < srv.cfg.MinFreeBytes) {
+	free, needed := int64(s.Bavail)*s.Bsize, srv.cfg.MinFreeBytes
+	srv.volume.Store(&health.Disk{Size: int64(s.Blocks) * s.Bsize, Free: free, Inodes: s.Files, FreeInodes: s.Ffree, MinFree: needed})
+	if srv.compactEarly(free) && !srv.space.IsLow() {
+		needed /= 2 // see first how much space the snapshot frees
+	}
+	if srv.space.Set(free, free < needed) {
 		srv.log.Error("disk nearly full: while this node leads, new locks are refused until there is space", "free_bytes", free, "wanted_bytes", srv.cfg.MinFreeBytes)
 	}
 }

@@ -30,6 +30,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	f := n.facts(s.Servers)
 	if n.server != nil {
 		n.server.describe(&s, &f)
+		n.server.addLimits(&f)
 	}
 	n.addHealth(&s, f)
 	if !digest || n.server == nil {

@@ -10,6 +10,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Start lockerd there, or check its HTTP port."
+      # The second half finds a cluster that service discovery has dropped, so that it has no "up".
+      - alert: LockerdOutage
+        expr: >-
+          max by (job) (up{job=~".*lockerd.*"}) == 0
+          or (max by (job) (max_over_time(lockerd_is_leader[1h])) unless max by (job) (lockerd_is_leader))
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of the cluster {{ $labels.job }} answers"
+          description: "Probably no job gets a lock. Start the servers, or mend the network."
+      - alert: LockerdNotMonitored
+        expr: absent(up{job=~".*lockerd.*"}) and on () absent(lockerd_is_leader)
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus knows no node of lockerd"
+          description: "All nodes are gone, or the scrape configuration is wrong."
       - alert: LockerdNoLeader
         expr: sum by (job) (lockerd_is_leader) == 0
         for: 30s
@@ -50,6 +69,14 @@ groups:
         annotations:
           summary: "An upgrade of {{ $labels.job }} has been unfinished for a day"
           description: "lockctl status names the nodes."
+      - alert: LockerdRotationUnfinished
+        expr: max by (job, check) (lockerd_health{check="keys"}) > 0
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have had different keys for a day"
+          description: "See lockctl members."
       - alert: LockerdDiskFills
         expr: lockerd_disk_free_bytes >= 0 and predict_linear(lockerd_disk_free_bytes[1h], 6 * 3600) < 0
         for: 30m

@@ -159,6 +159,11 @@ func (hs *histories) trim() {
 	}
 }
 
+// mayForget reports whether a schedule's window has passed, and its lock is not in use.
+func (m *Machine) mayForget(h *history, now Moment) bool {
+	return m.locks[h.name] == nil && (h.last == nil || h.last.At.Until(now) >= h.window)
+}
+
 // schedule makes sure that the table can remember the run of a request with Once. If there are too
 // many schedules, it forgets each one whose window has passed and whose lock is neither held nor
 // waited for. If that makes no room, it returns the reason to refuse the request.
@@ -167,7 +172,7 @@ func (m *Machine) schedule(a Acquire) (refusal string) {
 	h := hs.get(a.Locks[0])
 	if h.window == 0 && hs.schedules >= maxSchedules {
 		for _, old := range hs.unsorted() {
-			if old.window != 0 && m.locks[old.name] == nil && (old.last == nil || old.last.At.Until(m.ago(0)) >= old.window) {
+			if old.window != 0 && m.mayForget(old, m.ago(0)) {
 				delete(hs.byName, old.name)
 				hs.schedules--
 			}

@@ -43,6 +43,9 @@ func TestManyOtherRunsNeverMakeAScheduleRunTwice(t *testing.T) {
 	if r := runOnce(m, "one-more", 500); r.Code != Refused {
 		t.Errorf("all windows are open: got %v, want a refusal", r.Code)
 	}
+	if now, later := m.Usage(0)[0], m.Usage(500)[0]; now.Used != now.Max || later.Used != 1 {
+		t.Errorf("got %+v, and %+v after most windows; want a full table, and then one entry", now, later)
+	}
 	mustCheck(t, m)
 	m.Apply(Entry{Now: 500})
 	if r := runOnce(m, "one-more", 500); r.Code != Granted {

@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// serves matches the status of a node that is ready. On a busy machine, it may warn of its slow disk.
+const serves = "Healthy|this node serves"
+
 // newHosts makes empty hosts, which the returned desk reaches with ssh. It returns nil outside the
 // test's namespaces: see inside.
 func newHosts(t *testing.T, names string) *desk {
@@ -69,10 +72,10 @@ func TestClusterOfTheREADMEWorksAndIsSecure(t *testing.T) {
 	}
 	steps := commandsBelow(t, "../README.md", "Three nodes on three hosts")
 	d.expect(0, "valid for server lock3, which other nodes reach at lock3", onHost("desk", steps[0]))
-	d.eventually("Healthy", onHost("lock1", "lockctl status"))
+	d.eventually(serves, onHost("lock1", "lockctl status"))
 	d.expect(0, "it works", onHost("desk", strings.Join(steps[1:], "")))
 	d.expect(0, "valid for agent host17, which other nodes reach at 10.83.0.4", onHost("desk", commandsBelow(t, "../docs/getting-started.md", "Agents on all other hosts")[0]))
-	d.eventually("Healthy", onHost("host17", "lockctl status --addr localhost"))
+	d.eventually(serves, onHost("host17", "lockctl status --addr localhost"))
 
 	const asUser = "setpriv --reuid 4711 --regid 4711 --clear-groups "
 	for _, host := range []string{"lock2", "host17", "desk"} {
@@ -104,7 +107,7 @@ func TestInitAdmitsClientsWithoutAKeyOnRequest(t *testing.T) {
 	}
 	d.expect(1, "--keep-data", onHost("lock1", "lockctl init --dir . --ipc-locker lock1; mkdir /var/lib/lockerd; touch /var/lib/lockerd/node.json; sh server/install"))
 	d.expect(0, "", onHost("lock1", "rm -r /var/lib/lockerd; sh server/install; systemctl enable --now lockerd"))
-	d.eventually("Healthy", onHost("lock1", "lockctl status"))
+	d.eventually(serves, onHost("lock1", "lockctl status"))
 	d.expect(0, "works", onHost("bare", "lockersh --dhost lock1 --lock x echo works"))
 	d.expect(64, "--http 10.83.0.2: .*an address of this host", onHost("lock1", "lockerd --check --config /etc/lockerd.toml --http 10.83.0.2:1755"))
 	d.expect(69, "cannot find this host's address", onHost("lock1", "lockerd --config agent/lockerd.toml --join unknown:1754"))

@@ -130,11 +130,7 @@ var errNoRole = errors.New("the certificate names no role: its subject needs OU=
 // certificate issued from a key, it expires, and its dates are checked against this host's clock.
 // Host names are not checked, because the role says what the owner may do.
 func checkSiteCert(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) (Role, error) {
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
-	}
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}}); err != nil {
+	if _, err := verifiedChains(chain, roots, usage); err != nil {
 		return None, err
 	}
 	role := namedRole(chain[0])
@@ -142,4 +138,13 @@ func checkSiteCert(chain []*x509.Certificate, roots *x509.CertPool, usage x509.E
 		return None, errNoRole
 	}
 	return role, nil
+}
+
+// verifiedChains returns the ways from a certificate to the site's authorities.
+func verifiedChains(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+	intermediates := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		intermediates.AddCert(c)
+	}
+	return chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}})
 }

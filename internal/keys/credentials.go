@@ -34,6 +34,7 @@ type loaded struct {
 	// A site (an organisation) may use its own certificate authority for TLS, instead of the keys: see Files.
 	siteCert *tls.Certificate // the site's own certificate, or nil
 	roots    *x509.CertPool   // the site's own authorities; nil if TLS uses the keys
+	validity Validity         // of siteCert; only for nodes
 }
 
 // Load reads the files, and issues a certificate for each key.
@@ -132,7 +133,9 @@ func (c *Credentials) loadSiteCerts(l *loaded, cert, private, ca []byte) error {
 		role, err = checkSiteCert(chain, l.roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err == nil && c.id.Role >= Agent {
-		_, err = checkSiteCert(chain, l.roots, x509.ExtKeyUsageServerAuth)
+		var chains [][]*x509.Certificate
+		chains, err = verifiedChains(chain, l.roots, x509.ExtKeyUsageServerAuth)
+		l.validity = validityOf(chains)
 	}
 	if err == nil && role < c.id.Role {
 		err = fmt.Errorf("it is for the role %v, and this node needs OU=%s", role, unit(c.id.Role))

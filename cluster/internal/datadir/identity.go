@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -84,7 +85,7 @@ func Open(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("%s is damaged: put back a copy of this file, or move %s away and let the node join as a new one", path, dir)
 	}
 	if id.Version > seedVersion {
-		return nil, fmt.Errorf("%s was written by a newer lockerd (format %d, this one knows %d): upgrade this node again; to keep the older version, move %s away and let the node join as a new one", path, id.Version, seedVersion, dir)
+		return nil, fmt.Errorf("%s was written by a newer lockerd (format %d, this one knows %d): upgrade this node again; its data is unchanged", path, id.Version, seedVersion)
 	}
 	if id.Version < boltVersion {
 		return nil, fmt.Errorf("%s was written by an older lockerd, whose data has no checksums (format %d, this one needs %d): move %s away and let the node join as a new one", path, id.Version, boltVersion, dir)
@@ -143,6 +144,15 @@ func refuseForeign(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("read data directory: %w", err)
+	}
+	has := func(name string) bool {
+		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
+	}
+	if has("raft.db") {
+		return fmt.Errorf("%s has a Raft log but no %s: put that file back; if this is not a lockerd data directory, give another one with --data-dir", dir, IdentityFile)
+	}
+	if has(AgentFile) {
+		return nil // the agent of this host becomes a server
 	}
 	for _, e := range entries {
 		if e.Name() != "lost+found" && !strings.HasPrefix(e.Name(), atomicfile.TempPrefix) {

@@ -37,7 +37,7 @@ func (g *Gossip) checkSelf() error {
 	if m.Keys != "" {
 		m.Keys = strings.Repeat("0", keys.MaxKeys*(keys.IDLength+1)) // the key file may grow
 	}
-	m.Host, m.Client, m.Version = "", "", ""
+	m.Host, m.Client, m.Version, m.Policy, m.CertDue = "", "", "", "", 0
 	if over := len(encoded(m)) - memberlist.MetaMaxSize; over > 0 {
 		return fmt.Errorf("the node's name and its advertised address are together %d bytes too long for gossip (give a shorter --name or --advertise)", over)
 	}
@@ -49,7 +49,7 @@ func (g *Gossip) NodeMeta(limit int) []byte {
 	m := g.Self()
 	b := encoded(m)
 	if len(b) > limit {
-		m.Host, m.Client, m.Version = "", "", ""
+		m.Host, m.Client, m.Version, m.Policy, m.CertDue = "", "", "", "", 0
 		b = encoded(m)
 	}
 	return b

@@ -53,6 +53,9 @@ type Member struct {
 	Agent   bool   `json:"a,omitempty"`
 	Version string `json:"v,omitempty"`
 
+	Policy  string `json:"y,omitempty"` // digest of its lock rules
+	CertDue int64  `json:"x,omitempty"` // Unix time from which its certificate is due for renewal
+
 	Keys     string `json:"k,omitempty"` // ids of its keys, with blanks between them
 	Insecure bool   `json:"o,omitempty"` // it has keys, and accepts plaintext too
 
@@ -393,7 +396,7 @@ func (g *Gossip) note(node *memberlist.Node) {
 	g.mu.Unlock()
 	// Nodes of related clusters meet after a restore or a recovery, so that is not an error.
 	if warnOfCluster && (g.Related == nil || !g.Related(own, m.Cluster)) {
-		g.log.Error("a node of another cluster has connected by gossip: correct --join, or start one of the two nodes with an empty --data-dir",
+		g.log.Error("a node of another cluster has connected by gossip: correct --join; only if a node is to leave its cluster for good, give it an empty --data-dir",
 			"name", m.Name, "addr", node.Address(), "cluster", m.Cluster, "own", own)
 	}
 	signal(g.regrouped)

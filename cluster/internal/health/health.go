@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -27,6 +28,7 @@ const (
 
 // Checks are the names of all checks.
 var Checks = []string{
+	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "settle", "pause",
 }
@@ -39,11 +41,22 @@ type Local struct {
 	DataDir    string
 	DiskLow    bool
 	DiskFree   int64 // bytes
+
+	Clients     fsm.Usage
+	Now         time.Time
+	Certificate keys.Validity
 }
 
 // Facts are the input of all checks.
 type Facts struct {
 	Local
+
+	Disk         Disk
+	Snapshot     error // why the last snapshot has failed
+	Limits       []fsm.Usage
+	Access       map[string]Access // by the id of the member
+	UnknownHosts []string          // names in the lock rules that have no address
+
 	ID, Name  string   // of this node
 	Bootstrap string   // why this new server has no cluster yet
 	Join      []string // addresses at which the node looks for others
@@ -95,8 +108,10 @@ func (l Local) Ready() error {
 		return fmt.Errorf("%s: %s", l.fullDisk(), makeRoom)
 	case l.ClosedPort != nil:
 		return errors.New(l.closedPort())
+	case isFull(l.Clients):
+		return errors.New(usageText(l.Clients))
 	}
-	return nil
+	return l.badCertificate()
 }
 
 const makeRoom = "make room, because a leader with a full disk refuses new locks"
@@ -120,7 +135,9 @@ func (p *findings) add(severity, check, do, format string, args ...any) {
 // [Local.Ready] returns an error.
 func (f *Facts) Problems() []api.Problem {
 	var p findings
+	f.checkAccess(&p) // first, because an expired certificate also explains a missing leader
 	f.checkNode(&p)
+	f.checkLimits(&p)
 	f.checkServers(&p)
 	f.checkMembers(&p)
 	f.checkTable(&p)

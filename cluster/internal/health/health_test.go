@@ -11,10 +11,17 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
 )
 
 func healthy() *Facts {
 	return &Facts{
+		Local: Local{
+			Clients: fsm.Usage{What: "clients", Used: 79, Max: 100}, Now: time.Unix(20, 0),
+			Certificate: keys.Validity{From: time.Unix(10, 0), Due: time.Unix(20, 0), Until: time.Unix(30, 0), Subject: "ca"},
+		},
+		Disk: Disk{Size: 128 << 20, Free: 80 << 20, MinFree: 64 << 20}, Access: map[string]Access{"": {Policy: "a"}},
+
 		ID: "1", Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
 		Servers: []api.ServerStatus{{Name: "n1", ID: "1", Reachable: true}, {Name: "n2", ID: "2", Reachable: true}},
 		Members: []api.Member{{Name: "n1", Version: "1.0.0"}, {Name: "n2", Version: "1.0.0"}},
@@ -57,6 +64,20 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"server", api.Warning, "n1 (2) is not reachable / start it; if it is lost for good, run lockctl remove 2", func(f *Facts) {
 			f.Servers[1].Name, f.Servers[1].Reachable = "n1", false
 		}},
+		{"disk", api.Warning, "only 79 MB free", func(f *Facts) { f.Disk.Free-- }},
+		{"disk", api.Warning, "only 500 MB free", func(f *Facts) { f.Disk.Size, f.Disk.Free = 1<<40, 500<<20 }},
+		{"disk", api.Warning, "only 9 free inodes", func(f *Facts) { f.Disk.Inodes, f.Disk.FreeInodes = 100, 9 }},
+		{"snapshot", api.Warning, "EACCES", func(f *Facts) { f.Snapshot = errors.New("EACCES") }},
+		{"limit", api.Warning, "80 clients", func(f *Facts) { f.Clients.Used++ }},
+		{"limit", api.Critical, "more than 100 are refused", func(f *Facts) { f.Clients.Used = 100 }},
+		{"limit", api.Warning, "/ resume", func(f *Facts) { f.Limits = []fsm.Usage{{Used: 8, Max: 8, Remedy: "resume"}} }},
+		{"certificate", api.Warning, `"ca", which expires`, func(f *Facts) { f.Now = time.Unix(21, 0) }},
+		{"certificate", api.Critical, "expired at", func(f *Facts) { f.Now = time.Unix(31, 0) }},
+		{"certificate", api.Critical, "not valid before", func(f *Facts) { f.Now = time.Unix(9, 0) }},
+		{"certificate", api.Warning, "have expired: n2", func(f *Facts) { f.Members[1].ID, f.Access["2"] = "2", Access{Due: 19} }},
+		{"rules", api.Warning, "(n1), (n2)", func(f *Facts) { f.Members[1].ID, f.Access["2"] = "2", Access{Policy: "b"} }},
+		{"rules", api.Warning, "no address", func(f *Facts) { f.UnknownHosts = []string{"a"} }},
+		{"keys", api.Notice, "(n1), (n2)", func(f *Facts) { f.Members[0].Keys, f.Members[1].Keys = []string{"a"}, []string{"a", "b"} }},
 		{"client-port", api.Critical, ":1751 is not open", func(f *Facts) { f.ClosedPort = &net.TCPAddr{Port: 1751} }},
 		{"server", api.Warning, "lockctl remove n2", func(f *Facts) { f.Servers[1].Reachable = false }},
 		{"slow-disk", api.Warning, "n2 needs 100ms", func(f *Facts) { f.Reports["2"] = Report{DiskWrite: slowDisk} }},

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
+	"path/filepath"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -69,7 +71,7 @@ func (c *checkedLog) GetLog(index uint64, l *raft.Log) error {
 	*l = raft.Log{}
 	err := c.LogStore.GetLog(index, l)
 	switch {
-	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed):
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed), isHostError(err):
 		return err
 	case err != nil:
 		return c.damaged(index, fmt.Errorf("it cannot be decoded: %w", err))
@@ -173,6 +175,9 @@ type damage struct {
 	err  error
 }
 
+// ErrGone tells [Damaged] that the file is missing.
+var ErrGone = errors.New("it is gone")
+
 // Damaged returns the error for a damaged file. err says what is wrong with it.
 func Damaged(path string, err error) error {
 	if known := (*damage)(nil); errors.As(err, &known) {
@@ -183,7 +188,14 @@ func Damaged(path string, err error) error {
 
 // Error implements error.
 func (d *damage) Error() string {
-	return fmt.Sprintf("%s is damaged (%v): in a cluster, remove this server with lockctl remove, move its data directory away, and start it as a new server; if this is the only server, restore a backup", d.path, d.err)
+	var first string // a remedy that keeps the data
+	switch {
+	case errors.Is(d.err, ErrGone), errors.Is(d.err, fs.ErrNotExist):
+		first = "if a file was moved, not copied or not mounted, put it back; if it is lost: "
+	case filepath.Base(d.path) == endFile:
+		first = "it has no entries, and only helps to detect lost ones; if no other server has the log, delete this one file and start again; otherwise: "
+	}
+	return fmt.Sprintf("%s is damaged (%v): %sin a cluster, remove this server with lockctl remove, move its data directory away, and start it as a new server; if this is the only server, restore a backup", d.path, d.err, first)
 }
 
 // Unwrap returns the error that says what is damaged.

@@ -31,7 +31,7 @@ func (o *Options) openLog(old *checkedLog, spans logSpans, closing *closers) (*c
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, nil, fmt.Errorf("open log: %w", err)
 	case o.Moved:
-		return nil, nil, Damaged(list.path, errors.New("it is gone, although the log is in segments"))
+		return nil, nil, Damaged(list.path, fmt.Errorf("%w, although the log is in segments", ErrGone))
 	default:
 		if err := spans.checkReadable(old); err != nil {
 			return nil, nil, Damaged(old.path, err)

@@ -243,7 +243,7 @@ func TestMissingSegmentsAreNoticed(t *testing.T) {
 	closeStores()
 	must(t, os.RemoveAll(filepath.Join(dir, SegmentDir)))
 	_, _, err := Open(Options{Dir: dir, ID: "x", Log: hclog.NewNullLogger(), Moved: true})
-	if err == nil || !strings.Contains(err.Error(), "is gone") {
+	if err == nil || !strings.Contains(err.Error(), "is gone") || !strings.Contains(err.Error(), "put it back") {
 		t.Errorf("got %v, want an error that says that the log is gone", err)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -59,6 +61,16 @@ func (w watchedFiles) Create(dir, name string, size uint64) (types.WritableFile,
 		w.failure.CompareAndSwap(nil, &err)
 	}
 	return f, err
+}
+
+// segmentName matches the results of segment.FileName.
+var segmentName = regexp.MustCompile(`^[0-9]{20}-[0-9a-f]{16}\.wal$`)
+
+// ListDir implements types.VFS. It hides other files than segments, such as an operator's copy.
+// raft-wal would call the log corrupt if the name of such a file ends in .wal.
+func (w watchedFiles) ListDir(dir string) ([]string, error) {
+	names, err := w.VFS.ListDir(dir)
+	return slices.DeleteFunc(names, func(name string) bool { return !segmentName.MatchString(name) }), err
 }
 
 // openSegments opens the log in dir. The parameter list says which segments belong to it.

@@ -1,11 +1,8 @@
 package raftstore
 
 import (
-	"fmt"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // HandOverTime is how long a leader with a nearly full disk delays requests for new holds, instead
@@ -82,14 +79,4 @@ func (s *Space) EndHandOver() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.handingOver = false
-}
-
-// FreeBytes returns how many bytes an unprivileged user can still write to a directory's file
-// system, according to statfs(2).
-func FreeBytes(dir string) (int64, error) {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil {
-		return 0, fmt.Errorf("statfs %s: %w", dir, err)
-	}
-	return int64(s.Bavail) * s.Bsize, nil
 }

@@ -118,3 +118,25 @@ func TestSnapshotThatCannotBeOpenedIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestStrayFilesAreIgnoredAndKept(t *testing.T) {
+	dir := t.TempDir()
+	s, closeStores := mustOpen(t, dir, false)
+	must(t, s.Log.StoreLogs(numbered(1, 5, 8)))
+	closeStores()
+	var strays []string
+	for _, below := range []string{".", SegmentDir, snapshotDir} {
+		const segment = "00000000000000000001-0000000000000000"
+		for _, name := range []string{"copy.wal", "._" + segment + ".wal", segment + " (1).wal", segment + ".wal~", "1-9.wal", ".DS_Store"} {
+			strays = append(strays, filepath.Join(dir, below, name))
+			must(t, os.WriteFile(strays[len(strays)-1], []byte("rubbish"), 0o600))
+		}
+	}
+	s, closeStores = mustOpen(t, dir, false)
+	defer closeStores()
+	must(t, s.Log.GetLog(5, new(raft.Log)))
+	for _, path := range strays {
+		_, err := os.Stat(path)
+		must(t, err)
+	}
+}

@@ -46,6 +46,9 @@ func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 		return nil
 	}
 	from, table, err := backup.Load(id.SeedPath())
+	if err != nil && !errors.Is(err, backup.ErrDamaged) {
+		return fmt.Errorf("create the restored cluster: %w (keep the data directory, correct this, and start lockerd again)", err)
+	}
 	if err != nil {
 		return fmt.Errorf("create the restored cluster: %w (empty the data directory, and run lockctl snapshot restore again)", err)
 	}

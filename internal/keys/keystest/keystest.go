@@ -65,9 +65,15 @@ func NewSite(t testing.TB) *Site {
 // authority's certificate. The parameter unit is the OU of its subject.
 func (s *Site) Issue(t testing.TB, dir, name, unit string) keys.Files {
 	t.Helper()
+	return s.IssueFor(t, dir, name, unit, 23*time.Hour)
+}
+
+// IssueFor is like Issue, for a certificate that is an hour old and has the given time left.
+func (s *Site) IssueFor(t testing.TB, dir, name, unit string, left time.Duration) keys.Files {
+	t.Helper()
 	cert, key := s.sign(t, &x509.Certificate{
 		Subject:   pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(23 * time.Hour),
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(left),
 	})
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	check(t, err)

@@ -1,0 +1,38 @@
+package fsm
+
+// Usage says how full a bounded part of the table is. At Max, the table refuses further entries.
+type Usage struct {
+	What      string // the entries, in the plural
+	Used, Max int
+	Remedy    string
+}
+
+// Usage lists every part of the table that refuses commands when it is full. The parameter now is the
+// replicated time, which passes also while no entry is applied.
+func (m *Machine) Usage(now Millis) []Usage {
+	at := m.ago(0)
+	if idle := max(now, m.now) - m.now; at.Unix != 0 {
+		at = Moment{at.Table + idle, at.Unix + idle}
+	} else {
+		at.Table += idle
+	}
+	schedules, parts := 0, 0
+	for _, h := range m.histories.unsorted() {
+		if h.window != 0 && !m.mayForget(h, at) {
+			schedules++
+		}
+	}
+	for _, o := range m.orders.open {
+		parts += len(o.Parts)
+	}
+	prefixes, _ := m.pauses.find(ScopeLock, "")
+	return []Usage{
+		{"open windows of --once", schedules, maxSchedules, "use fewer lock names or shorter windows"},
+		{"registered nodes", len(m.sessions), maxSessions, "look for nodes that restart all the time"},
+		{"open orders", len(m.orders.open), MaxOpenOrders, "see lockctl orders, and end some"},
+		{"nodes in open orders", parts, maxOpenParts, "see lockctl orders, and end some"},
+		{"pauses", len(m.pauses), maxPauses, "see lockctl pauses, and resume some"},
+		{"paused prefixes", prefixes, maxPrefixes, "see lockctl pauses, and resume some"},
+		{"revoked tokens", len(m.revoked), maxRevoked, "rotate the key to end further tokens"},
+	}
+}
