@@ -40,6 +40,15 @@ func maintain(prefix string, command []string) (err error) {
 		return err
 	}
 	pause := api.PauseRequest{Scope: api.ScopePrefix, Name: prefix, Reason: "maintenance"}
+	existing, err := c.Pauses(ctx)
+	if err != nil {
+		return err
+	}
+	for _, p := range existing.Pauses {
+		if p.Scope == pause.Scope && p.Name == prefix { // our Resume would end that pause too
+			return fmt.Errorf("%q is already paused by %q: try again after lockctl resume", prefix, p.By)
+		}
+	}
 	if _, err := c.Pause(ctx, pause); err != nil {
 		return err
 	}
