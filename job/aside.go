@@ -15,7 +15,7 @@ var outsiders = outsiderSet{children: map[int]chan syscall.WaitStatus{}, session
 type outsiderSet struct {
 	mu       sync.Mutex
 	children map[int]chan syscall.WaitStatus // by pid; gets the status if the Job reaps the child
-	sessions map[int]bool                    // the sessions that RunAside has made; they cover its orphans
+	sessions map[int]bool                    // the sessions that start has made; they cover orphans
 }
 
 func (o *outsiderSet) has(pid int) bool {
@@ -35,10 +35,10 @@ func (o *outsiderSet) reaped(pid int, status syscall.WaitStatus) {
 }
 
 // start starts an outsider in a new session.
-func (o *outsiderSet) start(argv, env []string, files []uintptr) (pid int, ended <-chan syscall.WaitStatus, err error) {
+func (o *outsiderSet) start(path string, argv, env []string, files []uintptr) (pid int, ended <-chan syscall.WaitStatus, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	pid, err = syscall.ForkExec(argv[0], argv, &syscall.ProcAttr{Env: env, Files: files, Sys: &syscall.SysProcAttr{Setsid: true}})
+	pid, err = syscall.ForkExec(path, argv, &syscall.ProcAttr{Env: env, Files: files, Sys: &syscall.SysProcAttr{Setsid: true}})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -63,7 +63,7 @@ func RunAside(command string, env []string) error {
 		return err
 	}
 	defer null.Close()
-	pid, ended, err := outsiders.start(Shell([]string{command}), changeEnviron(os.Environ(), env), []uintptr{null.Fd(), 2, 2})
+	pid, ended, err := outsiders.start("/bin/sh", Shell([]string{command}), changeEnviron(os.Environ(), env), []uintptr{null.Fd(), 2, 2})
 	if err != nil {
 		return fmt.Errorf("cannot run /bin/sh: %w", err)
 	}

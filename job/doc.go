@@ -28,7 +28,8 @@
 //
 // Each of the two covers the other's death, which also kills the command. If we are killed, the
 // shepherd goes on as the wrapper ([AtShepherd]). It has a session of its own, so that a kill of our
-// group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too.
+// group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too. The
+// survivor can put a [Job.Decoy] in front of itself.
 //
 // The rule for the end of a job is in herd.go, and the rule for daemons in census.go. At a deadline
 // ([Job.Extend]), the shepherd kills its tree, or pauses it (pause.go).

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // This file implements the gate. The caller may need the command's pid before the command runs, for
@@ -66,6 +68,8 @@ func AtGate() {
 		os.Exit(waitAtGate(sock, parent, args[2], args[3:]))
 	case name == launchName:
 		os.Exit(launch(sock, args[1:]))
+	case name == procfs.DecoyName:
+		os.Exit(decoyMain(sock, args[1]))
 	case name == guardName:
 		os.Exit(guardMain(sock, args[1]))
 	}

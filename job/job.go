@@ -107,6 +107,7 @@ type Job struct {
 	resume  chan bool     // the answer to each change: true if the reaping must go on
 	opened  chan struct{} // Open sends on it just before the command runs
 	running chan *witness // Open sends the witness once, when the command runs or has failed to start
+	orders  chan order
 	lost    chan struct{}
 	once    sync.Once
 	latest  atomic.Pointer[progress]
@@ -128,7 +129,7 @@ func newJob(o Options) *Job {
 		opts: o, changes: make(chan change), resume: make(chan bool), running: make(chan *witness), lingers: make(chan Exit, 1),
 		opened: make(chan struct{}), lost: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
 		leave: make(chan struct{}), dismiss: make(chan struct{}), left: make(chan struct{}),
-		alone: make(chan struct{}), shepherdGone: make(chan struct{}),
+		orders: make(chan order), alone: make(chan struct{}), shepherdGone: make(chan struct{}),
 	}
 	j.latest.Store(&progress{})
 	if !o.Shepherd {
@@ -322,6 +323,14 @@ func (j *Job) stopToo(pid int) (stopped bool) {
 	if !j.tty || orphanedGroup() || !isStopped(pid) {
 		return false
 	}
+	foreground := foregroundGroup()
 	stopSelf()
+	if group, err := syscall.Getpgid(pid); err == nil && !inOurGroup(pid) {
+		// The child has made a group of its own, as an interactive shell does. fg knows only our group.
+		if group == foreground {
+			passTerminal(group)
+		}
+		_ = syscall.Kill(-group, syscall.SIGCONT)
+	}
 	return true
 }

@@ -56,7 +56,7 @@ func AtShepherd(heir Heir) {
 		wrapper: os.Getppid(), link: newLink(os.NewFile(uintptr(sock), "wrapper")), deadline: &deadline{fd: timer},
 		signals: Notify(), heir: heir,
 	}
-	_ = os.WriteFile(procfs.Self.Path("comm"), []byte(procfs.ShepherdName), 0) // until now it is "exe"
+	setName(procfs.ShepherdName)
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
 	if j := s.serve(); s.will != nil {

@@ -108,6 +108,8 @@ func (s *supervisor) step() {
 		if s.phase == phaseRunning {
 			s.passOnHalt(sig.(syscall.Signal))
 		}
+	case o := <-s.orders:
+		s.tell(o)
 	case l := <-s.late:
 		s.checkWitness(l)
 	case <-when(!s.herd.Lost && (s.phase >= phaseRunning || !s.shepherded), s.lost):

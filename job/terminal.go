@@ -24,13 +24,30 @@ func inOurGroup(pid int) bool {
 	return err == nil && pgrp == unix.Getpgrp()
 }
 
-// HasTerminal reports whether this process has a controlling terminal. It opens /dev/tty,
-// because standard input may be something else.
-func HasTerminal() bool {
+// HasTerminal reports whether this process has a controlling terminal.
+func HasTerminal() bool { return withTerminal(func(int) {}) }
+
+// foregroundGroup returns the process group that has the terminal, or 0.
+func foregroundGroup() (group int) {
+	withTerminal(func(fd int) { group, _ = unix.IoctlGetInt(fd, unix.TIOCGPGRP) })
+	return group
+}
+
+// passTerminal gives the terminal to another group, if our group has it.
+func passTerminal(group int) {
+	if foregroundGroup() == unix.Getpgrp() {
+		withTerminal(func(fd int) { _ = unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, group) })
+	}
+}
+
+// withTerminal calls f with the controlling terminal, if there is one. It opens /dev/tty, because
+// standard input may be something else.
+func withTerminal(f func(fd int)) bool {
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
-	_ = unix.Close(fd)
+	defer unix.Close(fd)
+	f(fd)
 	return true
 }

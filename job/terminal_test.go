@@ -315,3 +315,18 @@ func ExampleShell() {
 	fmt.Printf("%q\n", Shell([]string{"make", "clean", "&&", "make"}))
 	// Output: ["/bin/sh" "-c" "make clean && make"]
 }
+
+// An interactive shell makes a process group of its own, which fg does not know.
+func TestSuspendedShellGetsTheTerminalBack(t *testing.T) {
+	s := startShell(t)
+	s.send(`$W env PS1=in''ner: bash --norc -i` + "\n")
+	s.expect("inner:")
+	s.send("suspend\n")
+	s.expect("Stopped")
+	s.send("fg\n")
+	s.expect("inner:")
+	s.send("exit 4\n")
+	s.expect("$ ")
+	s.send("echo status $?\n")
+	s.expect("status 4")
+}

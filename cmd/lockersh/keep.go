@@ -35,7 +35,7 @@ type lockedJob struct {
 	onLost   lostHook
 	patience time.Duration // how long to try to release the lock
 	heir     bool          // this process is the shepherd
-	anchor   *os.File      // nil if no node watches the job, and in the shepherd
+	anchor   *os.File      // nil if no node watches the job
 	warn     func()        // if not nil, it is called before the job is ended after a loss
 
 	mustRelease bool // see keptLock.MustRelease
@@ -83,7 +83,7 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	watched := r.anchor != nil
-	if watched {
+	if watched || r.heir {
 		duties.Go(func() { r.renewAnchor(ctx) })
 	}
 	duties.Go(func() { r.describeRest(ctx) })
@@ -142,7 +142,7 @@ func (r *lockedJob) reportRest(exit job.Exit) {
 	case exit.Left > 0:
 		fmt.Fprintf(os.Stderr, "lockersh: cannot end %s, even with SIGKILL; the lock %s stays held meanwhile\n", rest, r.names())
 	default:
-		fmt.Fprintf(os.Stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes\n", r.names(), rest)
+		fmt.Fprintf(os.Stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does lockctl break\n", r.names(), rest)
 	}
 }
 
@@ -157,27 +157,38 @@ func (r *lockedJob) running() string {
 }
 
 // describeRest keeps the cluster informed after the command's end. It names the processes that keep
-// the lock. If the shepherd was killed, it also ties the hold to this process.
+// the lock. If this process is the last of lockersh and the shepherd, it also ties the hold to a decoy.
 func (r *lockedJob) describeRest(ctx context.Context) {
-	alone, mustMove, named := r.job.Alone(), false, ""
+	holderKilled := r.job.Alone()
 	select {
 	case <-r.job.Ended():
-	case <-alone:
+	case <-holderKilled:
 	case <-ctx.Done():
 	}
+	needsDecoy, moveTo, named := r.heir, 0, ""
 	for pause := firstNaming; ; pause = min(2*pause, lastNaming) {
 		select {
-		case <-alone:
-			alone, mustMove, named = nil, true, ""
+		case <-holderKilled:
+			// Usually the job is about to end. If not, a hold without an anchor waits two seconds for the move.
+			holderKilled, needsDecoy, pause = nil, true, firstNaming/2
+			continue
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return
 		}
 		var err error
-		if mustMove {
-			err = r.lock.Move(ctx, os.Getpid())
-			mustMove = err != nil
-		} else if rest := r.running(); rest != named {
+		if needsDecoy {
+			if moveTo, holderKilled, err = r.job.Decoy(); err != nil {
+				moveTo = os.Getpid()
+			}
+			needsDecoy = false
+		}
+		if moveTo != 0 {
+			if err = r.lock.Move(ctx, moveTo); err == nil {
+				moveTo, named = 0, ""
+			}
+		}
+		if rest := r.running(); err == nil && rest != named {
 			if err = r.lock.KeptBy(ctx, rest); err == nil {
 				named = rest
 			}
@@ -190,7 +201,10 @@ func (r *lockedJob) describeRest(ctx context.Context) {
 
 // renewAnchor takes a new anchor when the node has closed the old one, as it does at a restart.
 func (r *lockedJob) renewAnchor(ctx context.Context) {
-	for {
+	if r.anchor == nil { // in the shepherd
+		r.anchor = takeAnchor(ctx, r.lock)
+	}
+	for r.anchor != nil {
 		select {
 		case <-time.After(anchorInterval):
 		case <-ctx.Done():

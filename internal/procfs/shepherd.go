@@ -4,17 +4,23 @@ package procfs
 // of lockersh names this process. The name lacks "lockersh", so that a kill by that name spares it.
 const ShepherdName = "job-shepherd"
 
+// DecoyName is the name of the process that a hold names when lockersh or its shepherd has ended.
+const DecoyName = "job-decoy"
+
 // Worker returns the process that does the work of a holder. That is pid itself, unless pid is a
 // shepherd. Then it is the eldest child: the command, or after the command's end one of the
-// processes that keep the lock. It is 0 if the shepherd has no child.
+// processes that keep the lock. It is 0 if the shepherd has no child. A decoy stands for its parent.
 func Worker(pid int) int {
+	if s, err := Read(pid); err == nil && s.Name() == DecoyName {
+		pid = int(s.Parent)
+	}
 	if Of(pid).Argv0() != ShepherdName {
 		return pid
 	}
 	var eldest Stat
 	for _, child := range Of(pid).Children() {
 		s, err := Read(child)
-		if err == nil && (eldest.PID == 0 || s.Start < eldest.Start || s.Start == eldest.Start && s.PID < eldest.PID) {
+		if err == nil && s.Name() != DecoyName && (eldest.PID == 0 || s.Start < eldest.Start || s.Start == eldest.Start && s.PID < eldest.PID) {
 			eldest = s
 		}
 	}
