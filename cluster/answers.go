@@ -82,7 +82,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return srv.logState(), nil }),
 
 		peerwire.AskEvents:   inJSON(relay.NewSource(n.Subscribe).Answer),
-		peerwire.AskReport:   inJSON(n.ReportOf),
+		peerwire.AskReport:   inJSON(n.answerReports()),
 		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
 		peerwire.AskHolds:    inJSON(srv.holds),
 		peerwire.AskToken:    inJSON(srv.token),

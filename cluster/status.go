@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // Report returns the node's status. It works even without a leader. An agent that is connected
-// to the leader asks it which servers have a vote. With digest, Report also hashes the whole
+// to the leader asks it for the voters and its problems. With digest, Report also hashes the whole
 // table, which takes about as long as a snapshot.
 func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	s := api.Status{
@@ -22,12 +23,14 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		Term: n.router.leader().Term, Servers: n.serverStatus(ctx),
 		Executors: n.cfg.Executor != nil,
 	}
+	atLeader := n.consultLeader(ctx, s.Servers)
 	for _, v := range s.Servers {
 		if v.Leader {
 			s.Leader, s.LeaderID, s.LeaderAddr = v.Name, v.ID, v.Addr
 		}
 	}
 	f := n.facts(s.Servers)
+	f.AtLeader = atLeader
 	if n.server != nil {
 		n.server.describe(&s, &f)
 		n.server.addLimits(&f)
@@ -81,7 +84,12 @@ func (n *Node) serverStatus(ctx context.Context) []api.ServerStatus {
 	names := n.roster.names()
 	lead := n.router.leader().ID
 	list := []api.ServerStatus{}
-	for id, addr := range n.role.servers() {
+	addrs := make(map[string]string)
+	for id := range voters {
+		addrs[id] = "" // an agent has no address of a voter that is down
+	}
+	maps.Copy(addrs, n.role.servers())
+	for id, addr := range addrs {
 		list = append(list, api.ServerStatus{
 			Name: names[id], ID: id, Addr: addr,
 			Voter: voters[id], Leader: id == lead, Reachable: n.router.isConnected(id),

@@ -5,6 +5,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -35,6 +36,20 @@ func TestHealthComparesTheRulesOfNodes(t *testing.T) {
 	for _, n := range f.Nodes {
 		d.awaitCheck(n, "rules", 0)
 	}
+}
+
+func TestHealthAtAnAgentCoversTheCluster(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	f := d.start(farm.Options{Servers: 3, Agents: 1})
+	d.expect(0, "", "lockctl --key-file server.key pause x")
+	must(t, f.Nodes[2].Signal(syscall.SIGTERM))
+	d.eventually("^0", "lockctl members | grep -c n3")
+	const want = "(?s)NOT HEALTHY.*server n3 is not reachable.*grants are paused"
+	d.eventually(want, "lockctl status")
+	f.Nodes[3].Kill() // the next agent has never seen n3
+	must(t, f.Nodes[3].Start())
+	d.eventually(want, "lockctl status")
 }
 
 // awaitCheck waits until a health check has this value in a node's metrics.

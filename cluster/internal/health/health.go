@@ -56,6 +56,7 @@ type Facts struct {
 	Limits       []fsm.Usage
 	Access       map[string]Access // by the id of the member
 	UnknownHosts []string          // names in the lock rules that have no address
+	AtLeader     []api.Problem     // only on an agent
 
 	ID, Name  string   // of this node
 	Bootstrap string   // why this new server has no cluster yet
@@ -141,6 +142,7 @@ func (f *Facts) Problems() []api.Problem {
 	f.checkServers(&p)
 	f.checkMembers(&p)
 	f.checkTable(&p)
+	f.addLeaders(&p)
 	order := []string{api.Critical, api.Warning, api.Notice}
 	slices.SortStableFunc(p, func(a, b api.Problem) int { return slices.Index(order, a.Severity) - slices.Index(order, b.Severity) })
 	return p

@@ -67,6 +67,9 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"disk", api.Warning, "only 79 MB free", func(f *Facts) { f.Disk.Free-- }},
 		{"disk", api.Warning, "only 500 MB free", func(f *Facts) { f.Disk.Size, f.Disk.Free = 1<<40, 500<<20 }},
 		{"disk", api.Warning, "only 9 free inodes", func(f *Facts) { f.Disk.Inodes, f.Disk.FreeInodes = 100, 9 }},
+		{"limit", api.Warning, "the leader reports: full", func(f *Facts) {
+			f.AtLeader = []api.Problem{{Check: "limit", Severity: api.Critical, Text: "full"}, {Check: "clock", Severity: api.Warning}}
+		}},
 		{"snapshot", api.Warning, "EACCES", func(f *Facts) { f.Snapshot = errors.New("EACCES") }},
 		{"limit", api.Warning, "80 clients", func(f *Facts) { f.Clients.Used++ }},
 		{"limit", api.Critical, "more than 100 are refused", func(f *Facts) { f.Clients.Used = 100 }},

@@ -1,0 +1,61 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+)
+
+const (
+	// sharedReportAge is how long a server gives all agents the same status. Every scrape of an agent's
+	// metrics asks for it.
+	sharedReportAge = time.Second
+
+	leaderReportWait = 2 * time.Second
+)
+
+// answerReports returns the function that answers peerwire.AskReport. An empty name asks for a recent
+// status of this server. Older releases answer that with an error.
+func (n *Node) answerReports() func(context.Context, string) (api.Status, error) {
+	type report struct {
+		api.Status
+		made time.Time
+	}
+	var shared atomic.Pointer[report]
+	return func(ctx context.Context, name string) (api.Status, error) {
+		if name != "" {
+			return n.ReportOf(ctx, name)
+		}
+		if r := shared.Load(); r != nil && time.Since(r.made) < sharedReportAge {
+			return r.Status, nil
+		}
+		s, err := n.ReportOf(ctx, n.cfg.Name)
+		if err == nil {
+			shared.Store(&report{s, time.Now()})
+		}
+		return s, err
+	}
+}
+
+// consultLeader returns the leader's problems to an agent, which has no table to check. It also fills in
+// the names and addresses of the servers that the agent does not see in gossip.
+func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) []api.Problem {
+	l := n.router.leaderLink()
+	if l == nil || n.server != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderReportWait)
+	defer cancel()
+	lead, _ := decoded[api.Status](l.ask(ctx, peerwire.AskReport, mustJSON(""))) // the agent's own checks work without it
+	for _, known := range lead.Servers {
+		if i := slices.IndexFunc(servers, func(s api.ServerStatus) bool { return s.ID == known.ID }); i >= 0 {
+			servers[i].Name, servers[i].Addr = cmp.Or(servers[i].Name, known.Name), cmp.Or(servers[i].Addr, known.Addr)
+		}
+	}
+	return lead.Problems
+}
