@@ -80,6 +80,8 @@ type violation struct {
 // orderFree lists the functions of fsm that may range over a map, with the reason why the iteration
 // order does not matter.
 var orderFree = map[string]string{
+	"Origins":      "it sorts the result",
+	"checkOrigins": "it only counts",
 	"checkIndexes": "it only adds up numbers",
 	"OnHost":       "its result is sorted by age",
 	"claims":       "its result is sorted by age",

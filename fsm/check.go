@@ -28,7 +28,7 @@ func (m *Machine) check(indexes bool) error {
 	}
 	for _, check := range [...]func() error{
 		m.checkLocks, m.checkDeadlines, m.checkTurns, m.checkRemoved,
-		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover,
+		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkRecords,
 	} {
 		if err := check(); err != nil {
 			return err
@@ -37,7 +37,10 @@ func (m *Machine) check(indexes bool) error {
 	if !indexes {
 		return nil
 	}
-	return m.checkIndexes()
+	if err := m.checkIndexes(); err != nil {
+		return err
+	}
+	return m.checkOrigins()
 }
 
 func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, indexes bool) error) error {

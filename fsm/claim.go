@@ -23,6 +23,8 @@ type claim struct {
 
 	// If this is an autounlock claim: its neighbours in the list of its process's claims.
 	procPrev, procNext *claim
+	// Its neighbours in the list of its origin's claims.
+	originPrev, originNext *claim
 }
 
 func (c *claim) claimant() claimant {
@@ -151,9 +153,10 @@ func (m *Machine) addSeats(c *claim, names []string) {
 	}
 }
 
-// index enters a claim in the indexes by request, node, process, outer hold (Extras.Inside), contact and deadline.
+// index enters a claim in the indexes by origin, request, node, process, outer hold (Extras.Inside), contact and deadline.
 // These keys can change, so replaceHold and replaceWait unindex the claim and index it again.
 func (m *Machine) index(c *claim) {
+	m.addOrigin(c)
 	if ask := c.ask(); ask.Node != 0 {
 		m.asks[ask] = c
 		if c.wait != nil {
@@ -176,6 +179,7 @@ func (m *Machine) index(c *claim) {
 }
 
 func (m *Machine) unindex(c *claim) {
+	m.removeOrigin(c)
 	if ask := c.ask(); ask.Node != 0 {
 		delete(m.asks, ask)
 		if c.wait != nil {

@@ -36,6 +36,8 @@ const (
 	kindRenewPin
 	kindVouch
 	kindReprieve
+	kindNoteHosts
+	kindForget
 )
 
 const (
@@ -136,7 +138,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindReprieve && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -189,6 +191,10 @@ func kindOf(c Command) byte {
 		return kindVouch
 	case Reprieve:
 		return kindReprieve
+	case NoteHosts:
+		return kindNoteHosts
+	case Forget:
+		return kindForget
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -279,6 +285,10 @@ func appendCommand(b []byte, c Command) []byte {
 		b = binary.AppendUvarint(b, c.ID)
 	case Pause:
 		b = appendPause(b, c)
+	case NoteHosts:
+		b = appendNoteHosts(b, c)
+	case Forget:
+		b = appendString(appendUvarints(appendOrigins(b, c.Origins), c.Fence), c.By)
 	case Unpause:
 		b = appendString(append(b, byte(c.Scope)), c.Name)
 	case OrderOpen:
@@ -330,6 +340,10 @@ func (r *reader) command(kind byte) Command {
 		return Vouch{Fences: readNumbers[Fence](r), Lost: r.bool()}
 	case kindReprieve:
 		return Reprieve{}
+	case kindNoteHosts:
+		return r.noteHosts()
+	case kindForget:
+		return Forget{Origins: r.origins(MaxForgotten), Fence: Fence(r.uvarint()), By: r.text(MaxOwner, "user name")}
 	case kindMove:
 		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
 	case kindKeptBy:

@@ -79,6 +79,8 @@ func fullCommands() []Command {
 		Renew{Owner: "ann", Fence: 5, Pin: Pin{Turn: 300, Pinned: true}},
 		Vouch{Fences: []Fence{1, 300}, Lost: true},
 		Reprieve{},
+		NoteHosts{Drop: []Origin{{"n1", "b1"}}, Set: []Host{fullHost()}},
+		Forget{Origins: []Origin{{"n1", "b1"}}, Fence: 300, By: "root"},
 	}
 }
 

@@ -241,6 +241,12 @@
 // for paused locks and on drained hosts. After [Machine.Recover], all locks are paused for a fixed
 // time, which is called settling. A pause itself has no event.
 //
+// # Hosts
+//
+// The table indexes claims by their [Origin], and [Forget] ends all claims of some origins in one
+// step. It also stores what the leader knows about each host ([NoteHosts]). These records affect no
+// grant, and have no events. NoteHosts copies their list.
+//
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
@@ -305,6 +311,7 @@
 //	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
 //	     forfeit before its time is over. The queues of an unwanted hold are empty. A
 //	     Failover excludes a lease, and is allowed where I22 allows a Notice.
+//	I24  The records of hosts are sorted and unique. A table with a format below 6 has none.
 //
 // # Cost
 //

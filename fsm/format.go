@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // LatestFormat is the highest format that this release knows; it knows all lower ones too. A format
@@ -16,6 +17,7 @@ import (
 // Format 5 adds [Extras], Release.Exit and Entry.Unix. Its snapshots include runs.
 // Format 6 adds Extras.Notice, Break.Now, ProcessGone.Unwatched, [Move], [KeptBy] and [EventEnding].
 // It also adds Extras.Failover, with Renew.Pin, [Vouch], [Reprieve] and their events.
+// And it adds [NoteHosts], [Forget] and [ByName]. Its snapshots include the records of hosts.
 const LatestFormat = 6
 
 // FormatTokens is the first format in which tokens can be revoked.
@@ -30,6 +32,9 @@ const FormatRuns = 5
 // FormatNotice is the first format in which a holder can get notice before its hold ends.
 const FormatNotice = 6
 
+// FormatHosts is the first format with records of hosts.
+const FormatHosts = 6
+
 // ErrFormat is the error of [ForFormat] for a command that cannot do without [FormatNotice]. Its text
 // is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
@@ -38,7 +43,12 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
+	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) {
+		return FormatHosts
+	}
 	switch kindOf(c) {
+	case kindNoteHosts, kindForget:
+		return FormatHosts
 	case kindAcquireExtras, kindReleaseExit:
 		return FormatRuns
 	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy, kindRenewPin, kindVouch, kindReprieve:
@@ -58,6 +68,9 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		if v.Failover != 0 {
 			return nil, ErrFormat
 		}
+		if strings.HasSuffix(v.Process.Boot, ByName) {
+			v.Process.Boot = ""
+		}
 		v.Notice = 0
 		c = v
 	case Renew:
@@ -69,7 +82,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	case ProcessGone:
 		v.Unwatched = false
 		c = v
-	case Move, KeptBy, Vouch, Reprieve:
+	case Move, KeptBy, Vouch, Reprieve, NoteHosts, Forget:
 		return nil, ErrFormat
 	}
 	if format < FormatRuns {

@@ -74,6 +74,8 @@ type Machine struct {
 	orders    orders
 	pauses    Pauses
 	histories histories
+	records   Hosts
+	origins   map[Origin]originClaims
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
 
@@ -101,6 +103,7 @@ func New() *Machine {
 
 		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
+		origins:   make(map[Origin]originClaims),
 	}
 }
 
@@ -178,6 +181,10 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.vouch(c)
 	case Reprieve:
 		return m.reprieve()
+	case NoteHosts:
+		return m.noteHosts(c)
+	case Forget:
+		return m.forget(c)
 	case Suspend:
 		return m.suspend(c)
 	case Resume:

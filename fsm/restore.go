@@ -58,6 +58,7 @@ func restore(b []byte) (*Machine, error) {
 	r.revoked(m)
 	r.pauses(m)
 	r.histories(m)
+	r.records(m)
 	m.now = r.millis()
 	m.fence = Fence(r.uvarint())
 	m.ticket = Ticket(r.uvarint())

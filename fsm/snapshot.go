@@ -40,6 +40,7 @@ type Snapshot struct {
 	revoked     []uint64
 	orders      orders
 	pauses      Pauses
+	records     Hosts
 	histories   []*history // in no order
 	floor       uint64
 	settled     Millis
@@ -71,6 +72,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		revoked:     m.revoked,
 		orders:      m.orders.clone(),
 		pauses:      m.pauses,
+		records:     m.records,
 		histories:   m.histories.unsorted(),
 		floor:       m.floor,
 		settled:     m.settled,
@@ -132,6 +134,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint time when settling ends, or 0; only from format 4 on
 //	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarint count, histories by name; only from format 5 on
+//	uvarint count, records of hosts by origin; only from format 6 on
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
@@ -160,6 +163,9 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	w.b = s.appendPauses(w.b)
 	if s.format >= FormatRuns {
 		writeList(w, s.sortedHistories(), appendHistory)
+	}
+	if s.format >= FormatHosts {
+		writeList(w, s.records, appendHost)
 	}
 	w.b = appendUvarints(w.b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))
 	writeSessions(w, s.sessions)

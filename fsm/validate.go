@@ -89,6 +89,10 @@ func Validate(c Command) error {
 			return fmt.Errorf("more than %d holds", MaxNamed)
 		}
 		return nil
+	case NoteHosts:
+		return c.validate()
+	case Forget:
+		return c.validate()
 	case Suspend:
 		return c.validate()
 	case Resume:

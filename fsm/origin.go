@@ -1,0 +1,205 @@
+package fsm
+
+import (
+	"cmp"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+)
+
+// Origin says where a request comes from: the fields Host and Boot of its [Process].
+type Origin struct{ Host, Boot string }
+
+// ByName ends a Process.Boot in place of the pid namespace, if a node has added the boot for a client
+// that sends only its host's name. It needs [FormatHosts].
+const ByName = "/name"
+
+// Origin returns where the process runs.
+func (p Process) Origin() Origin { return Origin{p.Host, p.Boot} }
+
+// BootID returns the kernel's boot id without the pid namespace, or "".
+func (o Origin) BootID() string {
+	id, _, _ := strings.Cut(o.Boot, "/")
+	return id
+}
+
+// Compare orders origins by host, and then by boot.
+func (o Origin) Compare(p Origin) int {
+	return cmp.Or(cmp.Compare(o.Host, p.Host), cmp.Compare(o.Boot, p.Boot))
+}
+
+// MeansHost reports whether a name that a user has typed means this host. The rules are those of
+// [Pauses.Covering].
+func MeansHost(typed, host string) bool {
+	name := LowerHost(strings.TrimSuffix(typed, "."))
+	return name != "" && Pauses{{Pause: Pause{Scope: ScopeHost, Name: name}}}.drains(host)
+}
+
+// Tally counts the claims of an origin. A suspended hold has no origin, because its job is on disk.
+type Tally struct {
+	Origin
+	Holds, Waits int
+	Bound        int // the holds that end with their process, and do not end by silence
+	Attended     int // see [Hold.Attended]
+}
+
+// Attended reports whether the holder stays connected to a node. It has to, if it wants notice or failover.
+func (h *Hold) Attended() bool { return h.Notice != 0 || h.Failover != 0 }
+
+// EndsBySilence reports whether the hold's locks come free by themselves if its host dies.
+func (h *Hold) EndsBySilence() bool { return h.Lease != 0 || h.Failover != 0 && !h.Pin.Pinned }
+
+func (h *Hold) bound() bool { return h.Autounlock && !h.EndsBySilence() }
+
+// count adds n claims like c.
+func (u *Tally) count(c *claim, n int) {
+	if c.hold == nil {
+		u.Waits += n
+		return
+	}
+	u.Holds += n
+	if c.hold.bound() {
+		u.Bound += n
+	}
+	if c.hold.Attended() {
+		u.Attended += n
+	}
+}
+
+// originClaims is a list of claims, linked by claim.originNext.
+type originClaims struct {
+	Tally
+	head *claim
+}
+
+func (c *claim) origin() (o Origin, ok bool) {
+	if c.hold == nil {
+		o = c.wait.Request.Process.Origin()
+	} else if c.hold.Suspended == nil {
+		o = c.hold.Process.Origin()
+	}
+	return o, o.Host != ""
+}
+
+func (m *Machine) addOrigin(c *claim) {
+	o, ok := c.origin()
+	if !ok {
+		return
+	}
+	list := m.origins[o]
+	if c.originNext = list.head; list.head != nil {
+		list.head.originPrev = c
+	}
+	list.Origin, list.head = o, c
+	list.count(c, 1)
+	m.origins[o] = list
+}
+
+func (m *Machine) removeOrigin(c *claim) {
+	o, ok := c.origin()
+	if !ok {
+		return
+	}
+	list := m.origins[o]
+	if c.originPrev == nil {
+		list.head = c.originNext
+	} else {
+		c.originPrev.originNext = c.originNext
+	}
+	if c.originNext != nil {
+		c.originNext.originPrev = c.originPrev
+	}
+	c.originPrev, c.originNext = nil, nil
+	if list.count(c, -1); list.head == nil {
+		delete(m.origins, o)
+	} else {
+		m.origins[o] = list
+	}
+}
+
+// Origins returns the origins that have claims, sorted.
+func (m *Machine) Origins() []Tally {
+	all := make([]Tally, 0, len(m.origins))
+	for _, list := range m.origins {
+		all = append(all, list.Tally)
+	}
+	slices.SortFunc(all, byOrigin)
+	return all
+}
+
+func byOrigin(a, b Tally) int { return a.Compare(b.Origin) }
+
+// Origins is like [Machine.Origins], for the claims in t.
+func (t Table) Origins() (all []Tally) {
+	places := make(map[Origin]int)
+	count := func(c *claim) {
+		o, ok := c.origin()
+		if !ok {
+			return
+		}
+		if _, known := places[o]; !known {
+			places[o] = len(all)
+			all = append(all, Tally{Origin: o})
+		}
+		all[places[o]].count(c, 1)
+	}
+	for _, h := range t.Holds {
+		count(&claim{hold: h})
+	}
+	for _, w := range t.Waits {
+		count(&claim{wait: w})
+	}
+	slices.SortFunc(all, byOrigin)
+	return all
+}
+
+// HoldsFrom returns the holds of an origin. Recently changed ones come first, so the order may differ
+// between replicas. The caller must finish iterating before the next Apply.
+func (m *Machine) HoldsFrom(o Origin) iter.Seq[*Hold] {
+	return func(yield func(*Hold) bool) {
+		for c := m.origins[o].head; c != nil; c = c.originNext {
+			if c.hold != nil && !yield(c.hold) {
+				return
+			}
+		}
+	}
+}
+
+// From returns the holds of some origins, sorted by fence, and their waiters, sorted by ticket.
+func (m *Machine) From(origins []Origin) ([]*Hold, []*Wait) { return split(m.claimsFrom(origins)) }
+
+func (m *Machine) claimsFrom(origins []Origin) (all []*claim) {
+	for _, o := range slices.Compact(slices.SortedFunc(slices.Values(origins), Origin.Compare)) {
+		for c := m.origins[o].head; c != nil; c = c.originNext {
+			all = append(all, c)
+		}
+	}
+	slices.SortFunc(all, byAge)
+	return all
+}
+
+func (m *Machine) checkOrigins() error {
+	linked, wrong := 0, false
+	for o, list := range m.origins {
+		found := Tally{Origin: o}
+		for c, prev := list.head, (*claim)(nil); c != nil && !wrong; c, prev = c.originNext, c {
+			own, _ := c.origin()
+			wrong = own != o || c.originPrev != prev
+			found.count(c, 1)
+			linked++
+		}
+		wrong = wrong || list.head == nil || found != list.Tally
+	}
+	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {
+		for _, c := range claims {
+			if _, ok := c.origin(); ok {
+				linked--
+			}
+		}
+	}
+	if wrong || linked != 0 {
+		return errors.New("I8: the index of origins differs from the claims")
+	}
+	return nil
+}
