@@ -33,7 +33,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 	switch {
 	case !l.Watching():
 		return nil, errNotWatching
-	case !l.Place().Has(p), l.Place().Outlived(p):
+	case !l.Place().Has(p):
 		return nil, errOtherHost
 	}
 	lift = l.Anchor(fence, over)

@@ -116,6 +116,8 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		}),
 		peerwire.AskOrderList: inJSON(n.Orders),
 		peerwire.AskFollow:    inJSON(srv.follow),
+
+		peerwire.AskForget: inJSON(srv.forget),
 	}
 }
 

@@ -19,6 +19,7 @@ func (n *Node) openClients() {
 		Reachable:  n.acceptsClients,
 		HTTP:       n.cfg.HTTP,
 		Access:     n.access,
+		Holders:    &n.holders,
 		Logger:     n.log.Named("client"),
 	})
 }

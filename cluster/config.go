@@ -153,6 +153,9 @@ type Config struct {
 	// Backups makes the node save the table periodically.
 	Backups Backups
 
+	// PowerOff lets this server, while it leads, switch off silent hosts. The default of After is 1 min.
+	PowerOff PowerOff
+
 	// LongWait is how long a request may wait before the health checks report it. Default 1 h.
 	// Negative: long waits are never reported.
 	LongWait time.Duration
@@ -217,6 +220,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.wallClock = time.Now
 	}
 	c.LongWait = cmp.Or(c.LongWait, time.Hour)
+	c.PowerOff.After = cmp.Or(c.PowerOff.After, time.Minute)
 	c.Backups.Every, c.Backups.Keep = cmp.Or(c.Backups.Every, time.Hour), cmp.Or(c.Backups.Keep, 48)
 	switch {
 	case c.Backups.Every < time.Second || c.Backups.Keep < 1:

@@ -77,8 +77,8 @@
 // liveness watches such processes of this host. It learns from the table's events which processes to
 // watch, and a pidprobe.Watcher reports when one has ended. For a host without a node, the leader asks
 // pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds stay until
-// their lease or time limit ends (Machine.expire in ../fsm/machine.go), or until its node returns: see
-// ../docs/guarantees.md.
+// their lease or time limit ends (Machine.expire in ../fsm/machine.go), or until its boot is known to be
+// over: see internal/hosts.
 //
 // A command can outlive the process that took the lock for it, or leave descendants behind. To cover
 // these processes, a client can open a second connection to the node, the anchor (anchor.go), which the
@@ -122,6 +122,7 @@
 //	space.go                           a disk that hangs or is nearly full
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
 //	watchers.go                        the nodes at which a client can open an anchor
+//	hosts.go, internal/hosts           silent hosts, reboots and clones, forget and power-off
 //	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one

@@ -22,6 +22,8 @@ type identity struct {
 	addr    string // address of the peer port, as other nodes reach it
 	started time.Time
 
+	computer fsm.Computer // set before the role starts
+
 	mu      sync.Mutex        // guards removed, and the fields of stored once the node runs
 	stored  *datadir.Identity // nil with Config.Stores
 	removed bool              // this server has learned that it was removed from the cluster
@@ -117,14 +119,15 @@ func (me *identity) markRemoved() (first bool, err error) {
 	return true, me.stored.Save()
 }
 
-// pastBoots returns the earlier boots of this machine, whose processes have all ended.
+// pastBoots identifies this machine, and returns the earlier boots that the data directory lists.
 func (me *identity) pastBoots() ([]string, error) {
-	if me.stored == nil || !me.stored.Saved() {
-		return nil, nil // nothing is kept from one start to the next
-	}
 	m := datadir.ThisMachine(me.host)
 	if me.cfg.machine != nil {
 		m = *me.cfg.machine
+	}
+	me.computer = m.Computer()
+	if me.stored == nil || !me.stored.Saved() {
+		return nil, nil // nothing is kept from one start to the next
 	}
 	return me.stored.NoteBoot(m)
 }
@@ -134,6 +137,6 @@ func (me *identity) hello(watched liveness.Place) peerwire.Hello {
 	return peerwire.Hello{
 		Protocol: peerwire.Version, Cluster: me.clusterID(), ID: me.id, Name: me.cfg.Name,
 		Host: me.host, Agent: me.cfg.Agent, Version: me.cfg.Version, Format: fsm.LatestFormat, Place: watched,
-		Ports: me.anchorPorts(),
+		Ports: me.anchorPorts(), Computer: me.computer,
 	}
 }

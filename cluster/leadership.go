@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
@@ -42,6 +43,7 @@ type leaderTerm struct {
 
 	reads  *readChecker
 	askers orders.Askers
+	hosts  *hosts.Watch
 	polls  atomic.Pointer[polls.Polls] // set while poll runs
 }
 
@@ -54,6 +56,7 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
 	lead.refuse = lead.refuseOnFullDisk
 	lead.reads = &readChecker{committed: lead.committed, verify: lead.verifyLeader, run: srv.life.run}
+	lead.hosts = lead.newHostWatch()
 	return lead
 }
 
@@ -133,6 +136,7 @@ func (srv *server) serveTerm(ctx context.Context) {
 	if lead.base == 0 { // a new cluster: even its first requests should have the latest format
 		lead.useLatestFormat(ctx)
 	}
+	jobs.Go(func() { lead.hosts.Run(ctx) })
 	srv.router.setTerm(lead)
 	srv.log.Info("leading", "term", lead.term)
 	<-ctx.Done()

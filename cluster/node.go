@@ -72,6 +72,7 @@ type Node struct {
 	policy       atomic.Value // a string: the access.Policy in use
 	mux          *transport.Mux
 	clients      *clientport.Server
+	holders      clientport.Holders
 	backups      autobackup.Schedule
 	commandLines liveness.CommandReader
 
@@ -146,6 +147,11 @@ func (n *Node) open() error {
 	if n.cfg.Gossip != "" {
 		if err := n.openGossip(); err != nil {
 			return err
+		}
+	}
+	for _, m := range n.roster.all() {
+		if m.ID == n.self.id {
+			n.self.computer.IP = m.IP.String()
 		}
 	}
 	if err := n.role.start(n.mux, n.access); err != nil {

@@ -61,6 +61,8 @@ type peer struct {
 	hello peerwire.Hello
 	inc   fsm.Incarnation // the other node's latest incarnation; guarded by peers.mu
 	gone  chan struct{}   // closed when the connection has ended
+	began time.Time
+	heard atomic.Int64 // the time of the last frame, in nanoseconds since began
 
 	stopped bool // the agent has said goodbye; guarded by peers.mu
 
@@ -74,7 +76,7 @@ type peer struct {
 
 func newPeer(owner peerOwner, set *peers, conn net.Conn) *peer {
 	return &peer{
-		owner: owner, set: set, conn: conn, out: outbox.New(conn),
+		owner: owner, set: set, conn: conn, out: outbox.New(conn), began: time.Now(),
 		gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
 	}
 }
@@ -195,6 +197,7 @@ func (p *peer) handshake(r *bufio.Reader) error {
 }
 
 func (p *peer) handle(kind byte, b []byte) error {
+	p.heard.Store(int64(time.Since(p.began)))
 	switch kind {
 	case peerwire.FramePing:
 		return p.handlePing(b)

@@ -17,6 +17,7 @@ import (
 type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
+	left          []leftNode
 	byIncarnation map[fsm.Incarnation]*peer
 	byPlace       map[string][]*peer            // the peers that may watch a process, by its liveness.KeyOf
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
@@ -57,6 +58,7 @@ func (ps *peers) add(p *peer) error {
 func (ps *peers) remove(p *peer) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+	ps.noteLeft(p)
 	delete(ps.all, p)
 	ps.losses++
 	ps.noteDeparture(p, false)

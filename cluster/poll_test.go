@@ -21,6 +21,7 @@ import (
 // names lead to a loopback address where a pidstatd of the test listens.
 type aliasRemote struct {
 	Remote
+	polls.Listener
 	alias map[string]netip.Addr
 }
 
@@ -52,7 +53,7 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 		c.PidstatPort = port
 		c.Remote = func() (Remote, error) {
 			p, err := polls.NewPidstats(uint16(port), true)
-			return aliasRemote{p, map[string]netip.Addr{"far.example": at}}, err
+			return aliasRemote{p, p, map[string]netip.Addr{"far.example": at}}, err
 		}
 	})
 	n := f.nodes[0]
@@ -95,6 +96,11 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 	must(t, waitUntil("the end of the dead waiter", func() bool { return tableOf{t, n}.QueueLen("b") == 0 }))
 	before := asked()
 	must(t, waitUntil("more questions", func() bool { return asked() > before+1 }))
+	must(t, waitUntil("the record of a host whose pidstatd answers", func() bool {
+		table, _ := n.Table(ctx, false)
+		r := table.Hosts.Find(procs[2].Origin())
+		return r != nil && r.State == fsm.HostPolled
+	}))
 	if h := (tableOf{t, n}).Holder("c"); h != "lives" {
 		t.Fatalf("lock c is held by %q, want the owner lives", h)
 	}

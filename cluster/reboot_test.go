@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/internal/testenv"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -101,6 +102,7 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 // TestAgentRebootEndsHoldsOfTheOldBoot restarts an agent under other boot ids of its machine.
 // The machine and its boot ids are all that an agent keeps on disk.
 func TestAgentRebootEndsHoldsOfTheOldBoot(t *testing.T) {
+	testenv.Slow(t)
 	f := newFarm(t, 1)
 	server := f.nodes[0]
 	held := func() (list []string) {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -34,6 +35,7 @@ type server struct {
 	liveness *liveness.Watch
 	orders   *orders.Duties
 	events   *feed.Feed
+	holders  *clientport.Holders
 	access   *access.Control
 	submit   func(context.Context, fsm.Command) (fsm.Result, error)
 	commands func(context.Context, []fsm.Process) []string
@@ -67,6 +69,7 @@ func newServer(n *Node) *server {
 	srv := &server{
 		env: n.env, pending: n.pending, router: n.router, roster: n.roster,
 		liveness: n.liveness, orders: n.orders, events: n.events, submit: n.Submit, commands: n.Commands,
+		holders:   &n.holders,
 		peers:     newPeers(),
 		applied:   make(chan struct{}, 1),
 		adminBusy: make(chan struct{}, 1),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -81,6 +82,7 @@ func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, las
 		last = fence
 	}
 	rises(holder, holder.granted(false))
+	lost := fmt.Sprintf("lost %d ", last)
 
 	var queue []*lineClient
 	for i := range perNode {
@@ -122,6 +124,9 @@ func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, las
 			next = queue[i+1].owner
 		}
 		c.release(next)
+	}
+	if got := holder.line(); !strings.HasPrefix(got, lost) {
+		t.Errorf("round %d: the holder's first connection got %q, want %q", round, got, lost)
 	}
 	for _, c := range append(queue, holder, elsewhere) {
 		c.end()

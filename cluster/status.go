@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -63,6 +64,12 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 			s.Counts.OrdersEnded[reason.String()] = c.Ended[reason]
 		}
 	})
+	f.Hosts = hosts.InDoubt(srv.replica.View)
+	for _, h := range f.Hosts {
+		if s.Counts.Unwatched += h.Unwatched; h.State == api.HostSilent {
+			s.Counts.Silent += h.Holds
+		}
+	}
 	s.DiskWriteMS = srv.diskWrites.Value().Seconds() * 1000
 	if lead := srv.router.leading.Load(); lead != nil {
 		s.CommitMS = lead.commits.Value().Seconds() * 1000

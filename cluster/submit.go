@@ -21,14 +21,19 @@ type Claim = pending.Claim
 // It is not called when the owner itself releases the lock. notify must not
 // block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
 func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
-	return n.acquire(ctx, a, func(e fsm.Event) {
-		if e.Kind != fsm.EventRollCall { // a caller in this process can always be reached
-			notify(e)
-		}
-	})
+	return n.acquire(ctx, a, inProcess(notify))
 }
 
-// acquire is Acquire for a remote client. notify also gets each EventRollCall.
+// inProcess drops the events that only a remote client needs: a roll call, and the owner's release.
+func inProcess(notify func(fsm.Event)) func(fsm.Event) {
+	return func(e fsm.Event) {
+		if e.Kind != fsm.EventRollCall && (e.Kind != fsm.EventReleased || e.Cause != fsm.CauseOwner) {
+			notify(e)
+		}
+	}
+}
+
+// acquire is Acquire for a remote client. notify also gets the events that inProcess drops.
 func (n *Node) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
 	c := n.pending.NewClaim(notify)
 	res, err := n.submit(ctx, a, c)
@@ -41,7 +46,7 @@ func (n *Node) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 // Attach renews an existing hold, and redirects the hold's events to notify. The result is Done or
 // NotHeld.
 func (n *Node) Attach(ctx context.Context, owner string, fence fsm.Fence, notify func(fsm.Event)) (*Claim, fsm.Result, error) {
-	return n.attach(ctx, fsm.Renew{Owner: owner, Fence: fence}, notify)
+	return n.attach(ctx, fsm.Renew{Owner: owner, Fence: fence}, inProcess(notify))
 }
 
 func (n *Node) attach(ctx context.Context, r fsm.Renew, notify func(fsm.Event)) (*Claim, fsm.Result, error) {

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -47,7 +46,7 @@ func (lead *leaderTerm) vouchers() (list []fsm.Vouch) {
 	var found, lost []fsm.Fence
 	own := lead.server.liveness.Watches()
 	for _, h := range lead.unrenewed() {
-		switch watched := h.Autounlock && (runsAt(own, h.Process) || lead.peers.runBeside(h.Process)); {
+		switch watched := h.Autounlock && (own.Has(h.Process) || lead.peers.isWatched(h.Process)); {
 		case watched == (h.Contact == fsm.ContactWatched):
 		case watched:
 			found = append(found, h.Fence)
@@ -71,16 +70,6 @@ func (srv *server) noteLate(events []fsm.Event) {
 			srv.late.Store(true)
 		}
 	}
-}
-
-// runsAt reports whether a node at this place watches q, and belongs to the same boot.
-func runsAt(p liveness.Place, q fsm.Process) bool { return p.Has(q) && !p.Outlived(q) }
-
-// runBeside reports whether runsAt is true for a connected node.
-func (ps *peers) runBeside(q fsm.Process) bool {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	return slices.ContainsFunc(ps.byPlace[liveness.KeyOf(q)], func(p *peer) bool { return runsAt(p.hello.Place, q) })
 }
 
 // changes returns how often a connection has begun or ended.

@@ -53,6 +53,22 @@ groups:
         annotations:
           summary: "The cluster {{ $labels.job }} needs attention: check {{ $labels.check }}"
           description: "Run lockctl status on each server: it says what to do."
+      - alert: LockerdSilentHost
+        expr: max by (job) (lockerd_holds_silent) > 0
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Silent hosts have {{ $value }} holds of {{ $labels.job }}"
+          description: "See lockctl hosts. If a host is down, run lockctl forget HOST."
+      - alert: LockerdUnwatchedHolds
+        expr: max by (job) (lockerd_holds_unwatched) > 0
+        for: 0m
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $value }} holds of {{ $labels.job }} would outlive a killed job"
+          description: "See lockctl hosts. Run an agent on those hosts, or use lockersh --failover."
       - alert: LockerdStillPaused
         expr: max by (job, check) (lockerd_health{check="pause"}) > 0
         for: 12h

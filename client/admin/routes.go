@@ -71,6 +71,17 @@ func (c *Client) Members(ctx context.Context) ([]api.Member, error) {
 	return call[[]api.Member](ctx, c, get("/v1/members"))
 }
 
+// Hosts lists the hosts that have a node, a hold or a waiter.
+func (c *Client) Hosts(ctx context.Context) ([]api.Host, error) {
+	return call[[]api.Host](ctx, c, get("/v1/hosts"))
+}
+
+// Forget ends the holds and waiters of a host that is down, and returns them. It refuses a host that
+// still answers. It is for administrators.
+func (c *Client) Forget(ctx context.Context, r api.ForgetRequest) (api.Locks, error) {
+	return call[api.Locks](ctx, c, post("/v1/forget", r))
+}
+
 // LockQuery selects locks. The zero value selects all.
 type LockQuery struct {
 	Lock   string // only the lock with this name

@@ -26,6 +26,7 @@ type Hold struct {
 	Suspended  *Suspension `json:"suspended,omitempty"` // set while the job is on disk; the lock is kept for the job
 	Ending     *Ending     `json:"ending,omitempty"`    // set while the holder ends its job
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
+	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
 	Failover int64 `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
 	Overdue  bool  `json:"overdue,omitempty"`     // its host has been silent for longer than that

@@ -81,6 +81,9 @@ type TableCounts struct {
 	Ticket uint64 `json:"ticket"`          // the last ticket given out
 	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, new fences and tickets start above this
 
+	Silent    int `json:"silent_holds,omitempty"`    // holds whose host is silent
+	Unwatched int `json:"unwatched_holds,omitempty"` // holds that would outlive a killed job
+
 	Orders      int               `json:"orders"`       // open orders
 	OrdersEnded map[string]uint64 `json:"orders_ended"` // orders ended since the cluster began, by reason
 }

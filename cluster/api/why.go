@@ -5,7 +5,7 @@ package api
 type Why struct {
 	Lock    string   `json:"lock"`
 	Holds   int      `json:"holds"`
-	Holders []Holder `json:"holders"` // the 20 oldest holds
+	Holders []Holder `json:"holders"` // the 20 oldest holds; if only later ones are in doubt, one of these comes last
 	Queue   int      `json:"queue"`   // the number of waiters
 	Waiters []Waiter `json:"waiters"` // the first 20 waiters, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 finished runs, the latest first

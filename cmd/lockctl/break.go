@@ -1,54 +1,187 @@
 package main
 
 import (
+	"bufio"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/transport"
 )
 
+// breaksAtOnce bounds the requests of breakEach. Each may wait for a job to end.
+const breaksAtOnce = 64
+
+// breaker has the arguments of lockctl break.
+type breaker struct {
+	*program
+	api.BreakRequest
+	host     string
+	now, yes bool
+}
+
 func (p *program) breakCommand() *cobra.Command {
-	var fence uint64
-	var by string
-	var now bool
+	b := &breaker{program: p}
 	c := &cobra.Command{
 		Use:   "break LOCK...",
 		Short: "End the current hold of a lock",
 		Long: `break ends the current holds of the named locks, and returns when they have ended. The
 next waiters get the locks. A lockersh first gets time to end its job. Other holders lose
 the lock at once, and their jobs may still run. With --fence, only the hold with this
-fence is broken, so that you cannot break a later hold by mistake.`,
-		Args: cobra.MinimumNArgs(1),
+fence is broken, so that you cannot break a later hold by mistake.
+
+With --host, only that host's holds are broken: all of them, if you name no lock. For a host
+that is down, use lockctl forget. On a terminal, break asks before it ends several holds.`,
 		RunE: func(cmd *cobra.Command, locks []string) error {
-			body := api.BreakRequest{Locks: transport.ListToUTF8(locks), By: transport.ToUTF8(by)}
-			if cmd.Flags().Changed("fence") {
-				if fence == 0 {
-					return errors.New("--fence 0: fences begin at 1")
-				}
-				body.Fence = fence
+			switch {
+			case len(locks) == 0 && b.host == "":
+				return errors.New("break needs at least 1 argument: a lock, or --host")
+			case slices.Contains(locks, "") && b.host != "":
+				return errors.New("the name of a lock is empty")
+			case cmd.Flags().Changed("fence") && b.Fence == 0:
+				return errors.New("--fence 0: fences begin at 1")
 			}
+			b.Locks, b.By = transport.ListToUTF8(locks), transport.ToUTF8(b.By)
 			p.findAdminSocket(cmd, sameCluster)
-			method := (*admin.Client).Break
-			if now {
-				method = (*admin.Client).BreakNow
+			a, err := b.run(cmd)
+			switch {
+			case err != nil || len(a.Locks) > 0:
+				return err
+			case b.host != "":
+				return fmt.Errorf("%w: %s has no such hold: see lockctl hosts", errRefused, plain(b.host))
 			}
-			a, err := show(cmd, p, with(method, body), func(v api.BreakAnswer) {
-				if len(v.Locks) > 0 {
-					fmt.Fprintf(p.out, "Broken: %s, held by %s\n", names(v.Locks), names(v.Owners))
-				}
-			})
-			if err == nil && len(a.Locks) == 0 {
-				err = fmt.Errorf("%w: %s is not held", errRefused, names(locks))
-			}
-			return err
+			return fmt.Errorf("%w: %s is not held", errRefused, names(locks))
 		},
 	}
-	c.Flags().Uint64Var(&fence, "fence", 0, "break only the hold with this fence `number`")
-	c.Flags().StringVar(&by, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name")
-	c.Flags().BoolVar(&now, "now", false, "free the locks at once, even if their jobs still run")
+	c.Flags().Uint64Var(&b.Fence, "fence", 0, "break only the hold with this fence `number`")
+	c.Flags().StringVar(&b.host, "host", "", "break only the holds of the host with this `name`")
+	c.Flags().StringVar(&b.By, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name")
+	c.Flags().BoolVar(&b.now, "now", false, "free the locks at once, even if their jobs still run")
+	c.Flags().BoolVar(&b.yes, "yes", false, "do not ask before several holds are broken")
 	return c
+}
+
+func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
+	ctx := cmd.Context()
+	asks := !b.yes && b.Fence == 0 && !slices.Contains(b.Locks, "") && columns.TerminalWidth(os.Stdin) > 0 && columns.TerminalWidth(b.errs) > 0
+	var holds []api.Hold
+	if asks || b.host != "" {
+		if holds, err = b.holds(ctx); err != nil {
+			return a, err
+		}
+	}
+	if b.host == "" && len(holds) < 2 {
+		return show(cmd, b.program, b.request(b.BreakRequest), b.print)
+	}
+	if asks && len(holds) > 1 {
+		if err := b.confirm(ctx, holds); err != nil {
+			return a, err
+		}
+	}
+	if a, err = b.breakEach(ctx, holds); b.json {
+		return a, cmp.Or(err, b.printJSON(a))
+	}
+	b.print(a)
+	return a, err
+}
+
+func (b *breaker) request(r api.BreakRequest) question[api.BreakAnswer] {
+	if b.now {
+		return with((*admin.Client).BreakNow, r)
+	}
+	return with((*admin.Client).Break, r)
+}
+
+func (b *breaker) print(a api.BreakAnswer) {
+	if len(a.Locks) > 0 {
+		fmt.Fprintf(b.out, "Broken: %s, held by %s\n", names(a.Locks), names(a.Owners))
+	}
+}
+
+// holds lists the holds that the arguments select.
+func (b *breaker) holds(ctx context.Context) (holds []api.Hold, _ error) {
+	locks := b.Locks
+	if len(locks) == 0 {
+		locks = []string{""} // all locks
+	}
+	seen := make(map[uint64]bool)
+	for _, lock := range locks {
+		t, err := ask(ctx, b.program, with((*admin.Client).Locks, admin.LockQuery{Lock: lock}))
+		if err != nil {
+			return nil, err
+		}
+		if b.host != "" {
+			t = onHost(t, b.host)
+		}
+		for _, h := range t.Holds {
+			if !seen[h.Fence] && (b.Fence == 0 || b.Fence == h.Fence) {
+				holds, seen[h.Fence] = append(holds, h), true
+			}
+		}
+	}
+	return holds, nil
+}
+
+// confirm shows the holds on the terminal, and returns nil if the user agrees to break them.
+func (b *breaker) confirm(ctx context.Context, holds []api.Hold) error {
+	w := columns.New(b.errs, columns.TerminalWidth(b.errs))
+	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS")
+	for _, h := range holds {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID))
+	}
+	w.Flush()
+	fmt.Fprintf(b.errs, "Break these %d holds, and end their jobs? [y/N] ", len(holds))
+	answer := make(chan string, 1)
+	go func() { // after a signal, it ends with the program
+		line, _ := bufio.NewReader(io.LimitReader(os.Stdin, 4096)).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case word := <-answer:
+		if word != "y" && word != "yes" {
+			return fmt.Errorf("%w: nothing was broken; --host or --fence chooses among the holds", errRefused)
+		}
+		return nil
+	}
+}
+
+// breakEach names each hold by its fence, so that it cannot hit the next holder. After an error, the
+// answer has the holds that were broken all the same.
+func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAnswer, error) {
+	answers, errs := make([]api.BreakAnswer, len(holds)), make([]error, len(holds))
+	var requests sync.WaitGroup
+	slots := make(chan struct{}, breaksAtOnce)
+	for i, h := range holds {
+		slots <- struct{}{}
+		requests.Go(func() {
+			defer func() { <-slots }()
+			answers[i], errs[i] = ask(ctx, b.program, b.request(api.BreakRequest{Locks: []string{h.Lock}, By: b.By, Fence: h.Fence}))
+			if e, ok := errors.AsType[*admin.StatusError](errs[i]); ok && e.Code == http.StatusConflict {
+				errs[i] = nil // the hold has ended by itself
+			}
+		})
+	}
+	requests.Wait()
+	all := api.BreakAnswer{Locks: []string{}, Owners: []string{}}
+	for _, a := range answers {
+		all.Locks, all.Owners = append(all.Locks, a.Locks...), append(all.Owners, a.Owners...)
+	}
+	slices.Sort(all.Locks)
+	slices.Sort(all.Owners)
+	all.Locks, all.Owners = slices.Compact(all.Locks), slices.Compact(all.Owners)
+	return all, cmp.Or(errs...)
 }

@@ -21,8 +21,10 @@ import (
 // search if the table has more than maxCompared holds and waiters.
 const maxCompared = 10_000
 
+const notHeld = "(not held)"
+
 func (p *program) locksCommand() *cobra.Command {
-	var lock string
+	var lock, host string
 	var stale bool
 	c := &cobra.Command{
 		Use:   "locks [NAME|'PREFIX*']",
@@ -40,13 +42,10 @@ func (p *program) locksCommand() *cobra.Command {
 				q.Lock, q.Prefix = "", transport.ToUTF8(prefix)
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
-			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) {
-				p.printTable(t)
-				if t.Paused != nil {
-					fmt.Fprintln(p.out)
-					p.printPauses(*t.Paused)
-				}
-			})
+			if host != "" {
+				return p.showLocksOn(cmd.Context(), q, host)
+			}
+			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) { p.printLocks(t, notHeld) })
 			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
 				p.suggestLock(cmd.Context(), lock)
 			}
@@ -54,8 +53,31 @@ func (p *program) locksCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&lock, "lock", "", "show only the lock with exactly this `name`")
+	c.Flags().StringVar(&host, "host", "", "show only the holds and waiters of the host with this `name`")
 	c.Flags().BoolVar(&stale, "stale", false, "show this node's copy of the table, even if it is out of date because there is no leader")
 	return c
+}
+
+func (p *program) showLocksOn(ctx context.Context, q admin.LockQuery, host string) error {
+	t, err := ask(ctx, p, with((*admin.Client).Locks, q))
+	if err != nil {
+		return err
+	}
+	if t = onHost(t, host); p.json {
+		return p.printJSON(t)
+	}
+	p.printLocks(t, "(not held there)")
+	return nil
+}
+
+// printLocks prints the whole answer. vacant stands in for the owner of a lock that has only waiters.
+func (p *program) printLocks(t api.Locks, vacant string) {
+	p.printTable(t, vacant)
+	p.printDoubts(t.Holds)
+	if t.Paused != nil {
+		fmt.Fprintln(p.out)
+		p.printPauses(*t.Paused)
+	}
 }
 
 // suggestLock prints a hint if a held lock has a name similar to typed. See maxCompared.
@@ -74,7 +96,7 @@ func (p *program) suggestLock(ctx context.Context, typed string) {
 }
 
 // printTable lists the holds. It prints the waiters of a lock below the last hold of that lock.
-func (p *program) printTable(t api.Locks) {
+func (p *program) printTable(t api.Locks, vacant string) {
 	if len(t.Holds) == 0 && len(t.Waiters) == 0 {
 		fmt.Fprintln(p.out, "Nothing is held.")
 		return
@@ -106,7 +128,7 @@ func (p *program) printTable(t api.Locks) {
 	slices.SortStableFunc(unheld, func(a, b api.Waiter) int { return cmp.Compare(names(a.Locks), names(b.Locks)) })
 	for i, v := range unheld {
 		if i == 0 || !slices.Equal(v.Locks, unheld[i-1].Locks) {
-			fmt.Fprintf(w, "%s\t(not held)\n", names(v.Locks))
+			fmt.Fprintf(w, "%s\t%s\n", names(v.Locks), vacant)
 		}
 		printWaiter(w, v)
 	}
@@ -118,6 +140,9 @@ func holdMode(h api.Hold) string {
 	mode := h.Mode
 	if h.Mode == "slots" {
 		mode += " " + strconv.Itoa(int(h.Slots))
+	}
+	if h.Doubt != nil {
+		mode += ", " + h.Doubt.State
 	}
 	if h.Ending != nil {
 		mode += ", ending"

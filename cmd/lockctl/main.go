@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
@@ -155,6 +157,7 @@ signal n ended the command. Otherwise:
   lockctl why build
   lockctl runs nightly
   lockctl break build --fence 4711
+  lockctl forget n7 --dry-run
   lockctl watch --json | jq .
   lockctl transfer lock2
   lockctl remove lock3
@@ -210,6 +213,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
+	root.AddCommand(p.hostsCommand(), p.forgetCommand())
 	getopt.Decimal(root)
 	return root
 }
@@ -242,5 +246,5 @@ func userName() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
 	}
-	return "unknown"
+	return cmp.Or(account.Name(), "unknown")
 }

@@ -118,7 +118,7 @@ no node. The exit status is 1 if the backup cannot be restored.`,
 			case p.json:
 				return p.printJSON(backup.Locks(table))
 			}
-			p.printTable(backup.Locks(table))
+			p.printTable(backup.Locks(table), notHeld)
 			return nil
 		},
 	}

@@ -94,8 +94,12 @@ func (p *program) printRuns(why api.Why) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
 	}
+	var holds []api.Hold
 	for _, h := range why.Holders {
 		status := "running"
+		if holds = append(holds, h.Hold); h.Doubt != nil {
+			status = "host " + plain(h.Doubt.State)
+		}
 		if h.Suspended != nil {
 			status = "suspended"
 		}
@@ -112,4 +116,5 @@ func (p *program) printRuns(why api.Why) {
 		}
 	}
 	w.Flush()
+	p.printDoubts(holds)
 }

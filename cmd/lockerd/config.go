@@ -191,6 +191,9 @@ func (o *options) validate(ctx context.Context) error {
 	case strings.ContainsAny(o.name, " \t\r\n") || len(o.name) > 255:
 		return usagef("--name %q: a name can have at most 255 bytes, and no white space", o.name)
 	}
+	if err := o.checkPowerOff(); err != nil {
+		return err
+	}
 	for _, a := range o.join {
 		host, _, err := splitAddress(a)
 		if err != nil {

@@ -34,6 +34,7 @@ type options struct {
 	access           cluster.Access
 	backups          cluster.Backups
 	longWait         time.Duration
+	powerOff         powerOff
 
 	local    bool
 	idleExit time.Duration
@@ -88,6 +89,9 @@ func flags(o *options) *pflag.FlagSet {
 	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
 	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
 	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
+	fs.StringVar(&o.powerOff.command, "power-off-command", "", "`program` that switches off a silent host whose locks are wanted; it reads the input of a fence agent, and status 0 frees the locks")
+	fs.DurationVar(&o.powerOff.after, "power-off-after", time.Minute, "a host is switched off when it has been silent for this `time`")
+	fs.DurationVar(&o.powerOff.timeout, "power-off-timeout", time.Minute, "longest `time` for one run of --power-off-command")
 	fs.BoolVar(&o.local, "local", false, "serve this user on this host alone, without any port; lockersh --local starts such a server. Ignores LOCKERD_* variables")
 	fs.DurationVar(&o.idleExit, "idle-exit", 10*time.Minute, "with --local: end when nothing has been held or requested for this `time`")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
@@ -261,7 +265,7 @@ func (o *options) fillDefaults(getenv func(string) string) error {
 	if strings.HasSuffix(o.advertise, "]") { // with a port, the brackets must stay
 		o.advertise = strings.Trim(o.advertise, "[]")
 	}
-	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
+	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.powerOff.command, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err
 		}

@@ -141,6 +141,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Access:          o.access,
 		Backups:         o.backups,
 		LongWait:        cmp.Or(o.longWait, -1), // --long-wait 0 means never; in Config, that is -1
+		PowerOff:        o.powerOff.config(),
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),

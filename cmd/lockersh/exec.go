@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -126,7 +127,7 @@ func keeperMain(socket string) int {
 	select {
 	case <-over:
 	case loss := <-l.Lost():
-		if loss.Cause == client.CauseProcess && !c.WaitAll {
+		if loss.Cause == client.CauseProcess && !c.WaitAll && endsSoon(command.Ended()) {
 			// If this host has no node, the lock has no anchor, and ends with the command's own process.
 			// Such a loss is normal, so do not kill the processes that the command has left running.
 			return 0
@@ -147,4 +148,15 @@ func keeperMain(socket string) int {
 		return exitUnavailable
 	}
 	return 0
+}
+
+// endsSoon checks the cluster's report of the command's end. A false report must not leave the
+// command running without its lock.
+func endsSoon(over <-chan struct{}) bool {
+	select {
+	case <-over:
+		return true
+	case <-time.After(time.Second):
+		return false
+	}
 }

@@ -83,6 +83,9 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 	} else if !s.quiet && isUsableTerminal(syscall.Stderr) {
 		observers.Go(func() { s.announceWait(ctx, l) })
 	}
+	if !s.quiet && !s.local {
+		observers.Go(func() { s.watchHolders(ctx, l, s.verbose || isUsableTerminal(syscall.Stderr)) })
+	}
 	if s.process > 0 {
 		observers.Go(func() {
 			if err := s.watchOwnHolds(ctx, l, earlier); err != nil {
@@ -120,7 +123,10 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		switch {
 		case errors.Is(err, client.ErrBusy) && s.verbose:
 			s.explainWait(ctx, l)
+		case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrSkipped):
+			s.reportStuck(ctx, l)
 		case errors.Is(err, client.ErrTimeout) && l.InQueue():
+			s.reportStuck(ctx, l)
 			return s.busyStatus, busy{namingHolder(l, err)}
 		case errors.Is(err, client.ErrTimeout):
 			err = fmt.Errorf("%w: no lock server has answered", err)

@@ -48,6 +48,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		case h.Failover > 0:
 			say("  the lock fails over if its host is silent for %s", Duration(h.Failover))
 		}
+		if h.Doubt != nil {
+			say("  %s", Doubt(h.Hold))
+		}
 		if e := h.Ending; e != nil {
 			reason := "its time limit has passed"
 			if e.Cause != "limit" {

@@ -77,6 +77,8 @@ func newNodeCollector(node Node) *nodeCollector {
 			series("longest_wait_seconds", "How long the oldest waiter has waited.", gauge, func(s *api.Status) float64 { return float64(s.LongestWaitMS) / 1000 }),
 			series("locks", "Locks held or waited for.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Locks) }),
 			series("holds", "Holds.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Holds) }),
+			series("holds_silent", "Holds whose host is silent.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Silent) }),
+			series("holds_unwatched", "Holds that nothing would end if their jobs were killed.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Unwatched) }),
 			series("waits", "Requests queued.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Waits) }),
 			series("table_nodes", "Nodes that are registered in the table.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Nodes) }),
 			series("orders", "Orders that are open.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Orders) }),

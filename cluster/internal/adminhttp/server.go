@@ -128,6 +128,8 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/members", p.members)
 	m.HandleFunc("GET /v1/locks", p.locks)
 	m.HandleFunc("GET /v1/why", p.why)
+	m.HandleFunc("GET /v1/hosts", p.listHosts)
+	m.HandleFunc("POST /v1/forget", p.forget)
 	m.HandleFunc("GET /v1/events", p.events)
 	m.HandleFunc("POST /v1/break", p.breakLocks)
 	m.HandleFunc("POST /v1/transfer", p.transfer)

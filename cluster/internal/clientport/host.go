@@ -1,9 +1,11 @@
 package clientport
 
 import (
+	"context"
 	"net"
 	"regexp"
 
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -21,14 +23,33 @@ func (s *session) addHost(q *transport.Request) {
 	if s.proto < 2 && len(q.User) > 0 && q.User[0] == '_' && userWithoutHost.MatchString(q.User) {
 		q.User = s.clientHost() + q.User
 	}
+	s.addBoot(q)
+}
+
+// bootFinder is an optional part of [Node].
+type bootFinder interface {
+	BootAt(ctx context.Context, host string, ip net.IP) string
+}
+
+// addBoot adds the boot to the LOCK of an IPC::Locker client. Otherwise the node of another host with
+// the same name would look for the process, and report it dead.
+func (s *session) addBoot(q *transport.Request) {
+	if node, ok := s.node.(bootFinder); ok && s.proto < 2 && q.Verb == transport.VerbLock && q.Autounlock && q.Boot == "" {
+		if boot := node.BootAt(s.ctx, q.Host, s.clientIP()); boot != "" {
+			q.Boot = boot + fsm.ByName
+		}
+	}
 }
 
 // clientHost names the host that the connection comes from.
-func (s *session) clientHost() string {
+func (s *session) clientHost() string { return s.node.HostAt(s.clientIP()) }
+
+// clientIP returns the address that the connection comes from, or nil for this host.
+func (s *session) clientIP() net.IP {
 	remote, ok := s.conn.RemoteAddr().(*net.TCPAddr)
 	local, _ := s.conn.LocalAddr().(*net.TCPAddr)
 	if !ok || remote.IP.IsLoopback() || local != nil && remote.IP.Equal(local.IP) {
-		return s.node.HostAt(nil)
+		return nil
 	}
-	return s.node.HostAt(remote.IP)
+	return remote.IP
 }

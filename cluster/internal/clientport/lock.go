@@ -397,6 +397,8 @@ func (s *session) addHold(h *sessionHold) {
 		old.claim.Forget()
 	}
 	s.held[h.fence] = h
+	s.cfg.Holders.add(h.fence, s)
+	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool { return f == h.fence })
 }
 
 // acquireCommand converts a LOCK request to the command for the lock table.

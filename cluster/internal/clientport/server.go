@@ -47,6 +47,8 @@ type Config struct {
 
 	// Access decides who may do what. If it is nil, all clients may do everything.
 	Access *access.Control
+	// Holders, if not nil, learns which connections have holds.
+	Holders *Holders
 
 	Logger hclog.Logger
 

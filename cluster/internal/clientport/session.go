@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -76,6 +77,10 @@ type session struct {
 	waitEnd   time.Time                  // the deadline of a LOCK's wait; zero if it has none
 	rollCall  *rollCall                  // nil unless the waiting client owes a sign of life
 	client    *access.Caller             // nil until it is needed: see caller
+	detached  []fsm.Fence                // see detach
+
+	began time.Time
+	spoke atomic.Int64 // the time of the last request, in nanoseconds since began
 
 	mu           sync.Mutex
 	notices      []notice
@@ -130,6 +135,7 @@ var past = time.Unix(1, 0)
 
 func newSession(ctx context.Context, conn net.Conn, node Node, cfg *Config) *session {
 	s := &session{conn: conn, node: node, cfg: cfg, log: cfg.Logger, ctx: ctx, proto: 1, since: time.Now()}
+	s.began = s.since
 	s.in = transport.NewReader(sessionInput{s})
 	s.in.Share(cfg.memory)
 	return s
@@ -143,6 +149,7 @@ func (s *session) serve() {
 		q, err := s.in.Next()
 		switch {
 		case err == nil:
+			s.spoke.Store(int64(time.Since(s.began)))
 			if !s.execute(q) {
 				return
 			}
@@ -178,6 +185,7 @@ func (s *session) endOnError(err error) {
 func (s *session) end() {
 	s.in.Release()
 	for _, h := range s.held {
+		s.cfg.Holders.drop(h.fence, s)
 		h.claim.Forget()
 	}
 	s.mu.Lock()
@@ -225,7 +233,7 @@ func (s *session) tellLost(n notice) {
 	case fsm.EventSuspended:
 		s.out = transport.AppendLost(s.out, uint64(h.fence), wordSuspended, n.event.By)
 	case fsm.EventSuperseded:
-		// Another connection of the same owner now has the hold, and gets its notices.
+		s.detach(h.fence)
 	default:
 		return
 	}
@@ -237,6 +245,7 @@ func (s *session) dropHold(h *sessionHold) {
 	h.claim.Forget()
 	if s.held[h.fence] == h {
 		delete(s.held, h.fence)
+		s.cfg.Holders.drop(h.fence, s)
 	}
 	if s.last == h {
 		s.last = nil

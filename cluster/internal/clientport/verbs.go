@@ -26,6 +26,7 @@ func (s *session) execute(q transport.Request) bool {
 		s.out = transport.AppendProto(s.out, s.node.Name())
 		return s.flushIfFull()
 	case transport.VerbPing:
+		s.tellDetached()
 		s.out = transport.AppendPong(s.out)
 		return s.flushIfFull()
 	case transport.VerbFeatures:

@@ -102,6 +102,8 @@ func (c *Console) Register(m *http.ServeMux) {
 	m.HandleFunc("GET /{$}", c.serve("overview", "", c.overview))
 	m.HandleFunc("GET /console/lock", c.serve("lock", "name", c.lock))
 	m.HandleFunc("GET /console/search", c.serve("search", "q", c.search))
+	m.HandleFunc("GET /console/hosts", c.serve("hosts", "", hostList))
+	m.HandleFunc("GET /console/host", c.serve("host", "name", c.host))
 	m.HandleFunc("GET /console/graph", c.serve("graph", "", func(_ context.Context, p *page) any { return graphOf(p.table) }))
 	m.HandleFunc("GET /console/changes", c.changes.stream)
 	for name, kind := range map[string]string{"style.css": "text/css", "script.js": "text/javascript"} {
@@ -207,7 +209,7 @@ func readQuery(raw, param string) (string, error) {
 	case param == "q":
 		return strings.TrimSpace(v), nil
 	case v == "":
-		return "", fmt.Errorf("%q is missing: give the name of a lock", param)
+		return "", fmt.Errorf("%q is missing: give the name of a lock or a host", param)
 	}
 	return v, nil
 }

@@ -27,7 +27,8 @@ type party struct {
 	Command string // printable
 	For     span
 	Fence   fsm.Fence
-	Note    string // printable
+	Note    string    // printable
+	Doubt   *fsm.Host // set if the hold may have outlived its job
 	Break   *action
 }
 
@@ -43,6 +44,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 	case h.Mode != fsm.Exclusive:
 		r.Note = h.Mode.String()
 	}
+	r.Doubt = p.table.Hosts.Doubt(h)
 	if h.KeptBy != "" {
 		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy), "; ")
 	}

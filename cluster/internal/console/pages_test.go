@@ -178,7 +178,7 @@ func TestOrdersPausesAndNodesAreListed(t *testing.T) {
 		f.Members = []api.Member{{Name: "fine", ID: "3", Kind: "agent"}, {Name: "odd", ID: "4", Kind: "agent", Note: "is being removed"}}
 	})
 	s.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "farm9", By: "ops", Reason: "new disk"})
-	s.check("/", "", "fsfreeze 7", "root@db1", "/srv", "42 s", "host farm9", "ops", "new disk", "dead", "unreachable", "odd", "is being removed", "lock1", "fine")
+	s.check("/", "", "fsfreeze 7", "root@db1", "/srv", "42 s", "host farm9", "ops", "new disk", "dead", "silent", "odd", "is being removed", "lock1", "fine")
 }
 
 func TestPageIsUsefulWithoutLeader(t *testing.T) {

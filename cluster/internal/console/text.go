@@ -20,6 +20,7 @@ var helpers = template.FuncMap{
 	"whole":   transport.Printable,
 	"user":    func(owner string) string { return transport.Excerpt(userOf(owner)) },
 	"lockURL": lockURL,
+	"hostURL": hostURL,
 	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
 }
 

@@ -33,25 +33,28 @@ func TestPastBootsAreRemembered(t *testing.T) {
 		past string
 	}{
 		{Machine{}, ""},
-		{Machine{"a", "1"}, ""},
-		{Machine{"a", "1"}, ""},
-		{Machine{"a", "2"}, "1"},
+		{Machine{"a", "1", ""}, ""},
+		{Machine{"a", "1", ""}, ""},
+		{Machine{"a", "2", ""}, "1"},
 		{Machine{}, ""},
-		{Machine{"a", "2"}, "1"},
-		{Machine{"a", "3"}, "1 2"},
-		{Machine{"a", "1"}, "2 3"}, // a virtual machine was set back to an older snapshot
-		{Machine{"b", "4"}, ""},
-		{Machine{"b", "5"}, "4"},
-		{Machine{"a", "6"}, ""},
+		{Machine{"a", "2", ""}, "1"},
+		{Machine{"a", "3", ""}, "1 2"},
+		{Machine{"a", "1", ""}, "2 3"}, // a virtual machine was set back to an older snapshot
+		{Machine{"b", "4", ""}, ""},
+		{Machine{"b", "5", ""}, "4"},
+		{Machine{"a", "6", ""}, ""},
+		{Machine{"a", "7", "card"}, "6"},
+		{Machine{"a", "8", "card"}, "6 7"},
+		{Machine{"a", "9", "card of a clone"}, ""},
 	} {
 		if got := strings.Join(note(c.m), " "); got != c.past {
 			t.Errorf("step %d, %+v: past boots %q, want %q", i, c.m, got, c.past)
 		}
 	}
 	for i := range 2 * maxPast {
-		note(Machine{"a", fmt.Sprint("x", i)})
+		note(Machine{"a", fmt.Sprint("x", i), ""})
 	}
-	past := note(Machine{"a", fmt.Sprint("x", 2*maxPast-1)})
+	past := note(Machine{"a", fmt.Sprint("x", 2*maxPast-1), ""})
 	if len(past) != maxPast || past[maxPast-1] != fmt.Sprint("x", 2*maxPast-2) {
 		t.Errorf("got %d boots, want the last %d: %q", len(past), maxPast, past)
 	}

@@ -44,6 +44,7 @@ type Identity struct {
 	Cluster string `json:"cluster"`
 
 	Machine string   `json:"machine,omitempty"`
+	Cards   string   `json:"cards,omitempty"`
 	Boot    string   `json:"boot,omitempty"`
 	Past    []string `json:"past_boots,omitempty"`
 
@@ -121,12 +122,12 @@ func ForAgent(dir string, log hclog.Logger) *Identity {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		} else if err == nil && json.Unmarshal(b, &before) != nil {
-			log.Warn("replacing the damaged file that lists this host's earlier boots. If the host has rebooted since this node last ran, locks taken before the reboot may stay held: find them with lockctl locks, and end them with lockctl break", "file", path)
+			log.Warn("replacing the damaged file that lists this host's earlier boots. If the host has rebooted since this node last ran, locks taken before the reboot may stay held: see lockctl hosts", "file", path)
 			before = Identity{}
 		}
 	}
 	if err == nil {
-		id.Machine, id.Boot, id.Past = before.Machine, before.Boot, before.Past
+		id.Machine, id.Cards, id.Boot, id.Past = before.Machine, before.Cards, before.Boot, before.Past
 		id.path = path
 		err = id.Save()
 	}

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"bytes"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -22,8 +23,9 @@ const (
 // be identified reliably. Name consists of the machine id and the host's name, because copies of a disk
 // image may have the same machine id.
 type Machine struct {
-	Name string
-	Boot string
+	Name  string
+	Boot  string
+	Cards string // see cardsOf
 }
 
 // ThisMachine returns the machine on which this program runs. In a container it returns the zero value.
@@ -36,27 +38,28 @@ func ThisMachine(host string) Machine {
 	if boot == "" || namespace != liveness.InitialNamespace || err != nil || len(id) == 0 || host == "" {
 		return Machine{}
 	}
-	return Machine{Name: string(id) + " " + host, Boot: boot}
+	links, _ := net.Interfaces() // without them, the cards are not known
+	return Machine{Name: string(id) + " " + host, Boot: boot, Cards: cardsOf(links, os.DirFS("/sys/class/net"))}
 }
 
 // NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same machine.
-// All processes of those boots have ended, including those in containers. The node reports their deaths
-// at every start, because the report of an earlier start may have failed.
+// The node names them to the leader at every start, and the leader ends their holds: see package hosts.
 //
 // If the data directory comes from another machine, the old boot ids are dropped: that machine
-// may still be running.
+// may still be running. A clone has the same name, but other network cards.
 func (id *Identity) NoteBoot(m Machine) ([]string, error) {
 	switch {
 	case m == Machine{}:
 		return nil, nil
-	case id.Machine != m.Name:
+	case id.Machine != m.Name, id.Boot != m.Boot && id.Cards != m.Cards && id.Cards != "" && m.Cards != "":
 		id.Machine, id.Boot, id.Past = m.Name, m.Boot, nil
-	case id.Boot == m.Boot:
+	case id.Boot == m.Boot && id.Cards == m.Cards:
 		return id.Past, nil
-	default:
+	case id.Boot != m.Boot:
 		id.Past = append(slices.DeleteFunc(id.Past, func(b string) bool { return b == id.Boot || b == m.Boot }), id.Boot)
 		id.Past = id.Past[max(len(id.Past)-maxPast, 0):]
 		id.Boot = m.Boot
 	}
+	id.Cards = m.Cards
 	return id.Past, id.Save()
 }

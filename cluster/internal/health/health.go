@@ -31,6 +31,7 @@ var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "settle", "pause",
+	"silent-host", "unwatched",
 }
 
 // Local are the facts that decide whether a node is ready.
@@ -64,6 +65,7 @@ type Facts struct {
 	Servers   []api.ServerStatus
 	Reports   map[string]Report // by the id of the server, for this node and for connected servers
 	Members   []api.Member
+	Hosts     []api.Host    // those with silent or unwatched holds
 	Foreign   []string      // names of live servers of other clusters
 	Outdated  []string      // nodes that keep the cluster from using the latest format
 	Backup    error         // says that the latest automatic backup or the removal of old ones failed, and why
@@ -140,6 +142,7 @@ func (f *Facts) Problems() []api.Problem {
 	f.checkNode(&p)
 	f.checkLimits(&p)
 	f.checkServers(&p)
+	f.checkHosts(&p)
 	f.checkMembers(&p)
 	f.checkTable(&p)
 	f.addLeaders(&p)

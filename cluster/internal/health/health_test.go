@@ -96,6 +96,8 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"wait", api.Warning, "waited for 1h0m0s", func(f *Facts) { f.Table.Oldest.Since-- }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},
+		{"silent-host", api.Warning, "lockctl forget 'n 7'", func(f *Facts) { f.Hosts = []api.Host{{Name: "n 7", State: api.HostSilent, Holds: 2}} }},
+		{"unwatched", api.Notice, "pod1 (unwatched holds: 2)", func(f *Facts) { f.Hosts = []api.Host{{Name: "pod1", Unwatched: 2}} }},
 	} {
 		f := healthy()
 		c.spoil(f)

@@ -17,15 +17,14 @@ const InitialNamespace = "4026531836"
 // node also watches:
 //   - A process whose request has this host's name and no boot id. Old clients send such
 //     requests. The host names must match exactly, since two hosts must never be taken for each
-//     other.
-//   - Processes of past boots. The watcher finds at once that they are dead.
+//     other. If a node has added the boot id (fsm.ByName), that must match too.
 //   - Processes in containers, if the node runs in the host's own pid namespace. From there,
 //     the node sees all processes of the host.
 type Place struct {
 	Hosts []string `json:"hosts"`
 	Boot  string   `json:"boot"`            // boot id, slash, pid namespace
 	Below bool     `json:"below,omitempty"` // the node runs in the host's own pid namespace, so it also watches processes in containers
-	Past  []string `json:"past,omitempty"`  // boot ids of earlier boots of this machine
+	Past  []string `json:"past,omitempty"`  // earlier boots with this data directory; the leader decides whether they are over
 }
 
 // ThisPlace is where this program runs.
@@ -40,7 +39,7 @@ func ThisPlace(hosts ...string) Place {
 func (p Place) Has(q fsm.Process) bool {
 	own, _, _ := strings.Cut(p.Boot, "/")
 	boot, _, _ := strings.Cut(q.Boot, "/")
-	return p.Counts(q) || q.PID > 0 && p.Below && boot == own || p.Outlived(q)
+	return p.Counts(q) || q.PID > 0 && p.Below && boot == own && !strings.HasSuffix(q.Boot, fsm.ByName)
 }
 
 // Counts reports whether q.PID is a pid of this node's pid namespace, in the current boot. If q
@@ -50,6 +49,9 @@ func (p Place) Counts(q fsm.Process) bool {
 		return q.PID > 0 && slices.Contains(p.Hosts, q.Host)
 	}
 	own, _, _ := strings.Cut(p.Boot, "/")
+	if boot, ok := strings.CutSuffix(q.Boot, fsm.ByName); ok {
+		return boot == own && slices.Contains(p.Hosts, q.Host)
+	}
 	return q.Boot == p.Boot || q.Boot == own
 }
 
@@ -65,9 +67,6 @@ func (p Place) Keys() []string {
 	keys := slices.Clone(p.Hosts)
 	if own, _, _ := strings.Cut(p.Boot, "/"); own != "" {
 		keys = append(keys, "/"+own)
-	}
-	for _, boot := range p.Past {
-		keys = append(keys, "/"+boot)
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys)
@@ -90,13 +89,13 @@ func Probed(p fsm.Process) pidprobe.Process {
 }
 
 // Lost reports whether q is dead. The caller must know that q ran on this host. If q is in
-// another pid namespace of the current boot, such as a container's, the result is always false.
+// another boot or pid namespace, such as a container's, the result is always false.
 //
 // Read q's hold from the table before calling Lost, not afterwards. Suppose that Lost returns true,
 // and then a new process reuses the pid and takes the lock. A later read would find the new
 // process's hold, and the caller would treat it as lost.
 func (p Place) Lost(q fsm.Process) bool {
-	return (q.Boot == "" || p.Counts(q) || p.Outlived(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
+	return (q.Boot == "" || p.Counts(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
 }
 
 // Hold is a hold or a waiter that ends with a process. A waiter has no Fence.

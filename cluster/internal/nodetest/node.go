@@ -114,9 +114,6 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 			}
 		default:
 			delete(n.claims, e.Ask.Seq)
-			if e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner {
-				continue
-			}
 		}
 		calls = append(calls, func() { cl.notify(e) })
 	}

@@ -40,6 +40,7 @@ const (
 	FrameOrders       = 'd' // events of orders in which the node has a part; other nodes' parts are left out
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
+	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
 )
 
@@ -66,6 +67,8 @@ type Hello struct {
 	Place    liveness.Place `json:"place"`
 
 	Ports []transport.Watcher `json:"ports,omitempty"` // where the processes of Place get their anchors
+
+	Computer fsm.Computer `json:"computer,omitzero"`
 }
 
 // Welcome describes the server that answers. Boot changes with every start of that node's
@@ -115,6 +118,7 @@ const (
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
+	AskForget   = 'F' // forgetQuery -> forgetReply; answered by the leader
 	AskMembers  = 'm' // -> []Member
 	AskGoodbye  = 'B' // id of the asking agent, which stops now
 

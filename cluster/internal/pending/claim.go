@@ -258,10 +258,7 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		tell := c.fence != 0 && !c.noticed
 		c.noticed = c.noticed || tell
 		return tell
-	case fsm.EventReleased:
-		p.endClaim(c)
-		return e.Cause != fsm.CauseOwner
-	case fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
+	case fsm.EventReleased, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
 		p.endClaim(c)
 		return true
 	}

@@ -126,7 +126,7 @@ func TestEventsMayArriveBeforeTheAnswer(t *testing.T) {
 		{"granted, and the answer says granted", []fsm.Event{evGranted}, resGranted, []string{"answer granted 5"}, false},
 		{"every event comes twice", []fsm.Event{evGranted, evGranted, evLimit, evLimit}, resQueued, []string{"answer queued 0", "granted 5", "released 5"}, false},
 		{"granted and ended, and the answer says granted", []fsm.Event{evAtOnce, evLimit}, resGranted, []string{"answer granted 5", "released 5"}, false},
-		{"released by its owner", []fsm.Event{evAtOnce, evReleased}, resDone, []string{"answer granted 5"}, false},
+		{"released by its owner", []fsm.Event{evAtOnce, evReleased}, resDone, []string{"answer granted 5", "released 5"}, false},
 		{"withdrawn by its owner", []fsm.Event{evWithdrawn}, resDone, []string{"answer queued 0", "withdrawn 0"}, false},
 		{"superseded", []fsm.Event{evAtOnce, evSuperseded}, resDone, []string{"answer queued 0", "superseded 0"}, false},
 		{"suspended", []fsm.Event{evGranted, evSuspended}, resQueued, []string{"answer queued 0", "granted 5", "suspended 5"}, false},

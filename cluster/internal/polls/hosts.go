@@ -34,6 +34,7 @@ type remoteHost struct {
 	lookupQueued bool           // in Polls.lookupQueue, or being looked up
 	boots        map[string]int // number of processes, by boot id
 	processes    int
+	since, heard time.Time // see Contact
 }
 
 // ambiguous reports whether the processes of this host name have different boot ids. The name then
@@ -49,7 +50,7 @@ func (p *Polls) host(q fsm.Process) *remoteHost {
 		if len(p.hosts) >= maxRemotes {
 			return nil
 		}
-		h = &remoteHost{name: q.Host, boots: make(map[string]int)}
+		h = &remoteHost{name: q.Host, since: time.Now(), boots: make(map[string]int)}
 		p.hosts[q.Host] = h
 	}
 	h.processes++
@@ -120,6 +121,9 @@ func (p *Polls) startLookups(ctx context.Context, run func(func())) {
 			}
 			p.failed = true
 			return
+		}
+		if own, ok := r.(Listener); ok {
+			own.OnAnswer(p.noteAnswer)
 		}
 		p.remote = r
 	}

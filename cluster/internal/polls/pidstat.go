@@ -33,6 +33,8 @@ type pidstats struct {
 	client  pidprobe.Client
 	stream  *pidprobe.Stream
 	watches bool // this host's processes are watched by this node
+
+	heard func(at netip.Addr, pid int32) // may be nil
 }
 
 // NewPidstats returns a Remote that asks the pidstatds at a port. If watches is true, this
@@ -97,11 +99,11 @@ func addressesToAsk(found []netip.Addr, own []net.Addr, watches bool) ([]netip.A
 // Ask implements Remote. The question contains the address in place of the host's name.
 // pidstatd repeats the address in its answer, so Receive can return it.
 func (p *pidstats) Ask(ctx context.Context, at netip.Addr, pid int32) error {
-	err := p.stream.Request(ctx, at.String(), pid, pidprobe.IfDead)
+	err := p.stream.Request(ctx, at.String(), pid, pidprobe.AllAnswers)
 	if !errors.Is(err, pidprobe.ErrPending) {
 		return err
 	}
-	// pidstatd does not answer for live processes, so unanswered questions pile up, and after some
+	// Questions to hosts without a pidstatd stay unanswered. They pile up, and after some
 	// minutes the stream reaches its limit. Replace it with a new stream, which has no pending
 	// questions.
 	s, err := p.client.Stream()
@@ -110,7 +112,7 @@ func (p *pidstats) Ask(ctx context.Context, at netip.Addr, pid int32) error {
 	}
 	_ = p.stream.Close()
 	p.stream = s
-	return p.stream.Request(ctx, at.String(), pid, pidprobe.IfDead)
+	return p.stream.Request(ctx, at.String(), pid, pidprobe.AllAnswers)
 }
 
 // Receive implements Remote.
@@ -122,16 +124,22 @@ func (p *pidstats) Receive(ctx context.Context) (netip.Addr, int32, error) {
 			return netip.Addr{}, 0, ctx.Err()
 		case err != nil:
 			return netip.Addr{}, 0, err
-		case a.Verdict != pidprobe.Dead:
-			continue // old servers also answer for live processes
 		}
 		at, err := netip.ParseAddr(a.Host)
 		if err != nil {
 			continue // not the answer to a question that Ask has sent
 		}
-		return at, a.PID, nil
+		if p.heard != nil {
+			p.heard(at, a.PID)
+		}
+		if a.Verdict == pidprobe.Dead {
+			return at, a.PID, nil
+		}
 	}
 }
+
+// OnAnswer implements Listener.
+func (p *pidstats) OnAnswer(f func(netip.Addr, int32)) { p.heard = f }
 
 // Close implements Remote.
 func (p *pidstats) Close() error { return p.stream.Close() }

@@ -81,6 +81,9 @@ func (v *View) Hold(i int) api.Hold {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
 		d.Left = &left
 	}
+	if r := v.table.Hosts.Doubt(h); r != nil {
+		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard)}
+	}
 	if e := h.Ending; e != nil {
 		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.Notice)-int64(now-e.At))}
 	}

@@ -1,0 +1,209 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/polls"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// hostQueryWait bounds the wait for another node's answer about a host.
+	hostQueryWait = time.Second
+	// forgetAgain is the pause before the leader looks again at a host that may have just died.
+	forgetAgain = 500 * time.Millisecond
+	// A server remembers the last maxLeft ended connections for leftKept. The leader can then record a
+	// host that has died within a second of its start, or together with the previous leader.
+	maxLeft  = 1024
+	leftKept = 5 * time.Second
+)
+
+// PowerOff lets the leader switch off a silent host whose locks are wanted.
+type PowerOff = hosts.PowerOff
+
+func (lead *leaderTerm) newHostWatch() *hosts.Watch {
+	return hosts.New(hosts.Config{
+		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, PowerOff: lead.cfg.PowerOff,
+		Confirm: func(ctx context.Context) error { _, err := lead.readIndex(ctx); return err },
+		Nodes: func() []hosts.Node {
+			return append(lead.peers.hostNodes(), hosts.Node{
+				Host: lead.self.host, Place: lead.server.liveness.Watches(), Computer: lead.self.computer,
+				Since: lead.self.started, Heard: time.Now(), Leads: true,
+			})
+		},
+		Polled: func(o fsm.Origin) (c polls.Contact) {
+			if p := lead.polls.Load(); p != nil {
+				c = p.Contact(o)
+			}
+			return c
+		},
+	})
+}
+
+func (p *peer) hostNode() hosts.Node {
+	return hosts.Node{
+		Host: p.hello.Host, Place: p.hello.Place, Computer: p.hello.Computer,
+		Since: p.began, Heard: p.began.Add(time.Duration(p.heard.Load())),
+	}
+}
+
+// leftNode is a connection that has ended.
+type leftNode struct {
+	hosts.Node
+	at time.Time
+}
+
+// noteLeft remembers the host of an ended connection. The caller holds ps.mu.
+func (ps *peers) noteLeft(p *peer) {
+	n := leftNode{p.hostNode(), time.Now()}
+	n.Left = true
+	ps.left = append(ps.left[max(0, len(ps.left)-maxLeft+1):], n)
+}
+
+func (ps *peers) hostNodes() []hosts.Node {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	list := make([]hosts.Node, 0, len(ps.all)+1)
+	for p := range ps.all {
+		list = append(list, p.hostNode())
+	}
+	for _, n := range ps.left {
+		if time.Since(n.at) < leftKept {
+			list = append(list, n.Node)
+		}
+	}
+	return list
+}
+
+// holderAges says how long ago each holder last spoke to its node.
+type holderAges = map[fsm.Fence]time.Duration
+
+// askHolders implements hosts.Config.Holders. It asks the node of each hold's latest request.
+func (lead *leaderTerm) askHolders(ctx context.Context, holds []*fsm.Hold) (_ holderAges, failure error) {
+	fences := make(map[*peer][]fsm.Fence) // nil stands for this node, and for those that cannot be asked
+	lead.peers.mu.Lock()
+	for _, h := range holds {
+		p := lead.peers.byIncarnation[h.Ask.Node]
+		if p != nil && p.hello.Format < fsm.FormatHosts {
+			p = nil
+		}
+		fences[p] = append(fences[p], h.Fence)
+	}
+	lead.peers.mu.Unlock()
+	ages := lead.server.holders.Ages(fences[nil])
+	delete(fences, nil)
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for p, list := range fences {
+		asked.Go(func() {
+			got, err := decoded[holderAges](p.query(ctx, peerwire.FrameHolderQuery, list, hostQueryWait))
+			mu.Lock()
+			defer mu.Unlock()
+			if maps.Copy(ages, got); err != nil {
+				failure = fmt.Errorf("node %s does not say which holders are connected: %v", p.hello.Name, err)
+			}
+		})
+	}
+	asked.Wait()
+	return ages, failure
+}
+
+// forgetQuery is the question of peerwire.AskForget.
+type forgetQuery struct {
+	api.ForgetRequest
+	By  string        `json:"by"`
+	Age time.Duration `json:"age"` // how long ago the operator asked
+}
+
+type forgetReply struct {
+	adminReply
+	Ended api.Locks `json:"ended"`
+}
+
+// Forget ends the holds and waiters of a host that is down, and returns them. If the host has only just
+// stopped answering, Forget waits a few seconds. If it still answers, the error is a [Refusal].
+func (n *Node) Forget(ctx context.Context, req api.ForgetRequest, by string) (api.Locks, error) {
+	var reply forgetReply
+	began := time.Now()
+	err := n.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+		q := forgetQuery{req, transport.ToUTF8(by), time.Since(began)}
+		if own != nil {
+			reply, err = n.server.forget(ctx, q)
+		} else {
+			reply, err = decoded[forgetReply](other.ask(ctx, peerwire.AskForget, mustJSON(q)))
+		}
+		return cmp.Or(finalIfAnswered(err), reply.err())
+	})
+	return reply.Ended, err
+}
+
+func (srv *server) forget(ctx context.Context, q forgetQuery) (reply forgetReply, _ error) {
+	lead := srv.router.leading.Load()
+	if lead == nil {
+		reply.AskNext = errNotLeading.Error()
+		return reply, nil
+	}
+	ended, err := lead.hosts.Forget(ctx, q.ForgetRequest, transport.FromUTF8(q.By), time.Now().Add(-q.Age))
+	switch {
+	case errors.As(err, new(Refusal)):
+		reply.Refused = err.Error()
+	case err != nil:
+		reply.AskNext = err.Error()
+		pause(ctx, forgetAgain)
+	default:
+		ended.Now = max(ended.Now, lead.now())
+		l := view.Locks(ended, "")
+		reply.Ended = api.Locks{Holds: append([]api.Hold{}, l.Holds...), Waiters: append([]api.Waiter{}, l.Waiters...)}
+	}
+	return reply, nil
+}
+
+// BootAt returns the boot id of the host with this name, if the node of that host has the address ip.
+// A nil ip means this host. A node in a container does not count, because it cannot recognize a reboot.
+func (n nodeForSessions) BootAt(ctx context.Context, host string, ip net.IP) string {
+	if own := n.liveness.Watches(); ip == nil && n.self.computer.System != "" && slices.Contains(own.Hosts, host) {
+		return fsm.Origin{Boot: own.Boot}.BootID()
+	}
+	if n.server == nil || ip == nil {
+		return ""
+	}
+	p := n.server.peers.soleAt(host, ip)
+	if p == nil {
+		return ""
+	}
+	if p.rests.Load() { // its connection can outlast a reboot
+		if _, err := p.query(ctx, peerwire.FrameAnchorQuery, []fsm.Fence{}, hostQueryWait); err != nil {
+			return ""
+		}
+	}
+	return fsm.Origin{Boot: p.hello.Place.Boot}.BootID()
+}
+
+// soleAt returns a node with this host name and address, unless nodes of several boots have both.
+func (ps *peers) soleAt(host string, ip net.IP) (found *peer) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.byPlace[host] {
+		switch from, ok := p.conn.RemoteAddr().(*net.TCPAddr); {
+		case !ok || !from.IP.Equal(ip) || p.hello.Computer.System == "":
+		case found != nil && found.hello.Place.Boot != p.hello.Place.Boot:
+			return nil
+		default:
+			found = p
+		}
+	}
+	return found
+}

@@ -1,0 +1,82 @@
+package clientport
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Holders knows the connections that have holds. The zero value is ready for use, by any goroutine.
+type Holders struct {
+	mu       sync.Mutex
+	sessions map[fsm.Fence]*session
+}
+
+// Ages returns how long ago each holder sent its last request. It leaves out those that are not connected.
+func (hs *Holders) Ages(fences []fsm.Fence) map[fsm.Fence]time.Duration {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	ages := make(map[fsm.Fence]time.Duration)
+	for _, f := range fences {
+		if s := hs.sessions[f]; s != nil {
+			ages[f] = time.Since(s.began) - time.Duration(s.spoke.Load())
+		}
+	}
+	return ages
+}
+
+func (hs *Holders) add(f fsm.Fence, s *session) {
+	if hs == nil {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if hs.sessions == nil {
+		hs.sessions = make(map[fsm.Fence]*session)
+	}
+	hs.sessions[f] = s
+}
+
+func (hs *Holders) drop(f fsm.Fence, s *session) {
+	if hs == nil {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if hs.sessions[f] == s {
+		delete(hs.sessions, f)
+	}
+}
+
+const (
+	// maxDetached bounds session.detached.
+	maxDetached = 16
+	// detachedWait bounds the delay of a pong. Clients leave a node that is much slower.
+	detachedWait = 200 * time.Millisecond
+)
+
+// detach notes that another connection has taken over a hold, and now gets its events. This client may
+// still rely on the hold: for example, a hung node may have delivered an old RENEW.
+func (s *session) detach(f fsm.Fence) {
+	s.detached = append(s.detached[max(0, len(s.detached)-maxDetached+1):], f)
+}
+
+// tellDetached tells the client which of its detached holds have ended.
+func (s *session) tellDetached() {
+	if len(s.detached) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, detachedWait)
+	defer cancel()
+	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool {
+		cause, _ := s.node.Ended(ctx, f) // the next PING asks again
+		if cause != fsm.CauseNone {
+			s.out = transport.AppendLost(s.out, uint64(f), causeWord(cause), "")
+		}
+		return cause != fsm.CauseNone
+	})
+}

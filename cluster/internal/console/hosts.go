@@ -1,0 +1,78 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxHosts is the number of rows in the list of hosts.
+const maxHosts = 200
+
+func hostURL(name string) string { return "/console/host?name=" + url.QueryEscape(name) }
+
+type hostRow struct {
+	api.Host
+	Bad     bool
+	Contact string
+	Command string // printable
+	Forget  *action
+}
+
+func (p *page) host(g *hosts.Group) hostRow {
+	r := hostRow{Host: g.Describe(p.table.Hosts)}
+	switch r.State {
+	case api.HostConnected, api.HostPolled:
+		r.Contact = "now"
+	case api.HostSilent:
+		r.Contact = span(time.Now().UnixMilli()-r.Heard).String() + " ago"
+	}
+	if r.Bad = g.Record.State >= fsm.HostUnwatched && r.Holds > 0; r.Bad {
+		r.Command = explain.ForgetCommand(r.Name)
+		r.Forget = p.action("Forget", fmt.Sprintf("Is %s really down? Its holds (%d) end at once, and other jobs get the locks.", explain.Name(r.Name), r.Holds),
+			"/v1/forget", api.ForgetRequest{Host: r.Name, Boot: r.Boot})
+	}
+	r.Name = transport.FromUTF8(r.Name)
+	return r
+}
+
+// hostList builds the list of hosts, the worst state first.
+func hostList(_ context.Context, p *page) any {
+	groups := hosts.Groups(p.table.Hosts, p.table.Origins())
+	slices.SortStableFunc(groups, func(a, b *hosts.Group) int {
+		return cmp.Or(cmp.Compare(b.Record.State, a.Record.State), cmp.Compare(len(b.Tallies), len(a.Tallies)))
+	})
+	return describe(groups, maxHosts, p.host)
+}
+
+// hostPage is the body of a host's page.
+type hostPage struct {
+	Boots            some[hostRow]
+	Holders, Waiters some[*party]
+}
+
+func (c *Console) host(ctx context.Context, p *page) any {
+	groups := keep(hosts.Groups(p.table.Hosts, p.table.Origins()), func(g *hosts.Group) bool { return g.Named(p.Query) })
+	here := make(map[fsm.Origin]bool)
+	for _, g := range groups {
+		for _, o := range g.Origins() {
+			here[o] = true
+		}
+	}
+	b := hostPage{
+		Boots:   describe(groups, maxRows, p.host),
+		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return here[h.Process.Origin()] }), maxRows, p.holder),
+		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return here[w.Request.Process.Origin()] }), maxRows, p.waiter),
+	}
+	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
+	return b
+}

@@ -1,0 +1,18 @@
+package console_test
+
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func TestSilentHostIsMarkedAndHasAPage(t *testing.T) {
+	s := serve(t)
+	s.Take("ann", "<n7>", 1, "stuck")
+	s.Take("bob", "0ther", 2, "elsewhere")
+	s.Apply(fsm.NoteHosts{Set: []fsm.Host{{Origin: fsm.Origin{Host: "<n7>"}, State: fsm.HostSilent}}})
+	const page = "/console/host?name=%3Cn7%3E"
+	s.check("/", "", page, "host silent", "!<n7>")
+	s.check("/console/hosts", "", page, "silent", "lockctl forget &#39;&lt;n7&gt;&#39;", "0ther", "!/v1/forget")
+	s.check(page, s.Token("admin"), "silent", "/v1/forget", "stuck", "!elsewhere", "!<n7>")
+}

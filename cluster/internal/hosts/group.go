@@ -1,0 +1,168 @@
+// Package hosts finds the holds that may have outlived their jobs, and ends those of dead hosts.
+//
+// The leader runs a [Watch]. Once a second, it compares the origins of the table's claims with the
+// nodes, pidstatds and holders that answer, and writes the changes to the table (fsm.Host). So every
+// node shows the same states, and the next leader knows the hosts that have died before its term.
+//
+// # Invariants
+//
+//   - Silence alone ends no hold. That takes an operator (forget.go), a program that has switched
+//     the host off (poweroff.go), or a later boot of the same computer (reboot.go).
+//   - None of these ends a hold whose node is connected.
+//   - A silence counts only from the start of the leader's term.
+//   - The name of a host to switch off comes from its node, never from a client.
+//   - A record lasts only while its node is connected, its origin has claims, or a clone of it is connected.
+package hosts
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Group is one boot of a host: a node's record with the origins that the node watches, or a single
+// origin that no known node watches.
+type Group struct {
+	Record  fsm.Host
+	Tallies []fsm.Tally
+}
+
+// Groups assigns each origin to a group. The result is sorted by the records' origins.
+func Groups(records fsm.Hosts, tallies []fsm.Tally) []*Group {
+	return groups(records, tallies, func(r *fsm.Host) bool { return r.State == fsm.HostConnected })
+}
+
+func groups(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) bool) (all []*Group) {
+	byKey := make(map[string][]*Group)
+	for _, r := range records {
+		if r.Node {
+			g := &Group{Record: *r}
+			all = append(all, g)
+			for _, key := range g.place().Keys() {
+				byKey[key] = append(byKey[key], g)
+			}
+		}
+	}
+	for _, u := range tallies {
+		q := fsm.Process{Host: u.Host, Boot: u.Boot, PID: 1}
+		g := bestWatcher(byKey[liveness.KeyOf(q)], q, connected)
+		if g == nil {
+			g = &Group{Record: fsm.Host{Origin: u.Origin}}
+			if r := records.Find(u.Origin); r != nil {
+				g.Record = *r
+			}
+			all = append(all, g)
+		}
+		g.Tallies = append(g.Tallies, u)
+	}
+	slices.SortFunc(all, func(a, b *Group) int { return a.Record.Compare(b.Record.Origin) })
+	return all
+}
+
+// bestWatcher prefers a connected node, and then a node with the host name of q.
+func bestWatcher(nodes []*Group, q fsm.Process, connected func(*fsm.Host) bool) (best *Group) {
+	bestRank := -1
+	for _, g := range nodes {
+		rank, place := 0, g.place()
+		if connected(&g.Record) {
+			rank += 2
+		}
+		if slices.Contains(place.Hosts, q.Host) {
+			rank++
+		}
+		if rank > bestRank && place.Has(q) {
+			best, bestRank = g, rank
+		}
+	}
+	return best
+}
+
+func (g *Group) place() liveness.Place {
+	return liveness.Place{Hosts: []string{g.Record.Host, g.fullName()}, Boot: g.Record.Boot, Below: g.Record.Below}
+}
+
+func (g *Group) fullName() string {
+	if g.Record.Alias != "" {
+		return g.Record.Alias
+	}
+	return g.Record.Host
+}
+
+// Named reports whether a typed name means the group's host, or one of its containers.
+func (g *Group) Named(name string) bool {
+	return g.isHost(name) || slices.ContainsFunc(g.Tallies, func(u fsm.Tally) bool { return fsm.MeansHost(name, u.Host) })
+}
+
+func (g *Group) isHost(name string) bool {
+	return name == g.Record.Host || fsm.MeansHost(name, g.fullName())
+}
+
+// Origins returns the group's origins that have claims.
+func (g *Group) Origins() (list []fsm.Origin) {
+	for _, u := range g.Tallies {
+		list = append(list, u.Origin)
+	}
+	return list
+}
+
+func (g *Group) total() (sum fsm.Tally) {
+	for _, u := range g.Tallies {
+		sum.Holds, sum.Waits, sum.Attended = sum.Holds+u.Holds, sum.Waits+u.Waits, sum.Attended+u.Attended
+	}
+	return sum
+}
+
+// shortBoot names the boot for people. The whole id stays hidden, because it proves that a request
+// comes from the host: see Watch.blocks.
+func (g *Group) shortBoot() string {
+	id, namespace, _ := strings.Cut(g.Record.Boot, "/")
+	if id = id[:min(len(id), 8)]; namespace != "" && namespace != liveness.InitialNamespace && "/"+namespace != fsm.ByName {
+		id += "/" + namespace
+	}
+	return transport.ToUTF8(id)
+}
+
+// Describe converts the group for the HTTP API.
+func (g *Group) Describe(records fsm.Hosts) api.Host {
+	r, sum := &g.Record, g.total()
+	d := api.Host{
+		Name: transport.ToUTF8(g.fullName()), Boot: g.shortBoot(), State: r.State.String(), Heard: int64(r.Heard),
+		Holds: sum.Holds, Waiters: sum.Waits, Note: r.Note,
+	}
+	if !r.Node && r.State == fsm.HostConnected {
+		d.State = api.HostNoNode
+	}
+	for _, u := range g.Tallies {
+		if own := records.Find(u.Origin); own != nil && own.State == fsm.HostUnwatched {
+			d.Unwatched += u.Bound
+		}
+	}
+	return d
+}
+
+// List describes all hosts.
+func List(records fsm.Hosts, tallies []fsm.Tally) []api.Host {
+	list := []api.Host{}
+	for _, g := range Groups(records, tallies) {
+		list = append(list, g.Describe(records))
+	}
+	return list
+}
+
+// InDoubt describes the hosts that have silent or unwatched holds.
+func InDoubt(view func(func(*fsm.Machine))) []api.Host {
+	var records fsm.Hosts
+	var tallies []fsm.Tally
+	view(func(m *fsm.Machine) {
+		if slices.ContainsFunc(m.Hosts(), func(r *fsm.Host) bool { return r.State >= fsm.HostUnwatched }) {
+			records, tallies = m.Hosts(), m.Origins()
+		}
+	})
+	return slices.DeleteFunc(List(records, tallies), func(h api.Host) bool {
+		return h.Unwatched == 0 && (h.State != api.HostSilent || h.Holds == 0)
+	})
+}

@@ -1,0 +1,164 @@
+package hosts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// PowerOff lets the leader switch off a silent host whose locks are wanted.
+type PowerOff struct {
+	// Run returns nil only if the host is off. It must return when its context ends. The host's name has
+	// only letters, digits, dots, hyphens and underscores. If Run is nil, no host is switched off.
+	Run func(ctx context.Context, host string) error
+	// After is how long the host must have been silent. It is also the pause after a failure.
+	After time.Duration
+}
+
+// maxSilent is the largest number of silent hosts with which one is still switched off. More than
+// that, or more than a third of all hosts, point to a fault of the network.
+const maxSilent = 3
+
+var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
+
+// switchOffHosts switches off one host after the other, until ctx ends.
+func (w *Watch) switchOffHosts(ctx context.Context) {
+	for sleep(ctx, roundEvery) {
+		var h *host
+		var name string
+		err := w.locked(ctx, func() error {
+			if h = w.nextToSwitchOff(); h == nil {
+				return nil
+			}
+			name = h.Record.Host
+			if err := w.Confirm(ctx); err != nil {
+				return err
+			}
+			return w.stillSilent(ctx, h, latest(h.since, h.heard()))
+		})
+		if h != nil && err == nil {
+			w.switchOff(ctx, h, name)
+		}
+	}
+}
+
+func (w *Watch) switchOff(ctx context.Context, h *host, name string) {
+	w.Log.Warn("switching off a silent host, because requests wait for its locks", "host", name)
+	began, fence := time.Now(), w.lastFence()
+	failure := w.PowerOff.Run(ctx, name)
+	err := w.locked(ctx, func() error {
+		if h.tried = time.Now(); failure != nil {
+			h.note = "the power-off command has failed: see the leader's log"
+			return failure
+		}
+		if err := w.stillSilent(ctx, h, began); err != nil {
+			return err
+		}
+		return w.forget(ctx, h.Origins(), fence, "power-off")
+	})
+	if err != nil {
+		w.Log.Error("cannot be sure that a host is off: its locks stay held", "host", name, "error", err)
+	} else {
+		w.Log.Warn("a host is switched off, and its locks are free", "host", name)
+	}
+}
+
+// stillSilent looks at h again, with all its holders. It fails if h has answered since the given time.
+func (w *Watch) stillSilent(ctx context.Context, h *host, since time.Time) error {
+	if err := errors.Join(w.round(ctx), w.listen(ctx, []*host{h}, fsm.MaxNamed)); err != nil {
+		return err
+	}
+	// The age of an old message varies a little from one question to the next.
+	if h.connected || h.heard().After(since.Add(roundEvery)) || h.quiet() < SilentAfter {
+		return errors.New("the host has answered")
+	}
+	return nil
+}
+
+// nextToSwitchOff returns a host that is due, or nil. It notes why it spares other silent hosts.
+func (w *Watch) nextToSwitchOff() (next *host) {
+	var silent []*host
+	nodes, missing := 0, 0
+	for _, h := range w.hosts {
+		holds := h.total().Holds > 0
+		if holds && h.Record.State == fsm.HostSilent {
+			silent = append(silent, h)
+		}
+		if h.Record.Node {
+			nodes++
+			if holds && !h.connected {
+				missing++
+			}
+		}
+	}
+	many := missing > maxSilent || missing > 1 && 3*missing > nodes
+	if many {
+		w.crowded = time.Now() // when the network returns, the slowest host gets the whole time again
+	}
+	for _, h := range silent {
+		reason := fmt.Sprintf("%d hosts with holds are disconnected together", missing)
+		if !many {
+			reason = w.spares(h)
+		}
+		switch {
+		case reason != "":
+			h.note = "not switched off, because " + reason
+		case min(h.quiet(), time.Since(latest(w.crowded, h.tried))) < w.PowerOff.After:
+			if h.tried.IsZero() {
+				h.note = ""
+			}
+		case next == nil || h.tried.Before(next.tried):
+			next = h
+		}
+	}
+	return next
+}
+
+// spares returns why a silent host must not be switched off, or "".
+func (w *Watch) spares(h *host) string {
+	r := &h.Record
+	switch {
+	case !r.Node:
+		return "no node has confirmed its name"
+	case !plainName.MatchString(r.Host):
+		return "its name has unusual characters"
+	case !w.blocks(h):
+		return "no request waits for a hold that needs it"
+	case r.Cloned:
+		return "it has a clone"
+	}
+	for _, other := range w.hosts {
+		o := &other.Record
+		if other != h && o.Node && (fsm.MeansHost(r.Host, o.Host) || other.connected && o.BootID() == r.BootID()) {
+			return "another node has the same host name or kernel"
+		}
+	}
+	return ""
+}
+
+// blocks reports whether a request from elsewhere waits for a hold of h that does not end by silence.
+// The hold must name the boot of h. Any client can send a host's name, but only a process on the host
+// knows its boot id.
+func (w *Watch) blocks(h *host) (blocks bool) {
+	origins := h.Origins()
+	w.View(func(m *fsm.Machine) {
+		wanted := func(lock string) bool {
+			for v := range m.Queue(lock) {
+				if !m.PassedOver(v) && !slices.Contains(origins, v.Request.Process.Origin()) {
+					return true
+				}
+			}
+			return false
+		}
+		holds, _ := m.From(origins)
+		blocks = m.Format() >= fsm.FormatHosts && slices.ContainsFunc(holds, func(hold *fsm.Hold) bool {
+			return hold.Process.Boot != "" && !hold.EndsBySilence() && slices.ContainsFunc(hold.Locks, wanted)
+		})
+	})
+	return blocks
+}

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxAdvice is the number of lines of advice below a table.
+const maxAdvice = 5
+
+func (p *program) hostsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "hosts",
+		Short: "List the hosts with their state, last contact and holds",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			p.findAdminSocket(cmd, sameNode) // the admin socket also counts the locks that lock rules hide
+			_, err := show(cmd, p, (*admin.Client).Hosts, p.printHosts)
+			return err
+		},
+	}
+}
+
+func (p *program) printHosts(list []api.Host) {
+	var advice []string
+	w := p.columns()
+	fmt.Fprintln(w, "HOST\tBOOT\tSTATE\tLAST CONTACT\tHOLDS\tWAITERS")
+	for _, h := range list {
+		contact := "-"
+		switch h.State {
+		case api.HostConnected, api.HostPolled:
+			contact = "now"
+		case api.HostSilent:
+			contact = duration(max(time.Now().UnixMilli()-h.Heard, 0)) + " ago"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\n", plain(h.Name), orDash(h.Boot), plain(h.State), contact, h.Holds, h.Waiters)
+		if h.Holds > 0 && (h.State == api.HostSilent || h.State == api.HostUnwatched) {
+			state := strings.TrimSuffix(plain(h.State+"; "+h.Note), "; ")
+			advice = append(advice, fmt.Sprintf("%s is %s; if it is down, run %s", plain(h.Name), state, explain.ForgetCommand(h.Name)))
+		}
+	}
+	w.Flush()
+	p.printAdvice(advice)
+}
+
+// printDoubts says what to do about the holds that may have outlived their jobs.
+func (p *program) printDoubts(holds []api.Hold) {
+	var advice []string
+	for _, h := range holds {
+		if explain.Stuck(h) && len(advice) <= maxAdvice {
+			line := explain.Doubt(h)
+			if h.Doubt.State != api.HostSilent {
+				line = plain(h.Lock) + ": " + line
+			}
+			if !slices.Contains(advice, line) {
+				advice = append(advice, line)
+			}
+		}
+	}
+	p.printAdvice(advice)
+}
+
+func (p *program) printAdvice(lines []string) {
+	if len(lines) > maxAdvice {
+		lines = append(lines[:maxAdvice], "and more")
+	}
+	if len(lines) > 0 {
+		fmt.Fprintf(p.out, "\n%s\n", strings.Join(lines, "\n"))
+	}
+}
+
+// onHost keeps the holds and waiters of one host. lockctl filters them itself, because an older node
+// would ignore a filter, and list all hosts.
+func onHost(t api.Locks, host string) api.Locks {
+	elsewhere := func(name string) bool { return !fsm.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
+	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return elsewhere(h.Host) || h.Suspended != nil })
+	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return elsewhere(w.Host) })
+	return t
+}
+
+func (p *program) forgetCommand() *cobra.Command {
+	var req api.ForgetRequest
+	c := &cobra.Command{
+		Use:   "forget HOST",
+		Short: "Free all locks of a host that is down",
+		Long: `forget says that this boot of HOST is over. It ends the host's holds and waiters in one step, and
+lists them. It refuses a host that still answers.
+
+Make sure that the host is down. If it is only cut off, its jobs run beside the next ones until it
+returns. lockersh then ends them.`,
+		Example: `  lockctl forget n7 --dry-run
+  lockctl forget n7`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if req.Host = transport.ToUTF8(strings.TrimSpace(args[0])); req.Host == "" {
+				return errors.New("the name of the host is empty")
+			}
+			p.findAdminSocket(cmd, sameCluster)
+			t, err := show(cmd, p, with((*admin.Client).Forget, req), func(t api.Locks) { p.printForgotten(t, req) })
+			if err == nil && len(t.Holds)+len(t.Waiters) == 0 {
+				err = fmt.Errorf("%w: %s has no holds and no waiters: see lockctl hosts", errRefused, strings.TrimSpace(plain(req.Host+" "+req.Boot)))
+			}
+			return err
+		},
+	}
+	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be freed")
+	c.Flags().StringVar(&req.Boot, "boot", "", "the `boot` that is over, as lockctl hosts shows it, if several have this name")
+	return c
+}
+
+func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
+	if len(t.Holds)+len(t.Waiters) == 0 {
+		return
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tPROCESS\tTIME")
+	for _, h := range t.Holds {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", names(h.Locks), plain(h.Owner), h.Fence, process(h.Host, h.PID), duration(h.GrantedAgo))
+	}
+	for _, v := range t.Waiters {
+		fmt.Fprintf(w, "%s\t%s\twaits\t%s\t%s\n", names(v.Locks), plain(v.Owner), process(v.Host, v.PID), duration(v.Waited))
+	}
+	w.Flush()
+	verb := "Forgotten"
+	if req.DryRun {
+		verb = "Would forget"
+	}
+	fmt.Fprintf(p.out, "\n%s: %s (holds: %d, waiters: %d)\n", verb, plain(req.Host), len(t.Holds), len(t.Waiters))
+}

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// stuckEvery is the time between two looks at the holders, for the first waiter. Later waiters look
+// less often, so that a long queue causes little load.
+const stuckEvery = 3 * time.Second
+
+// watchHolders prints one line if the wait is behind a hold that may never end. An unwatched hold is
+// usual on hosts without a node, so it counts only if the user sees explanations of waits.
+func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
+	for pause := stuckEvery; sleepFor(ctx, pause); {
+		if !l.InQueue() {
+			continue
+		}
+		h, place, err := s.stuckHolder(ctx, l)
+		pause = stuckEvery*time.Duration(len(s.locker.Locks)) + time.Duration(place-1)*time.Second
+		switch {
+		case err != nil:
+			pause = time.Minute // an older server, or an outage
+		case h == nil || ctx.Err() != nil:
+		case h.Doubt.State == api.HostSilent:
+			s.notice("waiting: %s", stuckText(h))
+			return
+		case explains:
+			s.notice("waiting: %s", stuckText(h))
+			explains = false
+		}
+	}
+}
+
+// reportStuck explains why the command has not run, if a hold that may never end is in its way. It
+// ignores --quiet, because a schedule would otherwise stop for good without a word.
+func (s *settings) reportStuck(ctx context.Context, l *client.Locker) {
+	if h, _, _ := s.stuckHolder(ctx, l); h != nil {
+		fmt.Fprintln(os.Stderr, "lockersh: not run:", stuckText(h))
+	}
+}
+
+func stuckText(h *api.Hold) string {
+	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
+}
+
+// stuckHolder returns a hold of the wanted locks that may never end, or nil, and our place in a queue.
+// It prefers a hold whose host is silent.
+func (s *settings) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	for _, name := range s.locker.Locks {
+		why, err := l.Why(ctx, name)
+		if err != nil {
+			return stuck, 0, err
+		}
+		for _, h := range why.Holders {
+			if explain.Stuck(h.Hold) && (stuck == nil || h.Doubt.State == api.HostSilent) {
+				stuck = &h.Hold
+			}
+		}
+		place = why.Queue
+		for _, w := range why.Waiters {
+			if transport.FromUTF8(w.Owner) == l.User() {
+				place = w.Place
+			}
+		}
+	}
+	return stuck, place, nil
+}

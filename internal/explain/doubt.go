@@ -1,0 +1,40 @@
+package explain
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+// Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
+func Stuck(h api.Hold) bool { return h.Doubt != nil && h.Lease == 0 && (h.Failover == 0 || h.Pinned) }
+
+// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt must be set.
+func Doubt(h api.Hold) string {
+	if h.Doubt.State != api.HostSilent {
+		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run lockctl break --fence %d %s",
+			Name(h.Host), h.Fence, argument(h.Lock))
+	}
+	text := fmt.Sprintf("host %s has been silent since %s", Name(h.Host), Time(h.Doubt.Heard))
+	if !Stuck(h) {
+		return text + "; the lock comes free by itself"
+	}
+	return text + "; if it is down, run " + ForgetCommand(h.Host)
+}
+
+// ForgetCommand returns the command that frees the locks of a host.
+func ForgetCommand(host string) string { return "lockctl forget " + argument(host) }
+
+// argument quotes a name as the last word of a command that people may paste into a shell.
+func argument(name string) string {
+	word := Name(name)
+	if plain, _ := regexp.MatchString(`^[\w./:@+-]+$`, word); !plain {
+		word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	if strings.HasPrefix(name, "-") {
+		word = "-- " + word
+	}
+	return word
+}
