@@ -67,7 +67,7 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 // such process. If awaitLock gives up, it releases a grant that has already arrived. It keeps a hold
 // that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
 func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
-	defer awaitWithdrawal()
+	defer func() { awaitWithdrawal(err) }()
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -150,11 +150,12 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 // settleTime is how long lockersh stays after a failed request, so that the client can withdraw it.
 const settleTime = 2 * time.Second
 
-// awaitWithdrawal returns at once unless the cluster has yet to confirm a withdrawal.
-func awaitWithdrawal() {
+// awaitWithdrawal returns at once unless the cluster has yet to confirm a withdrawal. It says so,
+// unless the error of the request already reports that no server answers.
+func awaitWithdrawal(err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
 	defer cancel()
-	if client.Settle(ctx) != nil {
+	if client.Settle(ctx) != nil && !errors.Is(err, client.ErrNoServer) && !errors.Is(err, client.ErrTimeout) {
 		fmt.Fprintln(os.Stderr, "lockersh: no server has confirmed that the request is withdrawn; if the lock stays busy, see lockctl why")
 	}
 }
