@@ -62,13 +62,13 @@ type logRule struct {
 	explanation string // our explanation; if "", the function explain makes one
 }
 
+// idInUse matches CRIU's errors for a pid or thread id that was taken after our own check.
+var idInUse = regexp.MustCompile(`Can't fork for.*File exists|Pid.*already exist|Unable to create a thread: -17`)
+
 // logRules classify a failure of CRIU. Each error line of the log is compared with the rules in
 // this order. The first line that matches a rule decides, because later lines are mostly
 // consequences. CRIU's exit status does not help: it is 1 for every error.
 var logRules = []logRule{
-	{[]string{"Can't fork for", "File exists"}, Temp, syscall.EBUSY, ""},
-	{[]string{"Pid", "already exist"}, Temp, syscall.EBUSY, ""},
-	{[]string{"Unable to create a thread: -17"}, Temp, syscall.EBUSY, "another process uses the id of one of its threads"},
 	{[]string{"Unable to create a thread: -11"}, Temp, syscall.EAGAIN, "the limit on the number of threads is reached"},
 	{[]string{"Unable to create a thread: -12"}, Temp, syscall.ENOMEM, "there is not enough memory"},
 	{[]string{"Address already in use"}, Temp, syscall.EADDRINUSE, "another process on this host uses one of its addresses or ports"},
@@ -134,6 +134,11 @@ func (l *criuLog) toError() *Error {
 	}
 lines:
 	for _, line := range l.errors {
+		if idInUse.MatchString(line) {
+			e := fail(Temp, syscall.EBUSY, "the id of one of its processes or threads %w by another process", ErrInUse)
+			e.Log = l.errors
+			return e
+		}
 		for _, v := range logRules {
 			if slices.ContainsFunc(v.has, func(part string) bool { return !strings.Contains(line, part) }) {
 				continue

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,14 +12,16 @@ import (
 // Errors in CRIU's log become errors with a class, an errno and a helpful text.
 func TestCRIULogErrorsAreExplained(t *testing.T) {
 	t.Parallel()
+	const inUse = "is in use by another process"
 	for _, c := range []struct {
 		log   string
 		class Class
 		errno syscall.Errno
 		want  string // end of the error's text
 	}{
-		{"(00.0417) pie: 29314: Error (criu/pie/restorer.c:2185): Unable to create a thread: -17\n(00.0428) Error (criu/cr-restore.c:2331): Restoring FAILED.\n", Temp, syscall.EBUSY, "uses the id of one of its threads"},
-		{"(00.01) 12: Error (criu/cr-restore.c:1): Can't fork for 12: File exists\n", Temp, syscall.EBUSY, "CRIU: Can't fork for 12: File exists"},
+		{"(00.0417) pie: 29314: Error (criu/pie/restorer.c:2185): Unable to create a thread: -17\n(00.0428) Error (criu/cr-restore.c:2331): Restoring FAILED.\n", Temp, syscall.EBUSY, inUse},
+		{"(00.01) 12: Error (criu/cr-restore.c:1): Can't fork for 12: File exists\n", Temp, syscall.EBUSY, inUse},
+		{"(00.01) Error (criu/files-reg.c:1): Can't create link remap for /a/.nfs01. Use link-remap option.\n", Env, syscall.EOPNOTSUPP, "a local TMPDIR"},
 		{"(00.01) Error (criu/util.c:1534): rlimit: Can't setup RLIMIT_NOFILE for self: Operation not permitted\n(00.02) Error (criu/files-reg.c:1): Can't open file x: No such file or directory\n", Env, syscall.ENOENT, "open /x: No such file or directory"},
 		{"(00.01) Error (criu/files-reg.c:1): Can't open file tmp/a b on restore: Permission denied\n", Env, syscall.EACCES, "open /tmp/a b: Permission denied"},
 		{"(00.01) Error (criu/files-reg.c:1): File tmp/a b has bad size 5 (expect 3)\n", Env, syscall.ESTALE, "/tmp/a b has 5 bytes, but had 3 at the time of the checkpoint"},
@@ -37,7 +40,7 @@ func TestCRIULogErrorsAreExplained(t *testing.T) {
 		}
 		log := readLog(path)
 		e := log.toError()
-		if e.Class != c.class || e.Errno != c.errno || !strings.HasSuffix(e.Error(), c.want) {
+		if e.Class != c.class || e.Errno != c.errno || !strings.HasSuffix(e.Error(), c.want) || errors.Is(e, ErrInUse) != (c.want == inUse) {
 			t.Errorf("%q: got class %v, errno %v, %q; want %v, %v, %q", c.log, e.Class, e.Errno, e, c.class, c.errno, c.want)
 		}
 	}
