@@ -11,7 +11,7 @@ func (c Caller) IsStranger() bool { return c.Role == keys.None.String() && !c.on
 // MayRead returns an error if Config.HTTPPrivate keeps the caller out of the HTTP port.
 func (a *Control) MayRead(c Caller, what string) error {
 	if a.cfg.HTTPPrivate && c.IsStranger() {
-		return a.Refuse(c, Plaintext, what, "this node runs with --http-private, so other hosts need a key or a token; for the console, use an SSH tunnel")
+		return a.Refuse(c, Plaintext, what, "this node runs with --http-private, so other hosts need a key or a token; for the console, sign in over HTTPS, or use an SSH tunnel")
 	}
 	return nil
 }

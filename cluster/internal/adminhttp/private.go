@@ -1,6 +1,10 @@
 package adminhttp
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/lockerd/lockerd/cluster/internal/console"
+)
 
 // isProbe reports whether a request is for the health or the metrics, which name no locks.
 func isProbe(r *http.Request) bool {
@@ -10,7 +14,7 @@ func isProbe(r *http.Request) bool {
 // checkPrivate enforces lockerd --http-private. It checks a token only if the connection proves too
 // little, because that check needs a leader.
 func (p *webPort) checkPrivate(r *http.Request) error {
-	if !p.access.HTTPIsPrivate() || isProbe(r) || !connected(r).IsStranger() {
+	if !p.access.HTTPIsPrivate() || isProbe(r) || console.IsStatic(r) || !connected(r).IsStranger() {
 		return nil
 	}
 	c, err := p.identify(r)

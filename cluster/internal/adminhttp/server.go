@@ -153,7 +153,9 @@ func (p *webPort) routes() http.Handler {
 			return
 		}
 		if err := p.checkPrivate(r); err != nil {
-			failNode(w, err)
+			if !console.ServeSignIn(w, r, err) {
+				failNode(w, err)
+			}
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)

@@ -160,16 +160,20 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 			http.Error(w, "cannot render the page: "+err.Error(), http.StatusInternalServerError)
 			return
 		}
-		h := w.Header()
-		h.Set("Content-Type", "text/html; charset=utf-8")
-		h.Set("Content-Security-Policy", policy)
-		h.Set("Referrer-Policy", "same-origin")
-		if code == http.StatusUnauthorized {
-			h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
-		}
-		w.WriteHeader(code)
-		_, _ = w.Write(relativeLinks(b.Bytes(), r.URL.EscapedPath())) // if this fails, the client has gone
+		writePage(w, r, code, b.Bytes())
 	}
+}
+
+func writePage(w http.ResponseWriter, r *http.Request, code int, html []byte) {
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", policy)
+	h.Set("Referrer-Policy", "same-origin")
+	if code == http.StatusUnauthorized {
+		h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
+	}
+	w.WriteHeader(code)
+	_, _ = w.Write(relativeLinks(html, r.URL.EscapedPath())) // if this fails, the client has gone
 }
 
 // signIn sets p.Who, and returns the HTTP status. If the token is refused or cannot be checked, the

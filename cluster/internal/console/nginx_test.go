@@ -29,7 +29,7 @@ import (
 // worker runs as user.
 func startNginx(t *testing.T, user, location string) string {
 	dir := t.TempDir()
-	cmd := exec.Command(testenv.NeedProgram(t, "/usr/sbin/nginx"), "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	cmd := exec.Command(testenv.NeedProgram(t, "nginx"), "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	nodetest.Must(t, err)
 	defer ln.Close()
@@ -119,6 +119,22 @@ func TestBehindNginx(t *testing.T) {
 			visit(t, root+"v1/break", s.Token(keys.Operator), request, 200)
 			visit(t, s.web.URL+"/v1/break", "", request, 200)
 		})
+	}
+}
+
+func TestPrivateConsoleBehindNginxShowsOnlyItsSignIn(t *testing.T) {
+	n := consoletest.NewWith(t, access.Config{HTTPPrivate: true})
+	web := n.Server()
+	web.Start()
+	root := startNginx(t, "root", "location /lockerd/ { proxy_pass "+web.URL+"/; }")
+	n.Take("alice", "farm1", 1, "a")
+	for token, code := range map[string]int{"": 403, "wrong": 401, n.Token(keys.Reader): 200} {
+		visit(t, root+"console/script.js", token, "", 200)
+		visit(t, root+"v1/locks", token, "", code)
+		got := textOf(visit(t, root+"console/search", token, "", code))
+		if !strings.Contains(got, `id="sign-in"`) || regexp.MustCompile("alice|lock1").MatchString(got) != (code == 200) {
+			t.Errorf("status %d: got this page:\n%s", code, got)
+		}
 	}
 }
 

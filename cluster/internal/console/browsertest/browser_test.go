@@ -18,6 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
@@ -36,6 +37,7 @@ func TestConsoleInChromium(t *testing.T) {
 		{"MarkupStaysText", markupStaysText},
 		{"TenThousandLocksStaySmooth", tenThousandLocksStaySmooth},
 		{"AdministratorActs", administratorActs},
+		{"VisitorOfAPrivatePortSignsIn", visitorOfAPrivatePortSignsIn},
 		{"LostNodeTurnsRed", lostNodeTurnsRed},
 		{"WorksWithoutScript", worksWithoutScript},
 		{"FitsAPhone", fitsAPhone},
@@ -93,11 +95,12 @@ type tab struct {
 
 	loads   atomic.Int64 // number of requests for the page "/"
 	down    atomic.Bool  // the node closes every connection
+	visitor atomic.Bool  // requests have the header of a proxy
 	resumed atomic.Value // the body of POST /v1/resume
 }
 
 func newTab(t *testing.T, browser context.Context) *tab {
-	b := &tab{Node: consoletest.New(t), t: t, ctx: browser}
+	b := &tab{Node: consoletest.NewWith(t, access.Config{HTTPPrivate: true}), t: t, ctx: browser}
 	s := b.Server()
 	port := s.Config.Handler
 	s.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -110,6 +113,9 @@ func newTab(t *testing.T, browser context.Context) *tab {
 			return
 		case r.URL.Path == "/":
 			b.loads.Add(1)
+		}
+		if b.visitor.Load() {
+			r.Header.Set("Via", "1.1 proxy")
 		}
 		port.ServeHTTP(w, r)
 	})
@@ -299,6 +305,18 @@ func tenThousandLocksStaySmooth(b *tab) {
 	stop()
 	churn.Wait()
 	b.bestOf("a grant appears", time.Second, b.timeGrant)
+}
+
+func visitorOfAPrivatePortSignsIn(b *tab) {
+	b.visitor.Store(true)
+	b.Take("alice", "farm1", 1, "a")
+	b.open("/")
+	b.await("You are not signed in")
+	b.signIn(b.Token(keys.Reader))
+	b.await("alice")
+	b.bestOf("a grant appears", time.Second, b.timeGrant)
+	b.click("#session")
+	b.awaitGone("alice")
 }
 
 func administratorActs(b *tab) {

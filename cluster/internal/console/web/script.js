@@ -43,7 +43,7 @@ async function load() {
 		say([...page.querySelectorAll("main > .note")].pop().textContent);
 		return refresh();
 	}
-	if (!answer.ok) throw new Error(answer.statusText);
+	if (!page.getElementById("sign-in")) throw new Error(answer.statusText);
 	document.title = page.title;
 	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
 }
@@ -74,7 +74,7 @@ async function listen() {
 	while (!signal.aborted && !document.hidden) {
 		if ($("main").hasAttribute("data-live")) {
 			try {
-				const answer = await fetch(changes, { signal });
+				const answer = await fetch(changes, { headers: credentials(), signal });
 				const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
 				for (let part; !(part = await reader.read()).done; ) if (answer.ok && part.value.trim()) refresh();
 			} catch {
