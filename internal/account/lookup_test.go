@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/internal/testenv"
 )
 
-// nss-systemd(8) stands in for LDAP: it finds users in /run/userdb.
+// The NSS module extrausers stands in for LDAP.
 func TestUserFromADirectory(t *testing.T) {
 	if os.Getenv("ACCOUNT_TEST_INSIDE") != "" {
 		u, err := askGetent("54321") // with cgo, lookup would not need it
@@ -24,14 +24,15 @@ func TestUserFromADirectory(t *testing.T) {
 	}
 	testenv.NeedRoot(t, "only root can mount")
 	cmd := exec.Command(testenv.NeedProgram(t, "unshare"), "--mount", "sh", "-ec", `
-		mount -t tmpfs none /run; mkdir /run/userdb
-		echo '{"userName":"ann","uid":54321,"gid":54321,"homeDirectory":"/home/ann"}' >/run/userdb/54321.user
-		echo 'passwd: files systemd' >/run/nss; mount --bind /run/nss /etc/nsswitch.conf
+		d=/var/lib/extrausers; [ -d $d ] || exit 77
+		mount -t tmpfs none $d
+		echo ann:x:54321:54321::/home/ann:/bin/sh >$d/passwd
+		echo 'passwd: files extrausers' >$d/nss; mount --bind $d/nss /etc/nsswitch.conf
 		getent passwd 54321 || exit 77
 		ACCOUNT_TEST_INSIDE=1 exec "$0" -test.run "$1"`, os.Args[0], t.Name())
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() == 77 {
-		testenv.Missing(t, "libnss-systemd")
+		testenv.Missing(t, "libnss-extrausers")
 	}
 	if err != nil {
 		t.Errorf("%v: %s", err, out)
