@@ -27,6 +27,7 @@ func TestAdminSocketDefault(t *testing.T) {
 	}{
 		{0, nil, "/run/lockerd/admin.sock"},
 		{0, []string{"RUNTIME_DIRECTORY", "/run/l:/run/other"}, "/run/l/admin.sock"},
+		{0, []string{"RUNTIME_DIRECTORY", "/run/freezer:/run/lockerd"}, "/run/lockerd/admin.sock"},
 		{7, []string{"RUNTIME_DIRECTORY", "/run/lockerd", "XDG_RUNTIME_DIR", "/run/user/7"}, "/run/lockerd/admin.sock"},
 		{7, []string{"XDG_RUNTIME_DIR", "/run/user/7"}, "/run/user/7/lockerd/admin.sock"},
 		{7, []string{"XDG_RUNTIME_DIR", "here"}, off},

@@ -311,7 +311,14 @@ func expandHome(path *string, getenv func(string) string) error {
 // lockctl computes its default in a similar way, but ignores $RUNTIME_DIRECTORY. If that variable is
 // not /run/lockerd, the two programs may disagree.
 func adminSocket(uid int, getenv func(string) string) string {
-	dir, _, _ := strings.Cut(getenv("RUNTIME_DIRECTORY"), ":") // systemd.exec(5)
+	// A unit may have several directories, and systemd does not keep their order.
+	dirs := strings.Split(getenv("RUNTIME_DIRECTORY"), ":")
+	dir := dirs[0]
+	for _, d := range dirs {
+		if filepath.Base(d) == "lockerd" {
+			dir = d
+		}
+	}
 	switch {
 	case filepath.IsAbs(dir):
 	case uid == 0:

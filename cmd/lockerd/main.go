@@ -58,7 +58,7 @@ func main() {
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
-	os.Exit(run(os.Args[1:], os.Getenv, signals, os.Stdout, os.Stderr))
+	os.Exit(run(os.Args[1:], hideNotifySocket(), signals, os.Stdout, os.Stderr))
 }
 
 // run is the program. It returns its exit code.

@@ -3,8 +3,23 @@ package main
 import (
 	"fmt"
 	"net"
+	"os"
 	"strings"
 )
+
+// hideNotifySocket removes $NOTIFY_SOCKET from the environment, so that hooks and other children do
+// not speak to systemd in our name. It returns a replacement for os.Getenv that still has the variable.
+func hideNotifySocket() (getenv func(string) string) {
+	const variable = "NOTIFY_SOCKET"
+	socket := os.Getenv(variable)
+	_ = os.Unsetenv(variable) // cannot fail on Linux
+	return func(name string) string {
+		if name == variable {
+			return socket
+		}
+		return os.Getenv(name)
+	}
+}
 
 // notify tells systemd about the state of the service (sd_notify(3)). Without a
 // socket in $NOTIFY_SOCKET it does nothing.
