@@ -213,7 +213,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
-	root.AddCommand(p.hostsCommand(), p.forgetCommand())
+	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
 	getopt.Decimal(root)
 	return root
 }
