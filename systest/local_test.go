@@ -86,6 +86,26 @@ func TestLocalLocksOutliveTheirServer(t *testing.T) {
 	}
 }
 
+// systemd sends SIGTERM to the local server whenever the service ends that has started it.
+func TestStopsOfTheLocalServerHarmNoJob(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, nil)
+	_, end := u.hold(nil, "--local --lock a")
+	waiter := u.start(nil, "lockersh --local --lock a echo next")
+	u.until(nil, "lockctl --local why a", "your place is 1 of 1")
+	short := u.start(nil, "until [ -e end ]; do lockersh --local --lock b true || exit; done")
+	for range 8 { // more often than lockersh tries to connect
+		for _, p := range u.localServers() {
+			_ = syscall.Kill(int(p.PID), syscall.SIGTERM) // it may be ending already
+		}
+		u.start(nil, "lockersh --local --lock a --try --quiet echo twice").want(75, "")
+	}
+	u.start(nil, "touch end").want(0, "")
+	short.want(0, "")
+	end()
+	waiter.want(0, "next\n")
+}
+
 func TestLogoutDoesNotFreeTheLockOfAKilledCommand(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)
