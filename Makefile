@@ -3,15 +3,17 @@
 # make test-all runs the linters and all tests: see docs/testing.md
 # make ruff mypy checks the Python client
 # make jepsen breaks real clusters on purpose, for about two minutes, as root
+# make vmtest tests the Debian packages in a booted guest, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
 # make install, make deb, make dist and make distcheck: see docs/install.md
 
 # The programs take their version from Go's build information, unless you give VERSION or build
-# packages or archives, whose names have it.
-ifneq ($(VERSION)$(filter deb debtest dist distcheck,$(MAKECMDGOALS)),)
-STAMP = -ldflags "-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)"
+# packages or archives, whose names have it. The programs of packages and archives are stripped.
+PACKAGING := $(filter deb debtest vmtest dist distcheck,$(MAKECMDGOALS))
+ifneq ($(VERSION)$(PACKAGING),)
+STAMP = -ldflags "$(if $(PACKAGING),-s -w )-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)"
 endif
 
 VERSION     ?= 1.0.0
@@ -102,7 +104,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest dist distcheck ports
+.PHONY: programs install deb debtest vmtest dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -114,6 +116,10 @@ deb: build
 
 debtest: build
 	scripts/test-deb $(VERSION)
+
+# For example: make vmtest STEPS='start install init cron'
+vmtest: build
+	scripts/vmtest/run $(VERSION) $(STEPS)
 
 dist: build sbom
 	scripts/dist $(VERSION)

@@ -1,0 +1,342 @@
+# The steps of make vmtest that run in the guest, as root. /media/old and /media/new have the packages.
+. scripts/vmtest/common.sh
+export DEBIAN_FRONTEND=noninteractive
+units=/etc/systemd/system
+
+prepare() {
+	echo '/dev/vdb /media ext4' >>/etc/fstab
+	mount /media
+	cp /media/hosts /etc/
+	ln -s /media/criu/bin/criu /usr/local/bin/
+	useradd --create-home batch
+	chmod 777 /srv
+	for name in job nightly scheduler vacuum; do install scripts/vmtest/job /usr/local/bin/$name; done
+}
+
+# These take the name of a lock, and look at the program "job" that runs under it.
+fresh() { rm -f "/srv/$1".*; }
+runs() { prints "$2" grep -c . "/srv/$1.runs"; }
+pid_of() { tail -n 1 "/srv/$1.runs"; }
+lives() { [ -e "/proc/$(pid_of "$1")" ]; }
+finish() { touch "/srv/$1.end" && await free "$@"; }
+
+# hold LOCK [OPTION]... runs a job in a service with the name of the lock.
+hold() {
+	fresh "$1"
+	service "$1" lockersh --lock "$@" -- job
+	await runs "$1" 1
+}
+service() { systemd-run --quiet --uid batch --unit "$@"; }
+# state UNIT STATE. A unit that has ended is "inactive" after a success, and otherwise "failed".
+state() { prints "$2" systemctl is-active "$1"; }
+main_pid() { systemctl show --value -p MainPID "$1"; }
+packages() { dpkg --force-confold "$@" >/dev/null; }
+
+# unit_from_manual FILE installs the recipe that names this file.
+unit_from_manual() {
+	mkdir -p "$(dirname "$units/$1")"
+	recipe "# $units/$1" >"$units/$1"
+}
+
+# forget_node removes the files that a purge keeps.
+forget_node() { rm -rf /var/lib/lockerd /etc/lockerd; }
+
+step_upgrade() {
+	packages --remove sysstat # the released packages clash with it
+	packages -i /media/old/lockerd{,-client}_*.deb
+	echo 'name = "edited"' >>/etc/lockerd.toml
+	systemctl enable --now lockerd
+	hold kept
+	hold killed
+	service waiter lockersh --lock kept -- job
+	await queued kept
+
+	packages -i /media/new/lockerd{,-client}_*.deb
+	[ "/proc/$(main_pid lockerd)/exe" -ef /usr/bin/lockerd ]
+	prints enabled systemctl is-enabled lockerd
+	state pidstatd inactive
+	await lockctl status
+	shows edited lockctl status
+	busy kept
+	lives kept
+	runs kept 1
+	busy killed
+	systemctl kill --signal KILL killed
+	await free killed
+	finish kept
+	await runs kept 2
+	await state kept inactive
+	await state waiter inactive
+
+	pidstat exists 1
+	packages -i sysstat.deb
+	shows sysstat pidstat -V
+	lockerd-pidstat exists 1
+}
+
+step_purge() {
+	packages --purge lockerd lockerd-client lockerd-tools
+	not pgrep -x lockerd
+	prints '' find /usr/bin /usr/lib/systemd $units /var/lib/systemd ! -type d '(' -name 'lockerd*' -o -lname 'lockerd*' -o -name 'pidstatd*' ')'
+	[ ! -e /etc/lockerd.toml ]
+	[ ! -e /usr/bin/iostat ] || shows sysstat pidstat -V
+	shows . ls /var/lib/lockerd
+	forget_node
+}
+
+step_install() {
+	packages -i /media/new/*.deb
+	shows sysstat pidstat -V
+	lockerd-pidstat exists 1
+	state lockerd inactive
+	prints disabled systemctl is-enabled lockerd
+	prints '' sh -c 'systemd-analyze verify --man=no lockerd.service pidstatd.service 2>&1'
+	packages --remove sysstat
+	pidstat exists 1
+}
+
+step_pidstatd() {
+	systemctl start pidstatd
+	await prints '192.0.2.2:1 up' lockerd-pidstat exists 192.0.2.2:1
+	prints '192.0.2.2:999999 down' lockerd-pidstat exists 192.0.2.2:999999
+	systemctl stop pidstatd
+	state pidstatd inactive
+}
+
+# The server of --local ends with the service "first", while other services hold a lock and wait for it.
+step_local() {
+	hold first --local
+	local server
+	server=$(pgrep -u batch -x lockerd)
+	grep -q first.service "/proc/$server/cgroup"
+	hold second --local --lease 60
+	service third lockersh --local --lock second -- job
+	await shows '"ticket"' runuser -u batch -- lockctl --local locks --json
+	touch /srv/first.end
+	await state first inactive
+	[ ! -e "/proc/$server" ]
+	await pgrep -u batch -x lockerd
+	await shows '"ticket"' runuser -u batch -- lockctl --local locks --json
+	lives second
+	runs second 1
+	touch /srv/second.end
+	await state second inactive
+	await state third inactive
+	runs second 2
+}
+
+step_server() {
+	lockctl init --dir alone guest >/dev/null
+	sh alone/server/install
+	systemctl start lockerd
+	await lockctl status
+	systemctl reload lockerd
+	runuser -u batch -- lockersh --lock hello true
+	systemctl stop lockerd
+	state lockerd inactive
+	forget_node
+}
+
+join_as_agent() {
+	sh lockerd-cluster/agent/install
+	systemctl enable --now lockerd
+	hold watched --failover off
+	systemctl restart lockerd
+	lives watched
+	await busy watched
+	systemctl kill --signal KILL watched
+	await free watched
+}
+
+# Two lines stand for two hosts. As after make install, lockersh is not in cron's own PATH.
+step_cron() {
+	fresh cron
+	touch /srv/cron.end
+	ln -sf /usr/bin/lockersh /usr/local/bin/local-lockersh
+	recipe '0 3 * * *' |
+		sed '/^0 3/ { s/^0 3/* */; s/lockersh --lock nightly/local-lockersh --lock cron/; s,$,; echo $? >>/srv/cron.statuses,; p }' |
+		crontab -u batch -
+	await shows '^0 0' xargs -a /srv/cron.statuses
+	crontab -u batch -r
+	runs cron 1
+}
+
+step_timer() {
+	fresh nightly
+	unit_from_manual nightly.service
+	unit_from_manual nightly.timer
+	sed -i 's/^OnCalendar=.*/OnCalendar=*:*:0\/5/' $units/nightly.timer
+	systemctl daemon-reload
+	systemctl start nightly.timer
+	await runs nightly 1
+	systemctl stop nightly.timer
+	finish nightly
+	await state nightly inactive
+	systemctl start nightly # as on a second host
+	runs nightly 1
+}
+
+# check_service STATE: the unit has this state while another holder has its lock.
+check_service() {
+	fresh scheduler
+	systemctl daemon-reload
+	service other lockersh --lock scheduler 'LOCKER_LOCK=scheduler.other job'
+	await runs scheduler.other 1
+	systemctl start --no-block scheduler
+	await queued scheduler
+	state scheduler "$1"
+	systemctl stop scheduler
+	state scheduler inactive
+
+	systemctl start --no-block scheduler
+	await queued scheduler
+	[ ! -e /srv/scheduler.runs ]
+	touch /srv/scheduler.other.end
+	await runs scheduler 1
+	await state scheduler active
+	lockctl break scheduler
+	await runs scheduler 2
+	await state scheduler active
+	systemctl stop scheduler
+	state scheduler inactive
+	not lives scheduler
+	await free scheduler
+}
+
+step_service() {
+	unit_from_manual scheduler.service
+	check_service active
+}
+
+step_notify() {
+	unit_from_manual scheduler.service
+	unit_from_manual scheduler.service.d/notify.conf
+	check_service activating
+	prints infinity systemctl show --value -p TimeoutStartUSec scheduler
+}
+
+step_slurm() {
+	cp scripts/vmtest/slurm.conf /etc/slurm/
+	echo CgroupPlugin=autodetect >/etc/slurm/cgroup.conf
+	systemctl start munge slurmctld slurmd
+	fresh report
+	recipe '#SBATCH' | sed 's,\./report,job,; s/lockersh/& --failover 20/' >/srv/report.sh
+	local id submit=(runuser -u batch -- sbatch --parsable --chdir /srv /srv/report.sh)
+	await prints idle sinfo -h -o %t
+
+	id=$("${submit[@]}")
+	await runs report 1
+	scancel "$id"
+	await free report
+	not lives report
+
+	id=$("${submit[@]}")
+	await runs report 2
+	scontrol suspend "$id"
+	prints '' lockersh --lock report --timeout 35 --quiet echo overlap # longer than --failover
+	scontrol resume "$id"
+	busy report
+	prints RUNNING squeue -h -j "$id" -o %T
+	lives report
+
+	scontrol requeue "$id"
+	await runs report 3
+	finish report
+	await shows JobState=COMPLETED scontrol show job "$id"
+	id=$("${submit[@]}")
+	await shows JobState=COMPLETED scontrol show job "$id"
+	runs report 3
+	systemctl stop slurmd slurmctld munge
+}
+
+# use_executors EXECUTORS DROP-IN...
+use_executors() {
+	mkdir -p $units/lockerd.service.d /etc/lockerd/hooks.d
+	(cd /usr/share/lockerd && cp "${@:2}" $units/lockerd.service.d/)
+	sed -i -e "1i executors = [$1]\nhooks = \"/etc/lockerd/hooks.d\"" -e '/^executors\|^hooks/d' /etc/lockerd.toml
+	systemctl daemon-reload
+	systemctl restart lockerd
+	await lockctl status --admin /run/lockerd/admin.sock
+}
+
+drop_executors() {
+	rm -r $units/lockerd.service.d /etc/lockerd/hooks.d
+	sed -i '/^executors\|^hooks/d' /etc/lockerd.toml
+	systemctl daemon-reload
+	systemctl restart lockerd
+	await lockctl status --admin /run/lockerd/admin.sock
+}
+
+step_freeze() {
+	mount -o loop /media/volume /mnt
+	use_executors '"procs", "fs"' executors.conf
+	printf '#!/bin/sh\nenv >/run/lockerd/hook.$1\n' >/etc/lockerd/hooks.d/record
+	chmod 755 /etc/lockerd/hooks.d/record
+	hold frozen
+	local group=/sys/fs/cgroup/system.slice/frozen.service
+	lockctl freeze --node guest --cgroup $group -- grep -q 'frozen 1' $group/cgroup.events
+	grep -q 'frozen 0' $group/cgroup.events
+	await grep -q LOCKERD_ORDER /run/lockerd/hook.thaw
+	not grep NOTIFY_SOCKET /run/lockerd/hook.*
+	lockctl freeze --node guest --tree "$(pid_of frozen)" -- grep -q '^State:.T' "/proc/$(pid_of frozen)/status"
+	finish frozen
+
+	lockctl fsfreeze --node guest --timeout 3600 /mnt
+	prints 1 sh -c 'freezefs -q /mnt >&2; echo $?'
+	drop_executors # the stop thaws
+	freezefs -q /mnt
+	umount /mnt
+}
+
+# The restarted job outlives a restart of lockerd. It still runs in the step "reboot".
+step_checkpoint() {
+	use_executors '"checkpoint"' executors.conf jobs.conf
+	fresh moved
+	setsid -f lockersh --lock moved --checkpointable -- job </dev/null >>/srv/moved.log 2>&1
+	await runs moved 1
+	lockctl checkpoint --node guest --lock moved --suspend --file /root/moved.ckpt
+	await not lives moved
+	lockctl restart --node guest --file /root/moved.ckpt
+	systemctl restart lockerd
+	lives moved
+	await busy moved
+}
+
+# None of these jobs has a failover, and the two services know nothing of lockerd.service.
+hold_in_every_way() {
+	local take='lockersh --failover off --lock' name
+	echo "@reboot batch $take by-cron -- /usr/local/bin/job" >/etc/cron.d/held
+	echo "@reboot batch $take by-script --for \$\$ && LOCKER_LOCK=by-script /usr/local/bin/job" >>/etc/cron.d/held
+	rm /run/crond.reboot
+	systemctl restart cron
+	setsid -f $take by-login -- job </dev/null >/dev/null 2>&1
+	service killed-late -p 'ExecStop=sleep 15' -p KillSignal=KILL $take killed-late -- job
+	service slow $take slow 'trap "sleep 10; touch /srv/slow.clean; exit" TERM; job'
+	for name in by-cron by-script by-login killed-late slow; do await runs $name 1; done
+}
+
+check_reboot() {
+	[ -e /srv/slow.clean ]
+	not shows 'ordering cycle' journalctl -b _PID=1 2>/dev/null
+	local ready name
+	ready=$(systemctl show --value -p ActiveEnterTimestampMonotonic lockerd)
+	[ "$ready" -gt 0 ]
+	for name in cron systemd-user-sessions; do
+		[ "$ready" -le "$(systemctl show --value -p InactiveExitTimestampMonotonic $name)" ]
+	done
+	for name in by-cron by-script; do
+		await runs $name 2
+		finish $name
+	done
+	rm /etc/cron.d/held
+	[ ! -e $units/lockerd.service.d ] || drop_executors
+}
+
+hold_until_power_loss() {
+	fresh scheduler
+	unit_from_manual scheduler.service
+	systemctl enable --now scheduler
+	await runs scheduler 1
+	hold pinned --failover off
+	sync
+}
