@@ -10,6 +10,7 @@ prepare() {
 	ln -s /media/criu/bin/criu /usr/local/bin/
 	useradd --create-home batch
 	chmod 777 /srv
+	ln -s /dev/null /etc/tmpfiles.d/home.conf # it would reset that mode at each boot
 	for name in job nightly scheduler vacuum; do install scripts/vmtest/job /usr/local/bin/$name; done
 }
 
