@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -490,12 +491,12 @@ func TestUnlockAfterALostAnswer(t *testing.T) {
 			}
 			ctx, giveUp := context.WithCancel(t.Context())
 			defer giveUp()
-			n := 0
+			var n atomic.Int32
 			f.setIntercept(func(q transport.Request, w io.Writer) bool {
 				if q.Verb != transport.VerbUnlock {
 					return false
 				}
-				if n++; n == 1 {
+				if n.Add(1) == 1 {
 					f.table.free("x")
 					if tt.twice {
 						giveUp()
