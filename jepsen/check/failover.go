@@ -13,10 +13,22 @@ func isFailoverRun(s *runData) bool { return s.End.Workload == "failover" }
 // has failed over. Those are paused, and keep their kernel locks until their host learns of the loss.
 func mayMeetPausedJob(s *runData, acquire history.Pair) bool {
 	return isFailoverRun(s) && slices.ContainsFunc(s.pairs, func(job history.Pair) bool {
-		end, seen := s.audit.ends[job.Call.Fence]
 		return sameLock(job, acquire) && job.Call.Fence < acquire.Return.Fence && job.Return.Time > acquire.Call.Time &&
-			(end.Cause == "failover" || !seen && !s.audit.sawAllBetween(job.Call.Fence, acquire.Return.Fence))
+			mayHaveFailedOver(s, job.Call.Fence, acquire.Return.Fence)
 	})
+}
+
+// mayHaveFailedOver says whether a hold may have failed over before the grant of the fence next.
+func mayHaveFailedOver(s *runData, fence, next uint64) bool {
+	switch end, seen := s.audit.ends[fence]; {
+	case !seen:
+		return !s.audit.sawAllBetween(fence, next)
+	case end.Cause == "broken" || end.Cause == "limit":
+		// A hold that was already ending keeps that cause. Only the event "late" shows the silence.
+		return slices.ContainsFunc(s.Events, func(e history.Event) bool { return e.Kind == "late" && e.Fence == fence })
+	default:
+		return end.Cause == "failover"
+	}
 }
 
 // sameLock says whether the operation job is a Job under the lock of an acquire.

@@ -33,11 +33,21 @@ func failoverScript(after time.Duration, cause string) *script {
 
 func TestJobMayExistAfterItsFailoverButNotRun(t *testing.T) {
 	for _, c := range []struct {
-		cause string
-		ran   bool
-		want  Verdict
-	}{{"failover", false, Pass}, {"failover", true, Fail}, {"owner", false, Fail}} {
+		cause     string
+		late, ran bool
+		want      Verdict
+	}{
+		{"failover", true, false, Pass},
+		{"failover", true, true, Fail},
+		{"owner", true, false, Fail},
+		{"broken", true, false, Pass},
+		{"broken", true, true, Fail},
+		{"broken", false, false, Fail},
+	} {
 		s := failoverScript(12*time.Second, c.cause)
+		if c.late {
+			s.event("late", "l", "a", 1, "")
+		}
 		s.end.Overlaps = []Overlap{{"a", "b", c.ran}}
 		if v := verdictOf(t, s, "one job at a time"); v != c.want {
 			t.Errorf("%+v: got %s", c, v)
