@@ -43,3 +43,15 @@ func TestFailoverRenewsAfterAQuarterOfItsTime(t *testing.T) {
 		}
 	}
 }
+
+func TestStandInGivesAnEndingHoldNoMoreTime(t *testing.T) {
+	for _, standIn := range []bool{false, true} {
+		extended := false
+		o := Options{Failover: time.Minute, Hooks: Hooks{Renewed: func(time.Duration) { extended = true }}}
+		h := &hold{l: &Locker{opts: o}, standIn: standIn}
+		h.ending.Store(true)
+		if h.reportRenewed(); extended == standIn {
+			t.Errorf("standIn is %v: extended is %v", standIn, extended)
+		}
+	}
+}

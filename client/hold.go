@@ -169,6 +169,9 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 
 // reportRenewed passes the new end of the lease to Hooks.Renewed.
 func (h *hold) reportRenewed() {
+	if h.standIn && h.ending.Load() {
+		return // nobody ends the job, so it must pause before the cluster ends the hold
+	}
 	if lease := h.l.opts.term(); lease > 0 && h.l.opts.Hooks.Renewed != nil {
 		h.l.opts.Hooks.Renewed(h.renewed + lease)
 	}

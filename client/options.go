@@ -119,7 +119,7 @@ type Options struct {
 	// Notice is the time that the program needs to end its work. If it is not 0, a break or the hold
 	// limit does not free the lock at once. Lost fires, and the next holder waits until Unlock, but at
 	// most for Notice. A Notice above one hour counts as one hour. Servers that are too old for it
-	// free the lock at once. Notice implies Probe.
+	// free the lock at once. Notice implies Probe. With Failover, the hold may last longer by up to that time.
 	Notice time.Duration
 	// With Probe, other waiters pass this one while the program is stopped, frozen or in a debugger,
 	// or while a hook blocks. That costs one round trip at the end of a wait.

@@ -123,6 +123,9 @@ func (rt *router) leaderLink() *link {
 // noLeader returns ErrNoLeader, with the number of servers that can be reached.
 func (rt *router) noLeader() error {
 	up, all := rt.reachable()
+	if all == 0 {
+		return fmt.Errorf("%w: no servers reachable", ErrNoLeader)
+	}
 	return fmt.Errorf("%w: %d of %d servers reachable", ErrNoLeader, up, all)
 }
 

@@ -27,7 +27,7 @@ func (h *Hold) deadline() (first Millis, why Cause) {
 		}
 	}
 	if h.Ending != nil {
-		consider(h.Ending.At, h.Notice, h.Ending.Cause)
+		consider(h.Ending.At, h.EndingTime(), h.Ending.Cause)
 	} else {
 		consider(h.Granted, h.Limit, CauseLimit)
 	}

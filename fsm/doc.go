@@ -109,7 +109,8 @@
 // A holder needs time to end its job. So a hold with a Notice ([Extras]) outlasts a [Break] and its
 // limit. It is then ending ([Ending]), and its holder gets an [EventEnding]. The hold ends when the
 // Notice has passed, or earlier in any usual way: by a release, with its process or its lease, or by
-// a Break with Now. Its event and its run have the cause of the Ending in every case.
+// a Break with Now. Its event and its run have the cause of the Ending in every case. With a Failover,
+// the hold also lasts until a silent holder has paused its job: see [Hold.EndingTime].
 //
 // Nothing revives an ending hold. A request under rule 1 is refused, and a [Suspend] gets NotHeld.
 // [Renew], [Move] and [KeptBy] work as before.

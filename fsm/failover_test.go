@@ -33,3 +33,32 @@ func TestRestoreRefusesImpossibleFailovers(t *testing.T) {
 		}
 	}
 }
+
+func TestEndingHoldLastsUntilItsJobIsPaused(t *testing.T) {
+	broken, renewed := Break{Locks: []string{"a"}}, Renew{Owner: "ann", Fence: 1}
+	for name, c := range map[string]struct {
+		steps      map[Millis]Command
+		limit, end Millis
+	}{
+		"cut off":             {steps: map[Millis]Command{5000: renewed, 10_000: broken}, end: 65_000},
+		"cut off, limit":      {limit: 10_000, end: 60_000},
+		"silent for long":     {steps: map[Millis]Command{90_000: broken}, end: 110_000},
+		"renews once more":    {steps: map[Millis]Command{10_000: broken, 12_000: renewed}, end: 72_000},
+		"renews all the time": {steps: map[Millis]Command{10_000: broken, 50_000: renewed, 89_000: renewed}, end: 90_000},
+	} {
+		m := New()
+		apply(m, UseFormat{Format: FormatNotice},
+			Acquire{Owner: "ann", Locks: broken.Locks, Limit: c.limit, Extras: Extras{Notice: 20_000, Failover: 60_000}})
+		for now := Millis(1000); now <= c.end+1000; now += 1000 {
+			e := Entry{Now: now}
+			if step := c.steps[now]; step != nil {
+				e.Proposals = []Proposal{{Command: step}}
+			}
+			m.Apply(e)
+			mustCheck(t, m)
+			if held := m.Hold(1) != nil; held != (now <= c.end) {
+				t.Fatalf("%s: held is %v at %d, want the end just after %d", name, held, now, c.end)
+			}
+		}
+	}
+}

@@ -17,11 +17,19 @@ const (
 )
 
 // Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
-// for Hold.Notice. An Ending is never changed.
+// for [Hold.EndingTime]. An Ending is never changed.
 type Ending struct {
 	Cause Cause  // CauseBroken or CauseLimit
 	By    string // with CauseBroken
 	At    Millis // Hold.Notice counts from here
+}
+
+// EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
+// with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
+// The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
+func (h *Hold) EndingTime() Millis {
+	paused := max(h.Renewed+h.Failover, h.Ending.At) - h.Ending.At
+	return min(max(paused, h.Notice), h.Notice+h.Failover)
 }
 
 // Move ties a hold to another process of the same host. The hold keeps its fence, request and

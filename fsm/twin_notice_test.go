@@ -23,7 +23,8 @@ func (t *twin) dueHolds() {
 			if h.Ending == nil {
 				due(h.Granted, h.Limit, CauseLimit)
 			} else {
-				due(h.Ending.At, h.Notice, CauseNone)
+				end := h.Ending.At + h.Notice
+				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
 			due(h.Renewed, h.Lease, CauseLease)
 			if h.Orphaned != nil {

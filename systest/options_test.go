@@ -31,12 +31,12 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	test("once, if the first host cannot start the command", func(u *user) {
 		_, end := u.hold(a, "--lock undone")
 		broken := u.start(a, "echo '#!/none' >broken; chmod +x broken; lockersh --lock undone --once 1h -- ./broken")
-		u.until(a, "lockctl why undone", "place is 1 of 1")
+		u.until(a, "lockctl why undone", "(?s)PLACE.*\n1 ")
 		stopped := u.start(b, "exec lockersh --lock undone --once 1h echo stopped")
-		u.until(a, "lockctl why undone", "place is 2 of 2")
+		u.until(a, "lockctl why undone", "(?s)PLACE.*\n2 ")
 		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGSTOP))
 		runner := u.start(c, "lockersh --lock undone --once 1h 'echo ran; until [ -e end ]; do sleep 0.1; done'")
-		u.until(a, "lockctl why undone", "place is 3 of 3")
+		u.until(a, "lockctl why undone", "(?s)PLACE.*\n3 ")
 		end()
 		broken.want(127, "lockersh: .*\n")
 		runner.shows("ran\n")
@@ -48,9 +48,9 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	test("once with a retry", func(u *user) {
 		first, _ := u.hold(a, "--lock retry --once 1h --once-retry")
 		second := u.start(b, "lockersh --lock retry --once 1h --once-retry echo ran")
-		u.until(a, "lockctl why retry", "place is 1 of 1")
+		u.until(a, "lockctl why retry", "(?s)PLACE.*\n1 ")
 		third := u.start(c, "lockersh --lock retry --once 1h --once-retry echo twice")
-		u.until(a, "lockctl why retry", "place is 2 of 2")
+		u.until(a, "lockctl why retry", "(?s)PLACE.*\n2 ")
 		must(u.t, syscall.Kill(-first.Process.Pid, syscall.SIGKILL))
 		first.want(128+9, "held\n")
 		second.want(0, "ran\n")
@@ -90,7 +90,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		for _, s := range jobs {
 			s.shows("held\n")
 		}
-		u.until(a, "touch x y; lockctl why y; lockctl why z", "(?s)place is 1.*place is 1")
+		u.until(a, "touch x y; lockctl why y; lockctl why z", "(?s)PLACE.*PLACE")
 		u.start(a, "touch z").want(0, "")
 		jobs[2].shows(fmt.Sprintf(`lockersh: deadlock: "%s" holds "z" and waits for "x"; "%s" holds "x" and waits for "y"; "%s" holds "y" and waits for "z"; still waiting`, owner(c), owner(a), owner(b)))
 		u.start(a, "lockctl break z").want(0, "Broken.*\n")
@@ -101,7 +101,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		jobs = []*shellRun{job(a, "p", "q", ""), job(c, "q", "p", "--fail-on-deadlock")}
 		jobs[0].shows("held\n")
 		jobs[1].shows("held\n")
-		u.until(a, "touch p; lockctl why q", "place is 1")
+		u.until(a, "touch p; lockctl why q", "(?s)PLACE.*\n1 ")
 		u.start(a, "touch q").want(0, "")
 		jobs[1].want(77, "held\nlockersh: deadlock: .*\n")
 		jobs[0].want(0, "held\ndone\n")
@@ -168,7 +168,7 @@ func TestClusterThatDiesDuringTheWaitIsNotBusy(t *testing.T) {
 	u, n := newUser(t, f), f.Nodes[0]
 	u.hold(n, "--lock a")
 	waiter := u.start(n, "lockersh --lock a --timeout 8 --busy-status 0 --quiet echo ran")
-	u.until(n, "lockctl why a", "place is 1")
+	u.until(n, "lockctl why a", "(?s)PLACE.*\n1 ")
 	n.Kill()
 	waiter.want(75, "lockersh: gave up .*no lock server has answered\n")
 }

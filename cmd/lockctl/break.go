@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -23,6 +25,10 @@ import (
 
 // breaksAtOnce bounds the requests of breakEach. Each may wait for a job to end.
 const breaksAtOnce = 64
+
+// noticeLook is the time between two looks of watchNotices. A lockersh that answers releases its hold
+// with more time left than that.
+const noticeLook = 2 * time.Second
 
 // breaker has the arguments of lockctl break.
 type breaker struct {
@@ -82,19 +88,68 @@ func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
 			return a, err
 		}
 	}
-	if b.host == "" && len(holds) < 2 {
-		return show(cmd, b.program, b.request(b.BreakRequest), b.print)
-	}
 	if asks && len(holds) > 1 {
 		if err := b.confirm(ctx, holds); err != nil {
 			return a, err
 		}
+	}
+	stop := b.watchNotices(ctx)
+	defer func() {
+		if owners := stop(); err == nil && len(owners) > 0 {
+			fmt.Fprintf(b.errs, "lockctl: %s never answered the break, so the job may still run: check its host\n", names(owners))
+		}
+	}()
+	if b.host == "" && len(holds) < 2 {
+		return show(cmd, b.program, b.request(b.BreakRequest), b.print)
 	}
 	if a, err = b.breakEach(ctx, holds); b.json {
 		return a, cmp.Or(err, b.printJSON(a))
 	}
 	b.print(a)
 	return a, err
+}
+
+// watchNotices follows the ending holds while a break waits. The table does not record whether such a
+// hold was released. So stop returns the owners of those that have lasted for their whole time.
+func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
+	type notice struct {
+		owner string
+		end   time.Time
+	}
+	notices := make(map[uint64]notice)
+	hasTime := func(_ uint64, n notice) bool { return time.Now().Before(n.end) }
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(noticeLook):
+			}
+			asked := time.Now()
+			holds, err := b.holds(ctx)
+			if err != nil {
+				continue
+			}
+			maps.DeleteFunc(notices, hasTime)
+			for _, h := range holds {
+				if h.Ending != nil {
+					notices[h.Fence] = notice{h.Owner, asked.Add(time.Duration(h.Ending.Left) * time.Millisecond)}
+				}
+			}
+		}
+	})
+	return func() (owners []string) {
+		cancel()
+		watching.Wait()
+		maps.DeleteFunc(notices, hasTime)
+		for _, n := range notices {
+			owners = append(owners, n.owner)
+		}
+		slices.Sort(owners)
+		return slices.Compact(owners)
+	}
 }
 
 func (b *breaker) request(r api.BreakRequest) question[api.BreakAnswer] {

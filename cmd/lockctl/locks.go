@@ -67,6 +67,9 @@ func (p *program) showLocksOn(ctx context.Context, q admin.LockQuery, host strin
 		return p.printJSON(t)
 	}
 	p.printLocks(t, "(not held there)")
+	if len(t.Holds)+len(t.Waiters) == 0 {
+		fmt.Fprintf(p.errs, "lockctl: found nothing for the host %s; lockctl hosts lists the names\n", plain(host))
+	}
 	return nil
 }
 

@@ -89,6 +89,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	ask("members", 0, `n1 +leader`)
 	ask("doctor orders --admin "+admin, 0, `lockerd +orders +ok +n1 \(leader\) at `, `admin +orders +limited +n1 .* start it with --executors`)
 	ask("locks", 0, `a +alice +1 +exclusive .* 1\n`, `\n  waits +bob +- +exclusive .* #1\n`)
+	ask("locks --host typo", 0, `Nothing is held`, `typo; lockctl hosts`)
 	ask("locks A", 0, `Nothing is held`, `A is not in use; did you mean a\?`)
 	// A new cluster refuses pauses until it uses fsm.FormatPauses. The first drain waits up to 3 s
 	// for that format. On a busy machine this may be too short, so the result is ignored.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/account"
@@ -36,7 +37,7 @@ func (p *program) whyCommand() *cobra.Command {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
 			user := "_" + account.Word()     // a default owner name ends like this: see client.DefaultUser
 			_, err := show(cmd, p, whyOf(args[0], user), func(why api.Why) {
-				for _, line := range explain.Lines(why, func(owner string) bool { return strings.HasSuffix(owner, user) }) {
+				for _, line := range explain.Lines(why, func(owner string) bool { return isYours(owner, user) }) {
 					fmt.Fprintln(p.out, line)
 				}
 				p.printQueue(why)
@@ -44,6 +45,12 @@ func (p *program) whyCommand() *cobra.Command {
 			return err
 		},
 	}
+}
+
+// isYours reports whether an owner is the caller, whose default names end with suffix. A person is the
+// same on all hosts, but each host has its own root.
+func isYours(owner, suffix string) bool {
+	return strings.HasSuffix(owner, suffix) && (suffix != "_root" || strings.HasPrefix(owner, client.FQDN()+"_"))
 }
 
 func (p *program) printQueue(why api.Why) {

@@ -37,7 +37,11 @@ func (o *options) runCheck(ctx context.Context, out io.Writer, log hclog.Logger)
 	if o.gossip != off {
 		text += ", which other nodes reach at " + cmp.Or(o.advertise, o.gossip)
 	}
-	_, err := fmt.Fprintf(out, "The configuration is valid for %s.\n", getopt.Printable(text))
+	source := "No file was read: name one with --config."
+	if o.config != "" {
+		source = "Read " + getopt.Printable(o.config) + "."
+	}
+	_, err := fmt.Fprintf(out, "%s The configuration is valid for %s.\n", source, getopt.Printable(text))
 	return err
 }
 

@@ -42,6 +42,17 @@ func TestCheckFindsWhatAStartWouldAndWritesNothing(t *testing.T) {
 	}
 }
 
+func TestCheckSaysWhichFileItRead(t *testing.T) {
+	file := configFile(t, "")
+	for args, want := range map[string]string{"": "No file was read: name one with --config", "--config " + file: "Read " + file} {
+		var out strings.Builder
+		code := run(append([]string{"--check", "--data-dir", t.TempDir()}, strings.Fields(args)...), env(), nil, &out, &out)
+		if code != exitOK || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: got status %d and %q, want %q", args, code, &out, want)
+		}
+	}
+}
+
 func TestNodeFindsItsOwnAddress(t *testing.T) {
 	own := netip.MustParseAddr("192.0.2.1")
 	here, there, lo := route{own, true}, route{own, false}, route{netip.MustParseAddr("127.0.0.1"), true}

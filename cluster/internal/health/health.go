@@ -158,6 +158,8 @@ func (f *Facts) checkNode(p *findings) {
 	case f.NoLeader != nil && f.Bootstrap != "":
 		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
 			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(true)))
+	case f.NoLeader != nil && len(f.Servers) == 0: // an agent forgets the servers that were stopped
+		p.add(api.Critical, "majority", "start lockerd on the servers"+f.joinText()+"; if they run, check --join, the keys and the firewall", "%v", f.NoLeader)
 	case f.NoLeader != nil && len(f.servers(false)) == 0:
 		p.add(api.Critical, "majority", "wait for the election; if this lasts, check --join, the keys and the firewall", "%v", f.NoLeader)
 	case f.NoLeader != nil:

@@ -56,6 +56,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 			f.NoLeader, f.Bootstrap, f.Join, f.Outdated = noLeader, "2 servers found", []string{"n3:1754"}, []string{"x"}
 		}},
 		{"majority", api.Critical, "missing: n2 / start the missing", func(f *Facts) { f.NoLeader, f.Servers[1].Reachable = noLeader, false }},
+		{"majority", api.Critical, "start lockerd on the servers", func(f *Facts) { f.NoLeader, f.Servers = noLeader, nil }},
 		{"majority", api.Critical, "wait for the election", func(f *Facts) { f.NoLeader, f.Backup = noLeader, noLeader }},
 		{"disk", api.Critical, "with 3 MB free / make room", func(f *Facts) { f.DiskLow, f.DiskFree, f.Reports["1"] = true, 3<<20, Report{DiskLow: true} }},
 		{"disk", api.Warning, "server n2 is nearly full", func(f *Facts) { f.Reports["2"] = Report{DiskLow: true} }},

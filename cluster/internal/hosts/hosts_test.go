@@ -35,6 +35,7 @@ type site struct {
 	offError error
 	offBusy  bool
 	deposed  error
+	askError error // of Config.Holders
 }
 
 func scene(t *testing.T, name string, play func(*site)) {
@@ -95,7 +96,7 @@ func (s *site) elect() {
 					ages[h.Fence] = 0
 				}
 			}
-			return ages, nil
+			return ages, s.askError
 		},
 		PowerOff: PowerOff{After: time.Minute, Run: s.powerOff},
 	})
@@ -338,6 +339,29 @@ func TestPowerOff(t *testing.T) {
 			s.pass(65)
 			s.speaking["a"] = true
 		}, "a", "a:unwatched"},
+		"returns, and then loses its power": {func(s *site) {
+			die(s, "a")
+			s.pass(65)
+			if r := s.m.Hosts().Find(fsm.Origin{Host: "a", Boot: "a"}); !strings.Contains(r.Note, "being switched off") {
+				s.Errorf("got the note %q while the command runs", r.Note)
+			}
+			s.boot("a", "a", fsm.Computer{})
+			s.take("new", "a", "a")
+			delete(s.nodes, "a")
+			s.askError = context.DeadlineExceeded
+			s.pass(5)
+			s.askError = nil
+			s.pass(5)
+			s.want("a")
+		}, "a", "a"},
+		"answers after the command, and is then cut off": {func(s *site) {
+			die(s, "a")
+			s.pass(65)
+			s.boot("a", "a", fsm.Computer{})
+			s.pass(10)
+			delete(s.nodes, "a")
+			s.offError = errors.New("no")
+		}, "a a", "a:silent"},
 		"client names a silent host": {func(s *site) { die(s, "a", func(a *fsm.Acquire) { a.Process.Boot = "" }) }, "", "a:silent"},
 		"client names another host":  {func(s *site) { die(s, "a", func(a *fsm.Acquire) { a.Process.Host = "up0" }) }, "a", "a"},
 		"client invents a host":      {func(s *site) { s.take("a", "db", "1", attended); s.take("a", "", "") }, "", "a:silent"},

@@ -24,6 +24,11 @@ type PowerOff struct {
 // that, or more than a third of all hosts, point to a fault of the network.
 const maxSilent = 3
 
+// offPatience is how long a host may take to count as silent after it was switched off.
+const offPatience = time.Minute
+
+var errAnswered = errors.New("the host has answered")
+
 var plainName = regexp.MustCompile(`^\w[\w.-]*$`)
 
 // switchOffHosts switches off one host after the other, until ctx ends.
@@ -39,7 +44,11 @@ func (w *Watch) switchOffHosts(ctx context.Context) {
 			if err := w.Confirm(ctx); err != nil {
 				return err
 			}
-			return w.stillSilent(ctx, h, latest(h.since, h.heard()))
+			if err := w.stillSilent(ctx, h, latest(h.since, h.heard())); err != nil {
+				return err
+			}
+			h.note = "it is being switched off"
+			return nil
 		})
 		if h != nil && err == nil {
 			w.switchOff(ctx, h, name)
@@ -49,22 +58,40 @@ func (w *Watch) switchOffHosts(ctx context.Context) {
 
 func (w *Watch) switchOff(ctx context.Context, h *host, name string) {
 	w.Log.Warn("switching off a silent host, because requests wait for its locks", "host", name)
-	began, fence := time.Now(), w.lastFence()
-	failure := w.PowerOff.Run(ctx, name)
-	err := w.locked(ctx, func() error {
-		if h.tried = time.Now(); failure != nil {
-			h.note = "the power-off command has failed: see the leader's log"
-			return failure
-		}
-		if err := w.stillSilent(ctx, h, began); err != nil {
-			return err
-		}
-		return w.forget(ctx, h.Origins(), fence, "power-off")
+	note := "the power-off command has failed: see the leader's log"
+	err := w.PowerOff.Run(ctx, name)
+	if err == nil {
+		note, err = "", w.forgetWhenSilent(ctx, h)
+	}
+	_ = w.locked(ctx, func() error { // it fails only at the end of the leader's term
+		h.tried, h.note = time.Now(), note
+		return nil
 	})
 	if err != nil {
 		w.Log.Error("cannot be sure that a host is off: its locks stay held", "host", name, "error", err)
 	} else {
 		w.Log.Warn("a host is switched off, and its locks are free", "host", name)
+	}
+}
+
+// forgetWhenSilent forgets a host that has just been switched off, unless it answers from now on. The
+// host may have returned while the command ran. Its connections then outlast its power for a while.
+func (w *Watch) forgetWhenSilent(ctx context.Context, h *host) error {
+	off, fence := time.Now(), w.lastFence()
+	for {
+		err := w.locked(ctx, func() error {
+			current := w.hosts[h.Record.Origin]
+			if current == nil {
+				return nil // it has no claims left
+			}
+			if err := w.stillSilent(ctx, current, off); err != nil {
+				return err
+			}
+			return w.forget(ctx, current.Origins(), fence, "power-off")
+		})
+		if err == nil || errors.Is(err, errAnswered) || time.Since(off) > offPatience || !sleep(ctx, roundEvery) {
+			return err
+		}
 	}
 }
 
@@ -74,8 +101,11 @@ func (w *Watch) stillSilent(ctx context.Context, h *host, since time.Time) error
 		return err
 	}
 	// The age of an old message varies a little from one question to the next.
-	if h.connected || h.heard().After(since.Add(roundEvery)) || h.quiet() < SilentAfter {
-		return errors.New("the host has answered")
+	if h.heard().After(since.Add(roundEvery)) {
+		return errAnswered
+	}
+	if h.connected || h.quiet() < SilentAfter {
+		return ErrTooEarly
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (v *View) Hold(i int) api.Hold {
 		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard)}
 	}
 	if e := h.Ending; e != nil {
-		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.Notice)-int64(now-e.At))}
+		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.EndingTime())-int64(now-e.At))}
 	}
 	if s := h.Suspended; s != nil {
 		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(now - s.At), Context: s.Context, Ending: !s.Ended}

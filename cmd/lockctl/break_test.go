@@ -1,0 +1,35 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+)
+
+func TestBreakNamesHoldersThatNeverAnswered(t *testing.T) {
+	testenv.Slow(t)
+	var looks atomic.Int32
+	ended := make(chan struct{})
+	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/break" {
+			io.Copy(io.Discard, r.Body)
+			select {
+			case <-ended:
+			case <-r.Context().Done():
+			}
+			io.WriteString(w, `{"locks":["a"],"owners":["ann","bob"]}`)
+			return
+		}
+		if r.URL.Path == "/v1/locks" && looks.Add(1) == 2 {
+			close(ended)
+		}
+		io.WriteString(w, `{"holds":[{"owner":"ann","fence":1,"ending":{"left_ms":0}},{"owner":"bob","fence":2,"ending":{"left_ms":600000}}]}`)
+	}))
+	if code, _, errs := lockctl(t, addr, "break a"); code != 0 || !strings.HasPrefix(errs, "lockctl: ann never answered") {
+		t.Errorf("got status %d and %q, want 0 and a line about ann alone", code, errs)
+	}
+}
