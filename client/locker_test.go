@@ -10,8 +10,8 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"syscall"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
