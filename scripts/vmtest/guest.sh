@@ -214,6 +214,7 @@ step_notify() {
 	unit_from_manual scheduler.service.d/notify.conf
 	check_service activating
 	prints infinity systemctl show --value -p TimeoutStartUSec scheduler
+	rm -r $units/scheduler.service.d # with it, a boot on standby never counts as finished
 }
 
 step_slurm() {
