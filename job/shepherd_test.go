@@ -150,13 +150,13 @@ func TestCopiesOfASignalReachTheCommandOnce(t *testing.T) {
 			j := startShepherded(t, `exec "$0" signals`)
 			j.out.next()
 			for _, pid := range targets(j) {
-				_ = syscall.Kill(pid, syscall.SIGHUP)
+				_ = syscall.Kill(pid, syscall.SIGINT)
 				time.Sleep(time.Millisecond) // so that the kernel does not merge the copies
 			}
 			first := j.out.next()
 			_ = syscall.Kill(j.shepherd, syscall.SIGTERM) // this one comes after all copies
-			if got := first + " " + j.out.next(); got != "1 15" {
-				t.Errorf("the command got the signals %s, want 1 15", got)
+			if got := first + " " + j.out.next(); got != "2 15" {
+				t.Errorf("the command got the signals %s, want 2 15", got)
 			}
 		})
 	}
