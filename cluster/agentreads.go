@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
@@ -102,8 +103,11 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 	}
 	f, err := decoded[uint64](a.router.askServer(ctx, peerwire.AskFormat, nil))
 	a.heardFormat.Store(f)
-	if errors.As(err, new(remoteError)) {
-		return 1, nil // the leader runs a release from before AskFormat
+	switch {
+	case !errors.As(err, new(remoteError)):
+		return f, err
+	case strings.Contains(err.Error(), "does not know question"):
+		return 1, nil // the leader runs the first release, which lacks AskFormat
 	}
-	return f, err
+	return 0, a.router.noLeader() // that server could not read its table
 }

@@ -50,10 +50,12 @@ func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, ref
 	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
 		format, err := n.role.usedFormat(ctx)
 		switch fitted, refusal := fsm.ForFormat(c, format); {
+		case err != nil: // the format is unknown, and a guess could drop a term of the request
+			return nil, nil, err
 		case refusal == nil:
 			return fitted, nil, nil
-		case err != nil || ctx.Err() != nil || time.Now().After(until) || errors.Is(refusal, fsm.ErrFormat):
-			return nil, refusal, cmp.Or(err, ctx.Err())
+		case ctx.Err() != nil || time.Now().After(until) || errors.Is(refusal, fsm.ErrFormat):
+			return nil, refusal, ctx.Err()
 		}
 	}
 }

@@ -81,6 +81,9 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 		if cmd, refusal, err = n.fitFormat(ctx, cmd); refusal != nil {
 			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error()}, err
 		}
+		if err != nil {
+			return fsm.Result{}, err
+		}
 	}
 	if d := n.pending.Leaderless(); d > n.cfg.NoLeaderGrace {
 		return fsm.Result{}, n.router.noLeader()
