@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testsig"
 )
 
 // The program "wrap" normally has a shepherd, as lockersh has. freezethaw and lockctl have none.
@@ -141,6 +142,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 }
 
 func TestCopiesOfASignalReachTheCommandOnce(t *testing.T) {
+	testsig.Default() // an earlier Prepare has made us ignore the signals that our parent ignores
 	for name, targets := range map[string]func(*shepherded) []int{
 		"shepherd":        func(j *shepherded) []int { return []int{j.shepherd} },
 		"timeout":         func(j *shepherded) []int { return []int{j.wrapper, -j.wrapper} },

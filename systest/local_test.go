@@ -109,9 +109,9 @@ func TestStopsOfTheLocalServerHarmNoJob(t *testing.T) {
 func TestLogoutDoesNotFreeTheLockOfAKilledCommand(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)
-	// The command kills lockersh. After that, only the anchor keeps the lock held. The anchor is a
-	// connection to the server, and the command's child has inherited it.
-	u.start(nil, `lockersh --local --lock a '(until [ -e end ]; do sleep 0.1; done) & kill -9 $PPID; wait'; true`).want(0, "(?s).*")
+	// The command kills lockersh and its shepherd. After that, only the anchor keeps the lock held. The
+	// anchor is a connection to the server, and the command's child has inherited it.
+	u.start(nil, `lockersh --local --lock a '(until [ -e end ]; do sleep 0.1; done) & kill -9 $(cut -d" " -f4 /proc/$PPID/stat) $PPID; wait'; true`).want(0, "(?s).*")
 	must(t, os.Rename(filepath.Join(u.home, "run"), filepath.Join(u.home, "gone")))
 	u.start(nil, "lockersh --local --lock a --timeout 3 --quiet echo twice").want(75, "(lockersh: gave up .*\n)?")
 	u.start(nil, "touch end; lockersh --local --lock a echo next").want(0, "next\n")
