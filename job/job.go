@@ -318,12 +318,12 @@ func (j *Job) Lost() { j.once.Do(func() { close(j.lost) }) }
 // stopToo stops this process after its child pid has stopped. The shell that waits for us then sees a
 // stopped job, as if it had started the command itself.
 func (j *Job) stopToo(pid int) (stopped bool) {
+	foreground := foregroundGroup()
 	// Stop only if our parent is a shell with job control, which can continue us. Also check that
 	// the child is still stopped: it may have been continued before we learned of the stop.
 	if !j.tty || orphanedGroup() || !isStopped(pid) {
 		return false
 	}
-	foreground := foregroundGroup()
 	stopSelf()
 	if group, err := syscall.Getpgid(pid); err == nil && !inOurGroup(pid) {
 		// The child has made a group of its own, as an interactive shell does. fg knows only our group.

@@ -253,6 +253,9 @@ func (s *supervisor) childChanged(c change) {
 // processes that the command has left in our group. For these, SIGSTOP does not count: it may be
 // meant for just one of them.
 func (s *supervisor) childStopped(c change) {
+	if sig := c.status.StopSignal(); (sig == syscall.SIGTTIN || sig == syscall.SIGTTOU) && inOurGroup(c.pid) {
+		return // the terminal stops us by the same signal, and a second stop could come after fg
+	}
 	leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
 	if (s.herd.isCommand(c.pid) || leftBehind) && !s.herd.Lost {
 		s.stopWith(c.pid)
