@@ -3,6 +3,7 @@ package job
 import (
 	"errors"
 	"os"
+	"os/signal"
 	"runtime"
 	"strings"
 	"sync"
@@ -225,6 +226,9 @@ func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) erro
 	var w *witness
 	var err error
 	if j.link != nil {
+		if j.tty { // the command runs before we learn of it, and Ctrl-Z must not stop us ahead of the command
+			defer signal.Stop(notifyStops())
+		}
 		w, err = j.openShepherd(changes, inherited)
 	} else {
 		err = openGate(j.gate, changes, inherited, func() { w = j.takeOver() })
