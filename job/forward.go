@@ -33,7 +33,8 @@ func (s *supervisor) passOn(sig syscall.Signal) {
 	case s.witness.saw(sig, spread):
 		s.groupSignals[sig] = time.Now()
 	case !isCopy:
-		s.forward(sig)
+		s.tell(order{Signal: sig})
+		s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }
 
@@ -55,14 +56,11 @@ func (s *supervisor) passOnHalt(sig syscall.Signal) {
 		s.stopWith(s.herd.Command)
 		return
 	}
-	if !s.witness.saw(sig, groupSpread) {
-		s.forward(sig)
+	if !s.witness.saw(sig, groupSpread) && s.herd.Command != 0 {
+		// Not through the shepherd: a SIGCONT could then arrive after we have stopped with the command.
+		_ = syscall.Kill(s.herd.Command, sig)
+		s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
 	}
-}
-
-func (s *supervisor) forward(sig syscall.Signal) {
-	s.tell(order{Signal: sig})
-	s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
 }
 
 // lateSignal is a signal that we passed on to the command, and that the witness may have
@@ -82,7 +80,7 @@ func (s *supervisor) checkWitnessLater(d time.Duration, l lateSignal) {
 	})
 }
 
-// checkWitness runs a moment after forward has passed on a signal that the witness had not received.
+// checkWitness runs a moment after we have passed on a signal that the witness had not received.
 // If the witness has received the signal since, there are two possible causes:
 //   - The same signal reached the witness late. The witness must forget it, or the next such signal
 //     would count as sent to the group.
