@@ -2,7 +2,7 @@
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/testing.md
 # make ruff mypy checks the Python client
-# make jepsen breaks real clusters on purpose, for about two minutes, as root
+# make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
