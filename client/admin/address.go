@@ -76,7 +76,7 @@ func parseAddresses(list string) (addrs []string, https bool, err error) {
 			addr = "127.0.0.1" + addr // lockerd reads LOCKERD_HTTP too, and listens on all addresses then
 		}
 		host, port, _ := clientconfig.SplitHostPort(addr)
-		if port = cmp.Or(port, defaultPort); host == "" || strings.Contains(addr, "/") || !clientconfig.IsPort(port) || clientconfig.CheckServer(addr) != nil {
+		if port = cmp.Or(port, defaultPort); host == "" || strings.ContainsAny(addr, "/@") || !clientconfig.IsPort(port) || clientconfig.CheckServer(addr) != nil {
 			return nil, false, fmt.Errorf("the HTTP address %q must be HOST or HOST:PORT; put commas between addresses", word)
 		}
 		addrs = append(addrs, net.JoinHostPort(host, port))

@@ -138,6 +138,7 @@ func TestAddressesAsPeopleTypeThem(t *testing.T) {
 
 func FuzzAddresses(f *testing.F) {
 	f.Add("a, https://[::1]:80/ :80")
+	f.Add("@")
 	f.Fuzz(func(t *testing.T, list string) {
 		addrs, _, _ := parseAddresses(list)
 		for _, addr := range addrs {
