@@ -44,8 +44,9 @@ const gateName = "job-gate"
 const maxOpening = 8 << 20
 
 // firstInherited is the lowest number of the descriptors that commands inherit from us. It is
-// high, because scripts use the low numbers themselves.
-const firstInherited = 100
+// high, because scripts use the low numbers themselves. But Linux starts a process with room for 64
+// descriptors, and a process with threads waits some milliseconds for more (expand_fdtable in fs/file.c).
+const firstInherited = 51
 
 // AtGate must be the first call in main of a program that uses this package. The package starts its
 // helper processes by running the same program again. In such a process, AtGate runs the helper and
