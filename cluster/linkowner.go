@@ -27,7 +27,7 @@ type linkOwner interface {
 	linkDown()
 	// serverDied is called when the server's process has ended.
 	serverDied(id string)
-	// handle handles a frame that is no answer to the link's own pings and questions. It must not keep b.
+	// handle handles a frame that does not answer the link's own pings and questions. It must not keep b.
 	handle(l *link, kind byte, b []byte) error
 }
 

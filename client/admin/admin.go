@@ -43,7 +43,7 @@ const (
 	maxFailure = 64 << 10
 )
 
-// Options say where the cluster is, and who asks. [FromEnvironment] returns those that lockctl uses.
+// Options say where the cluster is, and how the client proves its identity. [FromEnvironment] returns those that lockctl uses.
 type Options struct {
 	// Addrs are the HTTP ports of nodes of one cluster: HOST, HOST:PORT or a URL. An entry may be a
 	// list with commas. Every address of a name counts as a node.
