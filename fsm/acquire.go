@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -15,12 +16,74 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}
 	a.Process = m.intern(a.Process)
+	if a.Wants().Pass.Fence != 0 {
+		return m.admitGuest(ask, a)
+	}
 
 	// First look for the claimant's hold and waiters on all the named locks. Suppose it asked for a
 	// or b, and got b. Its retry must return the hold of b, even if a is free by now.
-	var held *claim
-	var waits []*claim
-	for _, name := range a.Locks {
+	held, waits := m.claimsOf(me, a.Locks)
+	earlier := held
+	if held == nil && len(waits) == 1 && slices.Equal(waits[0].locks(), a.Locks) && sameTerms(waits[0].wait.Request.Wants(), a.Wants()) {
+		earlier = waits[0]
+	}
+	m.resolveTake(&a, earlier)
+	if held != nil {
+		return m.reenter(ask, a, held)
+	}
+	if reason := m.slotsConflict(a, me); reason != "" {
+		return refused(reason)
+	}
+	if reason := m.unfit(&a); reason != "" {
+		return refused(reason)
+	}
+
+	if len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a) {
+		return m.rejoin(ask, a, waits[0])
+	}
+	var asked Moment
+	if a.Once != 0 {
+		if reason := m.schedule(a); reason != "" {
+			return refused(reason)
+		}
+	}
+	if a.Once != 0 || m.format >= FormatPools {
+		asked = m.ago(a.Age)
+	}
+	for _, c := range waits {
+		m.endWait(c, EventSuperseded, CauseOwner)
+	}
+	m.grantWaiters()
+
+	if owner, skip := m.ranFor(&a, asked); skip {
+		return Result{Code: Skipped, Owner: owner}
+	}
+	if a.Wants().Newest {
+		if owner, found := m.successor(&a); found {
+			return Result{Code: Replaced, Owner: owner}
+		}
+		m.replaceOlder(&a)
+	}
+	if locks := m.grantable(&a, ContactForfeit); locks != nil {
+		checks := m.checks(a, locks[0])
+		m.makeRoom(&a, locks)
+		h := m.grant(ask, a, locks, nil, nil)
+		m.grantWaiters()
+		return h.granted(m.blocker(a.Locks), checks)
+	}
+	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
+	m.want(&a)
+	if a.Block {
+		m.enqueue(ask, a, asked, &r)
+	} else if len(m.unrenewed) > 0 && m.grantable(&a, ContactWanted) != nil {
+		r.Reason = ReasonHeadStart
+	}
+	return r
+}
+
+// claimsOf returns a claimant's first hold and all its waiters on the locks.
+func (m *Machine) claimsOf(me claimant, locks []string) (held *claim, waits []*claim) {
+	for _, name := range locks {
 		l := m.locks[name]
 		if l == nil {
 			continue
@@ -36,46 +99,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 			held = s.claim
 		}
 	}
-	if held != nil {
-		return m.reenter(ask, a, held)
-	}
-	if reason := m.slotsConflict(a, me); reason != "" {
-		return refused(reason)
-	}
-
-	if len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a) {
-		return m.rejoin(ask, a, waits[0])
-	}
-	var asked Moment
-	if a.Once != 0 {
-		if reason := m.schedule(a); reason != "" {
-			return refused(reason)
-		}
-		asked = m.ago(a.Age)
-	}
-	for _, c := range waits {
-		m.endWait(c, EventSuperseded, CauseOwner)
-	}
-	m.grantWaiters()
-
-	if owner, skip := m.ranFor(&a, asked); skip {
-		return Result{Code: Skipped, Owner: owner}
-	}
-	if locks := m.grantable(&a, ContactForfeit); locks != nil {
-		checks := m.checks(a, locks[0])
-		m.makeRoom(&a, locks)
-		h := m.grant(ask, a, locks, nil, nil)
-		m.grantWaiters()
-		return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
-	}
-	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
-	m.want(&a)
-	if a.Block {
-		m.enqueue(ask, a, asked, &r)
-	} else if len(m.unrenewed) > 0 && m.grantable(&a, ContactWanted) != nil {
-		r.Reason = ReasonHeadStart
-	}
-	return r
+	return held, waits
 }
 
 // reenter answers a claimant that already holds one of the named locks: it gets the same hold
@@ -84,6 +108,9 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	h := c.hold
 	if h.Suspended != nil {
 		return refused(h.suspendedText())
+	}
+	if h.reserved() {
+		return refused(h.reservedText())
 	}
 	if h.Ending != nil {
 		return refused(fmt.Sprintf("this owner's hold of %s is ending (%v): release it first", brief(h.Locks[0]), h.Ending.Cause))
@@ -104,8 +131,15 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 		return refused(fmt.Sprintf("this owner already holds %[1]s with slots=%[2]d, and now asks for slots=%[3]d: release %[1]s first",
 			brief(h.Locks[0]), h.Slots, a.Slots))
 	}
+	t, d := a.Wants(), h.Details()
+	otherAmount := h.Mode == Slots && h.Take() != max(1, t.Take) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
+	if d.Pass != t.Pass || otherAmount && h.Under() == 0 {
+		return refused(fmt.Sprintf("this owner already holds %[1]s, and now takes another amount or has another ticket: release %[1]s first", brief(h.Locks[0])))
+	}
 	m.supersede(c, ask)
 	updated := *h
+	d.Reason, d.Replace = cmp.Or(t.Reason, d.Reason), t.Replace
+	updated.Detail = d.orNil()
 	updated.Ask, updated.Attached = ask, false
 	updated.Limit, updated.Lease = a.Limit, a.Lease
 	updated.Granted = m.now
@@ -117,7 +151,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	updated.Notice, updated.Orphaned, updated.KeptBy = a.Notice, nil, ""
 	m.replaceHold(c, &updated)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &updated))
-	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks)}
+	return h.granted(m.blocker(a.Locks), nil)
 }
 
 // rejoin answers a claimant that already waits for the same locks. The waiter keeps its
@@ -140,7 +174,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 			checks := m.checks(a, locks[0])
 			m.grantWaiters()
 			h := m.locks[locks[0]].find(c.claimant()).claim.hold
-			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: m.blocker(a.Locks), Checks: checks}
+			return h.granted(m.blocker(a.Locks), checks)
 		}
 		m.grantWaiters()
 	}
@@ -180,7 +214,7 @@ func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 // depends on its Turn: with a lower Turn, b might have to be skipped although a was allowed to wait.
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
-		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn)
+		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn) && sameTerms(a.Wants(), b.Wants())
 }
 
 // Repeats reports whether the claimant already holds one of the locks, or already waits with the
@@ -188,6 +222,7 @@ func sameRequest(a, b Acquire) bool {
 func (m *Machine) Repeats(a Acquire) bool {
 	ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks)
 	hold, wait := m.Claim(ask)
+	m.resolveTake(&a, m.asks[ask])
 	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }
 
@@ -208,17 +243,17 @@ func (m *Machine) grantable(a *Acquire, from Contact) []string {
 
 // slotsConflict returns a reason to refuse a Slots request if one of its locks is in use with
 // another number of slots, or else "". Claims of the claimant me do not count, since the new
-// request replaces them.
+// request replaces them. From FormatPools on, counts may differ.
 func (m *Machine) slotsConflict(a Acquire, me claimant) string {
-	if a.Mode != Slots {
+	if a.Mode != Slots || m.format >= FormatPools {
 		return ""
 	}
 	for _, name := range a.Locks {
 		l := m.locks[name]
-		if l == nil || l.slotSeats == 0 || l.slots == a.Slots {
+		if l == nil || l.pool == nil || l.pool.agreed == a.Slots {
 			continue
 		}
-		others := l.slotSeats
+		others := l.pool.seats
 		if s := l.find(me); s != nil {
 			if mode, _ := s.claim.mode(); mode == Slots {
 				others--
@@ -226,7 +261,7 @@ func (m *Machine) slotsConflict(a Acquire, me claimant) string {
 		}
 		if others > 0 {
 			return fmt.Sprintf("%s is in use with slots=%d, and this request has slots=%d: use the same number",
-				brief(name), l.slots, a.Slots)
+				brief(name), l.pool.agreed, a.Slots)
 		}
 	}
 	return ""

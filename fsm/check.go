@@ -29,6 +29,7 @@ func (m *Machine) check(indexes bool) error {
 	for _, check := range [...]func() error{
 		m.checkLocks, m.checkDeadlines, m.checkTurns, m.checkRemoved,
 		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkRecords,
+		m.checkPools, m.checkNewest, m.checkReservations,
 	} {
 		if err := check(); err != nil {
 			return err
@@ -70,6 +71,9 @@ func (m *Machine) checkHold(c *claim, indexes bool) error {
 	}
 	request := Acquire{
 		Owner: h.Owner, ID: h.ID, Locks: h.Locks, Mode: h.Mode, Slots: h.Slots, Process: h.Process,
+	}
+	if h.Detail != nil && h.Mode == Slots {
+		request.Slots = max(1, h.Slots) // the request may have relied on a stored count
 	}
 	if err := request.Validate(); err != nil {
 		return fmt.Errorf("I6: fence %d: %w", h.Fence, err)
@@ -173,7 +177,7 @@ func (m *Machine) checkLocks() error {
 				}
 				locks++
 				seats += l.holders.n + l.waiting()
-				if err := l.check(); err != nil {
+				if err := l.check(m.format); err != nil {
 					return err
 				}
 			}
@@ -199,11 +203,10 @@ func (l *lock) firstSeated() *claim {
 	return nil
 }
 
-func (l *lock) check() error {
+func (l *lock) check(format uint64) error {
 	if l.dirty {
 		return fmt.Errorf("I4: %s is left dirty after an entry", brief(l.name))
 	}
-	slotSeats := 0
 	var holders [contacts]int32
 	for _, r := range l.rows() {
 		n := 0
@@ -213,9 +216,6 @@ func (l *lock) check() error {
 			if err := l.checkSeat(r, prev, s); err != nil {
 				return err
 			}
-			if mode, _ := s.claim.mode(); mode == Slots {
-				slotSeats++
-			}
 			if h := s.claim.hold; h != nil {
 				holders[h.Contact]++
 			}
@@ -224,23 +224,18 @@ func (l *lock) check() error {
 			return fmt.Errorf("I6: the number of seats of %s is wrong", brief(l.name))
 		}
 	}
-	if slotSeats != l.slotSeats {
-		return fmt.Errorf("I8: the number of slot seats of %s is wrong", brief(l.name))
-	}
 	if holders != l.contacts {
 		return fmt.Errorf("I8: the contacts of the holders of %s are miscounted", brief(l.name))
 	}
-	if l.holders.n > 0 {
-		if mode, slots := l.holders.head.claim.mode(); mode == Slots && uint64(l.holders.n) > uint64(slots) {
-			return fmt.Errorf("I1: %s has %d holders for %d slots", brief(l.name), l.holders.n, slots)
-		}
+	if err := l.checkPool(format); err != nil {
+		return err
 	}
 	return l.checkIndex()
 }
 
 // checkSeat verifies the seat s, which follows prev in row r. For the head of the row, prev is nil.
 func (l *lock) checkSeat(r *row, prev, s *seat) error {
-	mode, slots := s.claim.mode()
+	mode, _ := s.claim.mode()
 	firstMode, _ := r.head.claim.mode()
 	laterHolder, laterWaiter := prev != nil && r == &l.holders, prev != nil && r == &l.queue
 	switch {
@@ -250,9 +245,7 @@ func (l *lock) checkSeat(r *row, prev, s *seat) error {
 		return fmt.Errorf("I5: two claims of one claimant on %s", brief(l.name))
 	case laterHolder && byAge(prev.claim, s.claim) >= 0, laterWaiter && byRank(prev.claim, s.claim) >= 0:
 		return fmt.Errorf("I3: the seats of %s are out of order", brief(l.name))
-	case mode == Slots && slots != l.slots:
-		return fmt.Errorf("I1: %s has both %d and %d slots", brief(l.name), l.slots, slots)
-	case laterHolder && (mode == Exclusive || mode != firstMode):
+	case laterHolder && (mode == Exclusive && s.claim.hold.Under() == 0 || mode != firstMode):
 		return fmt.Errorf("I1: %s has holders that exclude each other", brief(l.name))
 	}
 	return nil

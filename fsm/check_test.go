@@ -118,11 +118,10 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I1: \"s\" has both", func(m *Machine) { editHold(m, 5, func(h *Hold) { h.Slots = 3 }) }},
 		{"I1: \"s\" has holders that exclude", func(m *Machine) { editHold(m, 5, func(h *Hold) { h.Mode, h.Slots = Shared, 0 }) }},
 		{"I1: \"s\" has 2 holders for 1 slots", func(m *Machine) {
-			m.locks["s"].slots = 1
 			editHold(m, 4, func(h *Hold) { h.Slots = 1 })
 			editHold(m, 5, func(h *Hold) { h.Slots = 1 })
 		}},
-		{"I8: the number of slot seats of \"s\"", func(m *Machine) { m.locks["s"].slotSeats = 3 }},
+		{"I8: the slots of \"s\"", func(m *Machine) { m.locks["s"].pool.seats = 3 }},
 		{"I8: the seat index of \"crowd\"", func(m *Machine) { m.locks["crowd"].index.claimants[claimant{}] = nil }},
 		{"I8: the seat index of \"crowd\" has an inconsistent list", func(m *Machine) { delete(m.locks["crowd"].index.owners, "o1") }},
 		{"I7: fence 2 has a deadline without", func(m *Machine) { editHold(m, 2, func(h *Hold) { h.Limit = 0 }) }},

@@ -6,7 +6,7 @@ import (
 )
 
 // Kinds of commands on the wire and in the log. A number is never reused. Kinds up to 31 are for
-// locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders.
+// locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders, and from 48 on for pools.
 const (
 	kindAcquire byte = iota + 1
 	kindRelease
@@ -46,6 +46,12 @@ const (
 	kindOrderEnd
 )
 
+const (
+	kindSetSlots byte = iota + 48
+	kindReserve
+	kindUnreserve
+)
+
 // Flags of requests and of holds.
 const (
 	flagBlock = 1 << iota
@@ -54,7 +60,8 @@ const (
 	flagSuspended
 	flagResumed
 	flagRun
-	flagMore // the hold has fields of FormatNotice
+	flagMore   // the hold has fields of FormatNotice
+	flagDetail // the hold has fields of FormatPools
 )
 
 // versionUnix is the encoding version of an entry whose Unix field is set.
@@ -138,7 +145,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) {
+	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindUnreserve) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -195,6 +202,12 @@ func kindOf(c Command) byte {
 		return kindNoteHosts
 	case Forget:
 		return kindForget
+	case SetSlots:
+		return kindSetSlots
+	case Reserve:
+		return kindReserve
+	case Unreserve:
+		return kindUnreserve
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -289,6 +302,12 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendNoteHosts(b, c)
 	case Forget:
 		b = appendString(appendUvarints(appendOrigins(b, c.Origins), c.Fence), c.By)
+	case SetSlots:
+		b = appendSetSlots(b, &c)
+	case Reserve:
+		b = appendPass(b, c.Pass)
+	case Unreserve:
+		b = appendString(appendStrings(appendPass(b, c.Pass), c.Locks), c.By)
 	case Unpause:
 		b = appendString(append(b, byte(c.Scope)), c.Name)
 	case OrderOpen:
@@ -348,6 +367,12 @@ func (r *reader) command(kind byte) Command {
 		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
 	case kindKeptBy:
 		return KeptBy{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Text: r.text(MaxKeptBy, "list of processes")}
+	case kindSetSlots:
+		return r.setSlots()
+	case kindReserve:
+		return Reserve{Pass: r.pass()}
+	case kindUnreserve:
+		return Unreserve{Pass: r.pass(), Locks: r.names(), By: r.text(MaxOwner, "user name")}
 	case kindTick:
 		return Tick{}
 	case kindNodeJoin:

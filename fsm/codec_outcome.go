@@ -17,8 +17,11 @@ const maxDecodedReason = 2 * MaxReason
 // fields.
 const resultOfOrder = 0x80
 
-// resultEnding is like resultOfOrder, for Result.Ending, which comes last.
-const resultEnding = 0x40
+// These bits are like resultOfOrder, for Result.Ending and then Result.Slots.
+const (
+	resultEnding = 0x40
+	resultSlots  = 0x20
+)
 
 // AppendResult appends the encoding of r, which includes its length:
 //
@@ -42,7 +45,7 @@ func DecodeResult(b []byte) (Result, []byte, error) {
 }
 
 func appendResult(b []byte, r Result) []byte {
-	code := byte(r.Code) | flagIf(r.Ending != nil, resultEnding)
+	code := byte(r.Code) | flagIf(r.Ending != nil, resultEnding) | flagIf(len(r.Slots) > 0, resultSlots)
 	if r.Order != 0 {
 		code |= resultOfOrder
 	}
@@ -66,13 +69,16 @@ func appendResult(b []byte, r Result) []byte {
 	if r.Ending != nil {
 		b = appendEnding(b, r.Ending)
 	}
+	if len(r.Slots) > 0 {
+		b = appendSlots(b, r.Slots)
+	}
 	return b
 }
 
 func (r *reader) result() Result {
 	code := r.byte()
-	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding))}
-	if v.Code > Deadlocked {
+	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding | resultSlots))}
+	if v.Code > Replaced {
 		r.fail("unknown result code %d", v.Code)
 	}
 	v.Fence = Fence(r.uvarint())
@@ -96,6 +102,9 @@ func (r *reader) result() Result {
 	}
 	if code&resultEnding != 0 {
 		v.Ending = r.ending()
+	}
+	if code&resultSlots != 0 {
+		v.Slots = r.someSlots()
 	}
 	return v
 }
@@ -127,6 +136,9 @@ func AppendEvent(dst []byte, e Event) []byte {
 	}
 	if e.Kind == EventSuspended {
 		dst = appendString(dst, e.Context)
+	}
+	if len(e.Slots) > 0 {
+		dst = appendSlots(dst, e.Slots)
 	}
 	return prefixLen(dst, start)
 }
@@ -164,6 +176,9 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	}
 	if e.Kind == EventSuspended {
 		e.Context = body.text(MaxContext, "context")
+	}
+	if len(body.b) > 0 {
+		e.Slots = body.someSlots()
 	}
 	if err := body.end(); err != nil {
 		return Event{}, nil, fmt.Errorf("reading an event: %w", err)

@@ -81,6 +81,10 @@ func fullCommands() []Command {
 		Reprieve{},
 		NoteHosts{Drop: []Origin{{"n1", "b1"}}, Set: []Host{fullHost()}},
 		Forget{Origins: []Origin{{"n1", "b1"}}, Fence: 300, By: "root"},
+		Acquire{Locks: []string{"a"}, Extras: Extras{Command: "make", Terms: &Terms{Take: 300, Newest: true, Replace: true, Reason: "a b", Pass: Pass{300, Seal(id)}}}},
+		SetSlots{Lock: "a", Count: 300, By: "root"},
+		Reserve{Pass{300, Seal(id)}},
+		Unreserve{Pass: Pass{300, Seal(id)}, Locks: []string{"a"}, By: "ann"},
 	}
 }
 
@@ -132,6 +136,9 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("snapshot of format 6", encode(t, tableWithNotices(t)))
 	line("event of a roll call", AppendEvent(nil, Event{Kind: EventRollCall, Ticket: 300}))
 	line("snapshot with failover", encode(t, tableWithFailover(t)))
+	line("result with slots", AppendResult(nil, Result{Code: Granted, Slots: []uint32{0, 300}}))
+	line("event with slots", AppendEvent(nil, Event{Kind: EventGranted, Slots: []uint32{0, 300}}))
+	line("snapshot with pools", encode(t, tableWithPools(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -245,7 +252,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 		return list
 	}
 	for name, r := range map[string]Result{
-		"code":           {Code: Deadlocked + 1},
+		"code":           {Code: Replaced + 1},
 		"too many names": {Locks: names(maxResultNames+1, 1)},
 		"too much text":  {Broken: names(100, 1000)},
 		"checks":         {Checks: make([]Check, MaxLocks+1)},

@@ -42,7 +42,7 @@ type Mode uint8
 const (
 	Exclusive Mode = iota // the only holder
 	Shared                // any number of shared holders
-	Slots                 // at most Acquire.Slots holders
+	Slots                 // each holder has some of the lock's slots
 )
 
 func (m Mode) String() string {
@@ -78,7 +78,7 @@ type Acquire struct {
 	Locks      []string // in order of preference; no empty name, no name twice
 	Choice     Choice
 	Mode       Mode
-	Slots      uint32 // with Mode Slots: the number of holders the lock admits, 1 or more
+	Slots      uint32 // with Mode Slots: the count of the lock's slots; may be 0 with Terms.Take
 	Block      bool   // if the locks are busy: true queues the request, false answers Busy
 	Limit      Millis // longest time held; 0 = none
 	Lease      Millis // the hold ends unless it is renewed within this time; 0 = none

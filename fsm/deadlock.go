@@ -17,20 +17,20 @@ const maxSearch = 8192
 // are stuck.
 type step struct {
 	stepKey
-	need     int     // how many of its dependencies must be stuck for this step to be stuck
+	need     int     // the weight of stuck dependencies at which this step is stuck
 	on       []*step // its dependencies: the steps that it depends on
 	users    []*step // the steps that depend on it
-	stuck    int     // how many of its dependencies are not yet known to be free
+	stuck    int     // the weight of its dependencies that are not yet known to be free
 	expanded bool    // explore has set step.on and step.need
 	from     *step   // the previous step on the shortest path from the new waiter
 }
 
 type stepKey struct {
-	kind  stepKind
-	claim *claim // for stepClaim
-	seat  *seat  // for stepSeat and stepQueue
-	lock  *lock  // for stepHolders
-	mode  Mode   // for stepHolders
+	kind   stepKind
+	claim  *claim // for stepClaim
+	seat   *seat  // for stepSeat and stepQueue
+	lock   *lock  // for stepHolders
+	demand demand // for stepHolders
 }
 
 type stepKind uint8
@@ -39,10 +39,25 @@ const (
 	stepClaim   stepKind = iota // a hold cannot end, or a waiter cannot be granted
 	stepSeat                    // a waiter cannot get one of its locks
 	stepQueue                   // the waiter at this place in a queue (seat), or one ahead of it, cannot be granted
-	stepHolders                 // the holders of a lock never leave room for this mode
+	stepHolders                 // the holders of a lock never leave room for this demand
 )
 
 func (s *step) isStuck() bool { return s.expanded && s.stuck >= s.need }
+
+// weight returns how much a dependency counts. That is 1, but the holder of a pool counts by its slots.
+func (s *step) weight(dep *step) int {
+	if s.kind != stepHolders || s.demand.mode != Slots || dep.claim.hold.Mode != Slots {
+		return 1
+	}
+	switch h := dep.claim.hold; {
+	case !s.demand.fits(h.Take(), h.Slots):
+		return int(s.demand.count) // this holder alone is in the way
+	case h.Under() != 0:
+		return 0 // several guests may share the same slots
+	default:
+		return int(h.Take())
+	}
+}
 
 // deadlock describes the cycle that a waiter is part of, and returns the locks that the text names.
 // Without a cycle, both results are empty.
@@ -57,7 +72,7 @@ func (m *Machine) deadlock(c *claim) (text string, locks []string) {
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {
 			was := user.isStuck()
-			if user.stuck--; was && !user.isStuck() {
+			if user.stuck -= user.weight(free[i]); was && !user.isStuck() {
 				free = append(free, user)
 			}
 		}
@@ -93,10 +108,11 @@ func (m *Machine) explore(c *claim) []*step {
 				steps = append(steps, dep)
 			}
 			s.on, dep.users = append(s.on, dep), append(dep.users, s)
+			s.stuck += s.weight(dep)
 			left--
 			return left > 0
 		})
-		s.stuck, s.expanded = len(s.on), true
+		s.expanded = true
 	}
 	return steps
 }
@@ -117,15 +133,13 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		for i := range s.claim.seats {
 			add(stepKey{kind: stepSeat, seat: &s.claim.seats[i]})
 		}
-		if s.claim.wait.Request.Choice == Any {
-			return len(s.claim.seats)
-		}
+		return len(s.claim.seats) - s.claim.wait.Request.names() + 1
 	case s.kind == stepHolders:
-		return s.lock.blockingHolders(s.mode, add)
+		return s.lock.blockingHolders(s.demand, add)
 	default: // stepSeat or stepQueue
 		c := s.seat.claim
 		if s.kind == stepSeat {
-			add(stepKey{kind: stepHolders, lock: s.seat.lock, mode: c.wait.Request.Mode})
+			add(stepKey{kind: stepHolders, lock: s.seat.lock, demand: m.demand(&c.wait.Request, s.seat.lock.name)})
 		} else {
 			add(stepKey{claim: c})
 		}
@@ -137,19 +151,19 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 }
 
 // blockingHolders does the work of dependencies for a stepHolders.
-func (l *lock) blockingHolders(mode Mode, add func(stepKey) bool) (need int) {
+func (l *lock) blockingHolders(d demand, add func(stepKey) bool) (need int) {
 	if l.holders.head == nil {
 		return 1
 	}
-	held, slots := l.holders.head.claim.mode()
-	if held == Shared && mode == Shared {
+	held, _ := l.holders.head.claim.mode()
+	if held == Shared && d.mode == Shared {
 		return 1
 	}
 	for holder := l.holders.head; holder != nil && add(stepKey{claim: holder.claim}); {
 		holder = holder.next
 	}
-	if held == Slots && mode == Slots {
-		return int(min(uint64(slots), maxSearch+1))
+	if held == Slots && d.mode == Slots {
+		return int(d.count - d.take + 1)
 	}
 	return 1
 }

@@ -24,13 +24,13 @@
 //     with the same fence. The new request's terms replace the old ones: its [Ask], time limit,
 //     lease, process and autounlock. The time limit starts again. This rule is checked first, for
 //     all the names. So a request that is repeated after a lost answer cannot take a second lock.
-//     The request is refused if its mode or number of slots differs. A request for All is
+//     The request is refused if its mode, count, Take or Pass differs. A request for All is
 //     also refused if it names a lock that the hold does not have.
-//  2. Other claimants use one of the locks with another number of slots: the request is
-//     refused. A refusal changes no hold and no waiter.
+//  2. The request can never fit (see Pools): it is refused. Below format 6, it is also refused if
+//     other claimants use one of the locks with another count. A refusal changes no hold and no waiter.
 //  3. Block is set, and the claimant already waits with the same request. The waiter keeps its
 //     place, and gets the new request's terms, as in rule 1. Two requests are the same if they list
-//     the same Locks in the same order, and agree in Choice, Mode, Slots, Priority, Once and Retry.
+//     the same Locks in the same order, and agree in Choice, Mode, Slots, Priority, Once, Retry and Terms.
 //     With Once, the new Turn must also be at least the waiter's Turn.
 //  4. Otherwise, all waiters of the claimant that share a lock with the request leave all
 //     their queues, and lose their places. Then the request is skipped (see Runs), granted if
@@ -62,6 +62,34 @@
 // waiters that can be granted are granted. Third, the result is computed, so Result.Owner names the
 // owner after these grants. Expired holds end before all three steps, at the start of the log entry
 // (see Time). Waiters are granted in the order of the queues.
+//
+// # Pools
+//
+// A request in slots mode takes [Terms].Take slots, or one. It fits if these and the held slots together
+// do not exceed the count. That is the stored count ([SetSlots]), or else the smallest among the holders
+// and the request. The hold gets the lowest free numbers, so they are below the count. A lower count
+// ends no hold. A request must be able to fit each of its locks: otherwise it is refused, or leaves the queue.
+//
+// In other modes, Take is the number of names that a request for [Any] gets. Like a waiter for All, it
+// blocks the waiters behind it. An exclusive request with Take changes to slots mode if it has no choice
+// of names, or if one of them has a stored count.
+//
+// # Newest wins
+//
+// A request with Newest ends the waiters of its locks that have Newest too, and joins the end of the
+// queues. With Replace, it also gives notice to a holder that has Replace. The table remembers the
+// newest such request of 4,096 locks. A request whose Age shows that it is older is answered Replaced.
+//
+// # Reservations
+//
+// A request with a [Seal] gets an ordinary hold. A [Reserve] or the first guest turns that into a
+// reservation, which has no request, process or lease. Its owner cannot release it. It ends by an
+// [Unreserve], a [Break] or its limit.
+//
+// A request with the reservation's [Pass] is granted at once, as a guest: a hold with the same locks and
+// slots, and with a fence of its own. Guests do not exclude each other. A reservation never ends before
+// its guests. It is ending instead, admits no more, and gives notice to those that have a Notice. A Break
+// also breaks the guests. After [Machine.Recover], older reservations admit no guests.
 //
 // # Priorities
 //
@@ -262,8 +290,9 @@
 //
 // [Machine.Check] verifies, after every Apply in the tests:
 //
-//	I1   A lock has one exclusive holder, or only shared holders, or at most N holders
-//	     in slots mode. All its holders and waiters in slots mode agree on N.
+//	I1   Apart from guests, a lock has one exclusive holder, or only shared holders, or
+//	     holders of different slots. Below format 6, it has at most N holders in slots
+//	     mode, and all its holders and waiters in that mode agree on N.
 //	I2   Fences, tickets and incarnations are unique, and none is above the last one
 //	     given out.
 //	I3   Holders are sorted by fence, and queues by arrival and priority.
@@ -306,13 +335,18 @@
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
 //	     uses Once, the table remembers a window for its lock. No waiter that should be
 //	     skipped is left waiting.
-//	I22  Only a hold with a Notice is ending or orphaned, and not since a time in the
+//	I22  Only a hold with a Notice is orphaned or (but see I27) ending, and not in the
 //	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
 //	     table with a format below 6.
 //	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
 //	     forfeit before its time is over. The queues of an unwanted hold are empty. A
 //	     Failover excludes a lease, and is allowed where I22 allows a Notice.
 //	I24  The records of hosts are sorted and unique. A table with a format below 6 has none.
+//	I25  Stored counts are sorted and unique. From format 6 on, exactly the holds in slots
+//	     mode have numbers. Every waiter would fit if its locks were free.
+//	I26  A lock has at most one waiter with Newest. The newest requests are sorted and unique.
+//	I27  A guest has the locks and slots of its reservation, and never waits. A reservation has
+//	     no holder. It is ending only while it has guests, and those with a Notice are ending too.
 //
 // # Cost
 //
@@ -331,6 +365,8 @@
 // when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
 // takes at most 8,192 steps. The first late hold of a lock scans the queue. A request that begins a
 // head start, or ends a forfeit hold, may scan the holders.
+// So does the end of a reservation. A grant of slots scans at most one bit for each held slot. SetSlots
+// and a request with Newest scan their queues, and copy a list with one pointer for each lock in it.
 //
 // The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
 // sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -14,13 +15,16 @@ type Extras struct {
 	Record bool   // the hold is a run, which the table remembers when it has ended
 	Once   Millis // skip the request if a run with Once began less than this long ago; implies Record
 	Retry  bool   // with Once: only a run that has succeeded counts
-	Age    Millis // with Once: how long ago the client first asked; Once counts back from that moment
+	Age    Millis // with Once or Newest: how long ago the client first asked; Once counts back from that moment
 
 	Inside     []Outer // the holds that the client runs under
 	NoDeadlock bool    // answer Deadlocked if queueing the request would cause a deadlock
 
 	Notice   Millis // how long the hold may outlast a Break or its Limit; needs [FormatNotice]
 	Failover Millis // after this time without a Renew, another request may take the locks; needs [FormatNotice]
+
+	Command string `json:",omitempty"` // names the job's program, for people; dropped below [FormatPools]
+	Terms   *Terms `json:",omitempty"` // needs [FormatPools]; see [Extras.Wants]
 }
 
 // Outer names a hold that a request has inherited: the client runs inside the command of that
@@ -34,6 +38,7 @@ type Outer struct {
 const (
 	MaxPriority = 10_000
 	MaxInside   = 16
+	MaxProgram  = 128 // bytes of Command
 )
 
 func (x *Extras) isZero() bool {
@@ -41,7 +46,12 @@ func (x *Extras) isZero() bool {
 }
 
 // needsNotice reports whether x needs [FormatNotice].
-func (x *Extras) needsNotice() bool { return x.Notice != 0 || x.Failover != 0 }
+func (x *Extras) needsNotice() bool {
+	return x.Notice != 0 || x.Failover != 0 || x.Terms != nil || x.Command != ""
+}
+
+// Ages reports whether the request's Age matters: see [Aged].
+func (x *Extras) Ages() bool { return x.Once != 0 || x.Terms != nil && x.Terms.Newest }
 
 func (a *Acquire) validateExtras() error {
 	switch {
@@ -49,7 +59,7 @@ func (a *Acquire) validateExtras() error {
 		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", a.Priority, MaxPriority)
 	case a.Once != 0 && (len(a.Locks) != 1 || a.Mode != Exclusive):
 		return errors.New("a request to run once needs exactly one lock, in exclusive mode")
-	case a.Once == 0 && (a.Retry || a.Age != 0):
+	case a.Once == 0 && a.Retry || !a.Ages() && a.Age != 0:
 		return errors.New("a retry and an age are allowed only in a request to run once")
 	case a.Notice > MaxNotice:
 		return fmt.Errorf("a notice of %d ms is too long; at most %d are allowed", a.Notice, MaxNotice)
@@ -60,7 +70,7 @@ func (a *Acquire) validateExtras() error {
 	case len(a.Inside) > MaxInside:
 		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", len(a.Inside), MaxInside)
 	}
-	return nil
+	return cmp.Or(checkText("command", a.Command, MaxProgram), a.validateTerms())
 }
 
 // NeedsRuns reports whether a command sets fields that need [FormatRuns]. See also [FormatOf].
@@ -92,11 +102,11 @@ func WithoutRuns(c Command) (Command, error) {
 	return c, nil
 }
 
-// Aged returns c with a delay added to its Age, if c is a request with Once. Once counts back from
+// Aged returns c with a delay added to its Age, if c is a request with Once or Newest. Both count from
 // the client's first attempt, not from the request's arrival at the table. So each node that delays
 // the request must call Aged.
 func Aged(c Command, by Millis) Command {
-	if a, ok := c.(Acquire); ok && a.Once != 0 {
+	if a, ok := c.(Acquire); ok && a.Ages() {
 		a.Age += by
 		return a
 	}
@@ -110,11 +120,13 @@ const (
 	flagNoDeadlock
 	flagNotice
 	flagFailover
+	flagTerms
+	flagCommand
 )
 
 func appendExtras(b []byte, x Extras) []byte {
 	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|
-		flagIf(x.Notice != 0, flagNotice)|flagIf(x.Failover != 0, flagFailover))
+		flagIf(x.Notice != 0, flagNotice)|flagIf(x.Failover != 0, flagFailover)|flagIf(x.Terms != nil, flagTerms)|flagIf(x.Command != "", flagCommand))
 	b = appendUvarints(b, uint64(int64(x.Priority)+MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside)))
 	for _, o := range x.Inside {
 		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)
@@ -125,11 +137,17 @@ func appendExtras(b []byte, x Extras) []byte {
 	if x.Failover != 0 {
 		b = appendUvarints(b, x.Failover)
 	}
+	if x.Terms != nil {
+		b = appendTerms(b, x.Terms)
+	}
+	if x.Command != "" {
+		b = appendString(b, x.Command)
+	}
 	return b
 }
 
 func (r *reader) extras() Extras {
-	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock|flagNotice|flagFailover, "flags")
+	flags := r.upTo(flagRecord|flagRetry|flagNoDeadlock|flagNotice|flagFailover|flagTerms|flagCommand, "flags")
 	x := Extras{
 		Record: flags&flagRecord != 0, Retry: flags&flagRetry != 0, NoDeadlock: flags&flagNoDeadlock != 0,
 		Priority: int32(r.upTo(2*MaxPriority, "priority")) - MaxPriority, Once: r.millis(), Age: r.millis(),
@@ -145,6 +163,14 @@ func (r *reader) extras() Extras {
 	if flags&flagFailover != 0 {
 		if x.Failover = Millis(r.upTo(uint64(MaxFailover), "failover time")); x.Failover == 0 {
 			r.fail("a failover time of 0")
+		}
+	}
+	if flags&flagTerms != 0 {
+		x.Terms = r.terms()
+	}
+	if flags&flagCommand != 0 {
+		if x.Command = r.text(MaxProgram, "command"); x.Command == "" {
+			r.fail("an empty command")
 		}
 	}
 	return x

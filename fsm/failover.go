@@ -155,7 +155,7 @@ func (m *Machine) chooseLocks(a *Acquire, from Contact, turn func(i int) (*lock,
 	without := func(from Contact) []string {
 		return a.choose(func(i int) bool {
 			l, next := turn(i)
-			return next && (l == nil || l.admitsWithout(from, a.Mode, a.Slots)) && !m.paused(a.Locks[i])
+			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i])
 		})
 	}
 	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 {
@@ -175,9 +175,9 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 		if l == nil {
 			continue
 		}
-		for s := l.holders.head; !l.admits(a.Mode, a.Slots); {
+		for s := l.holders.head; !l.admits(m.demand(a, name)); {
 			c := s.claim
-			if s = s.next; c.hold.Contact == ContactForfeit {
+			if s = s.next; c.hold.Contact == ContactForfeit && c.hold.Under() == 0 {
 				m.endHold(c, CauseFailover, "")
 			}
 		}

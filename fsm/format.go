@@ -18,6 +18,7 @@ import (
 // Format 6 adds Extras.Notice, Break.Now, ProcessGone.Unwatched, [Move], [KeptBy] and [EventEnding].
 // It also adds Extras.Failover, with Renew.Pin, [Vouch], [Reprieve] and their events.
 // And it adds [NoteHosts], [Forget] and [ByName]. Its snapshots include the records of hosts.
+// Finally, it adds [Terms], [Detail], Hold.Began, [SetSlots], [Reserve] and [Unreserve].
 const LatestFormat = 6
 
 // FormatTokens is the first format in which tokens can be revoked.
@@ -35,6 +36,9 @@ const FormatNotice = 6
 // FormatHosts is the first format with records of hosts.
 const FormatHosts = 6
 
+// FormatPools is the first format with slot numbers, stored counts, Newest and reservations.
+const FormatPools = 6
+
 // ErrFormat is the error of [ForFormat] for a command that cannot do without [FormatNotice]. Its text
 // is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
@@ -49,6 +53,8 @@ func FormatOf(c Command) uint64 {
 	switch kindOf(c) {
 	case kindNoteHosts, kindForget:
 		return FormatHosts
+	case kindSetSlots, kindReserve, kindUnreserve:
+		return FormatPools
 	case kindAcquireExtras, kindReleaseExit:
 		return FormatRuns
 	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy, kindRenewPin, kindVouch, kindReprieve:
@@ -65,13 +71,13 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	switch v := c.(type) {
 	case Acquire:
-		if v.Failover != 0 {
+		if v.Failover != 0 || v.Terms != nil {
 			return nil, ErrFormat
 		}
 		if strings.HasSuffix(v.Process.Boot, ByName) {
 			v.Process.Boot = ""
 		}
-		v.Notice = 0
+		v.Notice, v.Command = 0, ""
 		c = v
 	case Renew:
 		v.Pin = Pin{}
@@ -82,7 +88,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	case ProcessGone:
 		v.Unwatched = false
 		c = v
-	case Move, KeptBy, Vouch, Reprieve, NoteHosts, Forget:
+	case Move, KeptBy, Vouch, Reprieve, NoteHosts, Forget, SetSlots, Reserve, Unreserve:
 		return nil, ErrFormat
 	}
 	if format < FormatRuns {
@@ -105,6 +111,9 @@ func (c UseFormat) validate() error {
 }
 
 func (m *Machine) useFormat(c UseFormat) Result {
+	if m.format < FormatPools && c.Format >= FormatPools {
+		m.numberHolders()
+	}
 	m.format = max(m.format, c.Format)
 	return Result{}
 }

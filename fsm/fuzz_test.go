@@ -50,6 +50,7 @@ func FuzzApply(f *testing.F) {
 	for seed := range int64(4) {
 		f.Add(randomBytes(seed, 400))
 		f.Add(randomBytes(seed, 1201))
+		f.Add(randomBytes(seed, 1999))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > 2000 {
@@ -59,6 +60,7 @@ func FuzzApply(f *testing.F) {
 		if s.extras {
 			m.format, other.format = FormatRuns, FormatRuns
 		}
+		s.pools = len(b)%4 == 3
 		s.table = m
 		for !s.done() {
 			e := s.entry()
@@ -81,7 +83,7 @@ func FuzzApply(f *testing.F) {
 					t.Fatalf("encoded %+v, decoded %+v, %v", r, back, err)
 				}
 			}
-			for _, v := range got.Events {
+			for _, v := range encodedPart(got.Events) {
 				if back, rest, err := DecodeEvent(AppendEvent(nil, v)); err != nil || len(rest) > 0 || !reflect.DeepEqual(back, v) {
 					t.Fatalf("encoded %+v, decoded %+v, %v", v, back, err)
 				}
@@ -179,7 +181,7 @@ func FuzzRestore(f *testing.F) {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}
-	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f), tableWithRuns(f), tableWithNotices(f), tableWithFailover(f)} {
+	for _, m := range [...]*Machine{tableWithOrders(f), tableWithSuspensions(f), tableOfFormat2(f), tableWithRevokedTokens(f), recoveredTableWithPauses(f), tableWithRuns(f), tableWithNotices(f), tableWithFailover(f), tableWithPools(f)} {
 		b := encode(f, m)
 		f.Add(b[:len(b)-4])
 	}

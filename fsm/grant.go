@@ -1,5 +1,7 @@
 package fsm
 
+import "cmp"
+
 // candidate is a lock whose first waiter may be granted now. rank is that waiter's rank when
 // markDirty was called. The head of the queue may change before grantWaiters checks the lock, but
 // only to a waiter with a later rank.
@@ -48,7 +50,12 @@ func (m *Machine) tryGrant(c *claim) {
 	m.remove(c)
 	m.makeRoom(&w.Request, locks)
 	h := m.grant(w.Ask, w.Request, locks, w, nil)
-	m.updateAnswer(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: h.Owner})
+	m.updateAnswer(w.Ask, h.granted(h.Owner, nil))
+}
+
+// granted returns the result that tells a client of its hold.
+func (h *Hold) granted(owner string, checks []Check) Result {
+	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Owner: owner, Checks: checks}
 }
 
 // ready returns the locks that a waiter can be granted now, or nil. Only the head of a lock's
@@ -62,8 +69,20 @@ func (m *Machine) ready(c *claim) []string {
 }
 
 // choose returns the locks that the request gets, or nil. With Choice Any it gets the first available
-// lock, and with All every lock. available(i) reports whether a.Locks[i] can be granted.
+// locks, and with All every lock. available(i) reports whether a.Locks[i] can be granted.
 func (a *Acquire) choose(available func(i int) bool) []string {
+	if n := a.names(); n > 1 && a.Choice == Any {
+		var locks []string
+		for i, name := range a.Locks {
+			if !available(i) {
+				continue
+			}
+			if locks = append(locks, name); len(locks) == n {
+				return locks
+			}
+		}
+		return nil
+	}
 	for i := range a.Locks {
 		switch ok := available(i); {
 		case ok && a.Choice == Any:
@@ -87,9 +106,9 @@ func one(names []string, i int) []string {
 	return []string{names[i]}
 }
 
-// grant creates a hold. If the request was queued, w is its waiter. If the grant is a Resume, s is
-// the suspension that ends. Otherwise they are nil.
-func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspension) *Hold {
+// grant creates a hold. If the request was queued, w is its waiter. The hold takes its slots from the
+// hold in from: the suspended one at a Resume, or the reservation of a guest. Both may be nil.
+func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold) *Hold {
 	m.fence++
 	h := &Hold{
 		Fence:      m.fence,
@@ -105,17 +124,30 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, s *Suspensi
 		Renewed:    m.now,
 		Process:    a.Process,
 		Autounlock: a.Autounlock,
-		Resumed:    s,
 		Notice:     a.Notice,
 		Failover:   a.Failover,
+		Command:    a.Command,
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: m.ago(0), Once: a.Once != 0}
 	}
+	t := a.Wants()
+	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace}
+	if from != nil {
+		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
+	}
+	if m.format >= FormatPools {
+		if from == nil && a.Mode == Slots {
+			d.Numbers = m.freeNumbers(locks, max(1, int(t.Take)))
+		}
+		if h.Detail, h.Began = d.orNil(), m.ago(0); w != nil {
+			h.Waited = w.Waited(h.Began)
+		}
+	}
 	m.addHold(h)
 	e := m.holdEvent(EventGranted, h)
 	if w != nil {
-		e.Waited, e.Ticket = true, w.Ticket
+		e.Waited, e.Ticket, e.Wait = true, w.Ticket, w
 	}
 	m.events = append(m.events, e)
 	return h
@@ -138,13 +170,19 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	if e := c.hold.Ending; e != nil {
 		cause, by = e.Cause, e.By
 	}
-	m.remove(c)
+	if m.awaitGuests(c, cause, by) {
+		return
+	}
 	e := m.holdEvent(EventReleased, c.hold)
-	e.Cause, e.By = cause, by
+	m.remove(c)
+	e.Cause, e.By, e.Exit = cause, by, exit
 	m.events = append(m.events, e)
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
 	m.holdEnded(c.hold.Fence)
 	m.record(c.hold, cause, exit)
+	if f := c.hold.Under(); f != 0 {
+		m.guestEnded(f)
+	}
 }
 
 func (m *Machine) endWait(c *claim, kind EventKind, cause Cause) {
@@ -153,6 +191,12 @@ func (m *Machine) endWait(c *claim, kind EventKind, cause Cause) {
 	e.Cause = cause
 	m.events = append(m.events, e)
 	m.updateAnswer(c.wait.Ask, Result{Code: Done})
+}
+
+// dismiss ends a waiter, with an event that has By. The caller must call grantWaiters.
+func (m *Machine) dismiss(w *Wait, cause Cause, by string) {
+	m.endWait(m.waits.byKey[uint64(w.Ticket)], EventWithdrawn, cause)
+	m.events[len(m.events)-1].By = by
 }
 
 // supersede emits EventSuperseded for the claim's current request, which ask replaces, and updates
@@ -170,16 +214,21 @@ func (m *Machine) supersede(c *claim, ask Ask) {
 }
 
 func (m *Machine) holdEvent(kind EventKind, h *Hold) Event {
-	return Event{
+	e := Event{
 		Kind: kind, Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks,
-		Fence: h.Fence, Mode: h.Mode, Process: h.Process, Autounlock: h.Autounlock, At: m.now,
+		Fence: h.Fence, Mode: h.Mode, Process: h.Process, Autounlock: h.Autounlock, At: m.now, Hold: h,
 	}
+	if h.Mode == Slots {
+		e.Slots = h.Details().Numbers
+		_, e.Count = m.Slots(h.Locks[0])
+	}
+	return e
 }
 
 func (m *Machine) waitEvent(kind EventKind, w *Wait) Event {
 	r := &w.Request
 	return Event{
 		Kind: kind, Ask: w.Ask, Owner: r.Owner, ID: r.ID, Locks: r.Locks,
-		Ticket: w.Ticket, Mode: r.Mode, Process: r.Process, Autounlock: r.Autounlock, At: m.now,
+		Ticket: w.Ticket, Mode: r.Mode, Process: r.Process, Autounlock: r.Autounlock, At: m.now, Wait: w,
 	}
 }

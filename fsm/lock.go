@@ -8,11 +8,7 @@ type lock struct {
 	queue   row        // waiters that are not set aside, by rank
 	aside   row        // waiters that are set aside (see Machine.belongsAside), in no order
 	index   *seatIndex // nil until the lock has more than fewSeats seats
-
-	// slots is the number of holders that the lock admits. All seats with Mode Slots, holding
-	// or waiting, agree on it. It has a meaning only while slotSeats > 0.
-	slots     uint32
-	slotSeats int
+	pool    *pool      // nil unless a seat is in slots mode
 
 	contacts [contacts]int32 // the number of holders with each Contact
 
@@ -116,10 +112,7 @@ func (l *lock) addSeat(s *seat) {
 	} else {
 		r.push(s)
 	}
-	if mode, slots := s.claim.mode(); mode == Slots {
-		l.slots = slots
-		l.slotSeats++
-	}
+	l.countSlots(s, 1)
 	switch {
 	case l.index != nil:
 		l.index.add(s)
@@ -133,9 +126,7 @@ func (l *lock) removeSeat(s *seat) {
 		l.contacts[h.Contact]--
 	}
 	l.row(s.claim).remove(s)
-	if mode, _ := s.claim.mode(); mode == Slots {
-		l.slotSeats--
-	}
+	l.countSlots(s, -1)
 	if l.index != nil {
 		l.index.remove(s)
 	}
@@ -143,11 +134,11 @@ func (l *lock) removeSeat(s *seat) {
 
 func (l *lock) empty() bool { return l.holders.head == nil && l.waiting() == 0 }
 
-// admits reports whether the holders leave room for one more of this mode.
-func (l *lock) admits(mode Mode, slots uint32) bool { return l.admitsWithout(contacts, mode, slots) }
+// admits reports whether the holders leave room for a request.
+func (l *lock) admits(d demand) bool { return l.admitsWithout(contacts, d) }
 
 // admitsWithout is like admits, but ignores the holders whose Contact is from or higher.
-func (l *lock) admitsWithout(from Contact, mode Mode, slots uint32) bool {
+func (l *lock) admitsWithout(from Contact, d demand) bool {
 	holders := l.holders.n
 	for _, n := range l.contacts[from:] {
 		holders -= int(n)
@@ -156,11 +147,13 @@ func (l *lock) admitsWithout(from Contact, mode Mode, slots uint32) bool {
 		return true
 	}
 	held, _ := l.holders.head.claim.mode()
-	switch {
+	switch mode := d.mode; {
 	case held != mode || mode == Exclusive:
 		return false
+	case mode == Slots && holders == l.holders.n:
+		return d.fits(l.pool.used, l.pool.smallest())
 	case mode == Slots:
-		return uint64(holders) < uint64(slots)
+		return d.fits(l.slotsWithout(from))
 	}
 	return true
 }

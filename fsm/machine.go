@@ -7,7 +7,7 @@ type Hold struct {
 	Ask        Ask // the latest request that was given this hold
 	Owner      string
 	ID         RequestID
-	Locks      []string // one lock, or all locks of a request with Choice All
+	Locks      []string // the locks of the request that were granted
 	Mode       Mode
 	Slots      uint32
 	Limit      Millis
@@ -30,6 +30,12 @@ type Hold struct {
 	Due      Millis // when ContactLate or ContactWanted ends; otherwise 0
 	Pin      Pin
 	Contact  Contact
+
+	// These fields are zero below [FormatPools].
+	Began   Moment  // the time of the grant; a repeated Acquire keeps it
+	Waited  Millis  // see [Wait.Waited]
+	Command string  // see Extras
+	Detail  *Detail // see [Hold.Details]
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
@@ -39,7 +45,15 @@ type Wait struct {
 	Ask     Ask
 	Since   Millis
 	Request Acquire
-	Asked   Moment // with Request.Once: when the client began to ask
+	Asked   Moment // the request's arrival minus its Age; below [FormatPools], zero without Request.Once
+}
+
+// Waited returns how long the client has been asking.
+func (w *Wait) Waited(now Moment) Millis {
+	if w.Asked == (Moment{}) {
+		return Moment{Table: w.Since}.Until(now)
+	}
+	return w.Asked.Until(now)
 }
 
 // Node is an [Incarnation] that NodeJoin has opened, and NodeGone has not ended yet.
@@ -75,6 +89,8 @@ type Machine struct {
 	pauses    Pauses
 	histories histories
 	records   Hosts
+	pools     Pools
+	arrivals  arrivals
 	origins   map[Origin]originClaims
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
@@ -185,6 +201,12 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.noteHosts(c)
 	case Forget:
 		return m.forget(c)
+	case SetSlots:
+		return m.setSlots(c)
+	case Reserve:
+		return m.reserve(c.Pass, nil)
+	case Unreserve:
+		return m.unreserve(c)
 	case Suspend:
 		return m.suspend(c)
 	case Resume:

@@ -19,8 +19,8 @@ const (
 // Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
 // for [Hold.EndingTime]. An Ending is never changed.
 type Ending struct {
-	Cause Cause  // CauseBroken or CauseLimit
-	By    string // with CauseBroken
+	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced or CauseUnreserved
+	By    string // empty with CauseLimit
 	At    Millis // Hold.Notice counts from here
 }
 
@@ -75,6 +75,10 @@ func (m *Machine) evict(c *claim, cause Cause, by string) {
 		m.endHold(c, cause, by)
 		return
 	}
+	m.giveNotice(c, cause, by)
+}
+
+func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
 	if c.hold.Ending != nil {
 		return
 	}
@@ -85,11 +89,7 @@ func (m *Machine) evict(c *claim, cause Cause, by string) {
 	e.Cause, e.By = cause, by
 	m.events = append(m.events, e)
 	// A node that has lost the answer to its request may lose the event too.
-	if s := m.session(h.Ask.Node); s != nil && s.answer(h.Ask.Seq) != nil {
-		r := *s.answer(h.Ask.Seq)
-		r.Ending = h.Ending
-		s.remember(h.Ask.Seq, r)
-	}
+	m.amendAnswer(h.Ask, func(r *Result) { r.Ending = h.Ending })
 }
 
 // orphan makes a hold end after MoveTime. A repeated report does not extend that time.
@@ -104,7 +104,7 @@ func (m *Machine) orphan(c *claim) {
 // usable returns the hold that an owner may change, or nil and the result for the command.
 func (m *Machine) usable(owner string, f Fence) (*claim, Result) {
 	switch cl := m.holds.byKey[uint64(f)]; {
-	case cl == nil || cl.hold.Owner != owner:
+	case cl == nil || cl.hold.Owner != owner || cl.hold.reserved():
 		return nil, Result{Code: NotHeld, Fence: f}
 	case cl.hold.Suspended != nil:
 		return nil, Result{Code: NotHeld, Fence: f, Reason: cl.hold.suspendedText()}
@@ -149,7 +149,7 @@ func (m *Machine) checkNotice(h *Hold) error {
 		return fmt.Errorf("I22: fence %d has a notice, a failover time or a list of processes, but is suspended or of format %d", h.Fence, m.format)
 	case h.Notice > MaxNotice:
 		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
-	case h.Ending != nil && (h.Notice == 0 || h.Ending.At > m.now):
+	case h.Ending != nil && (h.Notice == 0 && !h.reserved() || h.Ending.At > m.now):
 		return fmt.Errorf("I22: fence %d is ending without a notice, or in the future", h.Fence)
 	case h.Orphaned != nil && (h.Notice == 0 || !h.Autounlock || *h.Orphaned > m.now):
 		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
@@ -220,7 +220,7 @@ func appendEnding(b []byte, e *Ending) []byte {
 
 func (r *reader) ending() *Ending {
 	e := &Ending{Cause: Cause(r.byte()), By: r.text(MaxOwner, "user name"), At: r.millis()}
-	if e.Cause != CauseBroken && e.Cause != CauseLimit {
+	if e.Cause != CauseBroken && e.Cause != CauseLimit && e.Cause != CauseReplaced && e.Cause != CauseUnreserved {
 		r.fail("a hold cannot be ending with cause %d", e.Cause)
 	}
 	return e

@@ -15,10 +15,11 @@ const (
 	Superseded             // Acquire: a later request or a Release of its claimant came first
 	Skipped                // Acquire with Once: the job has run or is running; Owner is that run's owner
 	Deadlocked             // Acquire with NoDeadlock: not queued; Reason describes the cycle
+	Replaced               // Acquire with Newest: a newer request has come first; Owner is its owner
 )
 
 func (c Code) String() string {
-	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked")
+	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked", "replaced")
 }
 
 // Result answers one command. The comments on the fields name the codes and the commands for which
@@ -31,6 +32,7 @@ type Result struct {
 	// Queued, Deadlocked: the locks that Reason names.
 	// Release, Break: the locks of the claims that ended, at most 1024 names and 64 KiB together.
 	Locks []string
+	Slots []uint32 // Granted, Renew, Reserve: see Detail.Numbers
 
 	// Owner is about the first of the command's locks that is busy afterwards. It names that lock's
 	// oldest holder or, if there is none, its first waiter. It is empty if none of the locks is busy.
@@ -69,7 +71,7 @@ const (
 	EventSuperseded
 
 	// EventRenewed: a later request of the same claimant has taken over its hold or waiter.
-	// Ask and Process come from the later request. A Move causes this event too, but a Renew does not.
+	// Ask and Process come from the later request. A Move and a Reserve cause this event too, but a Renew does not.
 	EventRenewed
 
 	EventAway // a waiter is set aside, and others may pass it: its node is disconnected, or its host is drained
@@ -121,12 +123,15 @@ const (
 	CauseResumed           // the suspended hold was resumed, and has a new fence now
 	CauseSkipped           // a waiter with Once was skipped because of a run whose owner is Event.By
 	CauseFailover          // its host was silent, and another request has taken its place
+	CauseReplaced          // by a newer request, whose owner is Event.By
+	CauseUnreserved        // Event.By has ended the reservation with its ticket
+	CauseUnfit             // the waiter takes more slots than its lock has now; Event.By says so in words
 
-	lastCause = CauseFailover
+	lastCause = CauseUnfit
 )
 
 func (c Cause) String() string {
-	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover")
+	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover", "replaced", "unreserved", "unfit")
 }
 
 // word returns words[i], or "unknown" if i is too large. The String methods use it.
@@ -155,7 +160,14 @@ type Event struct {
 	By         string
 	At         Millis
 	Order      *Order
-	Context    string // EventSuspended
+	Context    string   // EventSuspended
+	Slots      []uint32 // see Detail.Numbers
+
+	// These fields are not encoded, so only the replica that has made the event has them.
+	Hold  *Hold  `json:"-"` // for an event of a hold
+	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
+	Exit  Exit   `json:"-"` // EventReleased
+	Count uint32 `json:"-"` // for a hold in slots mode: the count of its first lock; see [Machine.Slots]
 }
 
 // OfOrder reports whether the event is about an order.

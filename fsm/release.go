@@ -23,7 +23,7 @@ func (m *Machine) release(c Release) Result {
 			mine = l.owned(mine, c.Owner)
 		}
 	}
-	mine = slices.DeleteFunc(mine, func(cl *claim) bool { return cl.hold != nil && cl.hold.Suspended != nil })
+	mine = slices.DeleteFunc(mine, func(cl *claim) bool { return cl.hold != nil && (cl.hold.Suspended != nil || cl.hold.reserved()) })
 	// Sort the claims: Compact needs that, and all replicas must make the same events in the same
 	// order. End them all before grantWaiters runs, so that the owner's own waiters cannot get the
 	// locks that it releases.
@@ -48,6 +48,9 @@ func (m *Machine) releaseFence(c Release) Result {
 	h := cl.hold
 	if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
 		return refused("the hold with this fence belongs to another owner")
+	}
+	if h.reserved() {
+		return refused(h.reservedText())
 	}
 	if h.Suspended != nil && c.Owner != "" {
 		return Result{Code: NotHeld, Owner: m.blocker(h.Locks), Reason: h.suspendedText()}
@@ -90,7 +93,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		}) {
 			return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 		}
-		broken = append(broken, cl)
+		broken = append(append(broken, cl), cl.guests()...)
 	} else {
 		for _, name := range c.Locks {
 			if l := m.locks[name]; l != nil {
@@ -169,7 +172,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 		m.skipWaiters(updated.Locks[0])
 		m.grantWaiters()
 	}
-	return Result{Fence: updated.Fence, Locks: updated.Locks, Ending: updated.Ending}
+	return Result{Fence: updated.Fence, Locks: updated.Locks, Slots: updated.Details().Numbers, Ending: updated.Ending}
 }
 
 // names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events

@@ -59,6 +59,10 @@ func restore(b []byte) (*Machine, error) {
 	r.pauses(m)
 	r.histories(m)
 	r.records(m)
+	if m.format >= FormatPools {
+		r.pools(m)
+		r.arrivals(m)
+	}
 	m.now = r.millis()
 	m.fence = Fence(r.uvarint())
 	m.ticket = Ticket(r.uvarint())
@@ -139,7 +143,7 @@ func (r *reader) hold() *Hold {
 		known |= flagSuspended | flagResumed
 	}
 	if r.runs {
-		known |= flagRun | flagMore // check refuses flagMore below FormatNotice
+		known |= flagRun | flagMore | flagDetail // check refuses the last two below their format
 	}
 	if flags&^known != 0 {
 		r.fail("unknown flags %#x", flags)
@@ -156,6 +160,9 @@ func (r *reader) hold() *Hold {
 	}
 	if flags&flagMore != 0 {
 		r.notice(h)
+	}
+	if flags&flagDetail != 0 {
+		r.detail(h)
 	}
 	return h
 }

@@ -16,6 +16,9 @@ import (
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
+//	        [take=N] [newest] [replace] [reason=R] [seal=N [fence=N]]
+//	slots LOCK COUNT
+//	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
 //	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
 //	withdraw NODE/SEQ
 //	break [LOCK,...] [by=O] [fence=N] [atonce]
@@ -203,7 +206,14 @@ func numbers[T Fence | Ticket](a scriptArgs, key string) (list []T) {
 func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	p := Proposal{Ask: a.ask(a.values["ask"]), Floor: a.number("floor")}
 	owner, fence := a.values["owner"], Fence(a.number("fence"))
+	pass := Pass{fence, Seal(a.id("seal"))}
 	switch cmd {
+	case "slots":
+		p.Command = SetSlots{Lock: a.word(0), Count: uint32(a.wordNumber(1))}
+	case "reserve":
+		p.Command = Reserve{pass}
+	case "unreserve":
+		p.Command = Unreserve{pass, a.locks(), a.values["by"]}
 	case "acquire":
 		c := Acquire{
 			Owner: owner, ID: a.id("id"), Turn: a.number("turn"), Locks: a.locks(), Block: !a.has("try"), Slots: uint32(a.number("slots")),
@@ -217,6 +227,9 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		}
 		for _, f := range numbers[Fence](a, "inside") {
 			c.Inside = append(c.Inside, Outer{Fence: f})
+		}
+		if terms := (Terms{uint32(a.number("take")), a.has("newest") || a.has("replace"), a.has("replace"), a.values["reason"], pass}); terms != (Terms{}) {
+			c.Terms = &terms
 		}
 		if a.has("all") {
 			c.Choice = All
@@ -342,6 +355,12 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			if h.Failover != 0 {
 				fmt.Fprintf(&b, " %v", h.Contact)
 			}
+			if d := h.Detail; d != nil && d.Numbers != nil {
+				fmt.Fprintf(&b, " slots=%v", d.Numbers)
+			}
+			if d := h.Detail; d != nil && d.Reason != "" {
+				fmt.Fprintf(&b, " reason=%s", d.Reason)
+			}
 			if h.KeptBy != "" {
 				fmt.Fprintf(&b, " keptby=%s", h.KeptBy)
 			}
@@ -428,6 +447,9 @@ func printOutcome(o Outcome) string {
 		}
 		if e.Ticket != 0 {
 			fmt.Fprintf(&b, " ticket=%d", e.Ticket)
+		}
+		if e.Kind == EventGranted && e.Slots != nil {
+			fmt.Fprintf(&b, " slots=%v/%d", e.Slots, e.Count)
 		}
 		if e.Waited {
 			fmt.Fprint(&b, " waited")

@@ -96,6 +96,15 @@ func (m *Machine) updateAnswer(ask Ask, r Result) {
 	}
 }
 
+// amendAnswer changes the remembered answer of a request, if there is one.
+func (m *Machine) amendAnswer(ask Ask, change func(*Result)) {
+	if s := m.session(ask.Node); s != nil && s.answer(ask.Seq) != nil {
+		r := *s.answer(ask.Seq)
+		change(&r)
+		s.remember(ask.Seq, r)
+	}
+}
+
 func (m *Machine) nodeJoin(c NodeJoin) Result {
 	for _, s := range m.sessions {
 		if s.node.Nonce == c.Nonce {

@@ -41,6 +41,8 @@ type Snapshot struct {
 	orders      orders
 	pauses      Pauses
 	records     Hosts
+	pools       Pools
+	arrivals    arrivals
 	histories   []*history // in no order
 	floor       uint64
 	settled     Millis
@@ -73,6 +75,8 @@ func (m *Machine) Snapshot() *Snapshot {
 		orders:      m.orders.clone(),
 		pauses:      m.pauses,
 		records:     m.records,
+		pools:       m.pools,
+		arrivals:    m.arrivals,
 		histories:   m.histories.unsorted(),
 		floor:       m.floor,
 		settled:     m.settled,
@@ -135,6 +139,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarint count, histories by name; only from format 5 on
 //	uvarint count, records of hosts by origin; only from format 6 on
+//	uvarint count, stored counts by lock; uvarint count, newest requests by lock; both from format 6 on
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
@@ -166,6 +171,10 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	}
 	if s.format >= FormatHosts {
 		writeList(w, s.records, appendHost)
+	}
+	if s.format >= FormatPools {
+		writeList(w, s.pools, appendSetSlots)
+		writeList(w, s.arrivals, appendArrival)
 	}
 	w.b = appendUvarints(w.b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))
 	writeSessions(w, s.sessions)
@@ -276,7 +285,7 @@ func appendHold(b []byte, h *Hold) []byte {
 	b = appendProcess(b, h.Process)
 	b = append(b, flagIf(h.Autounlock, flagAutounlock)|flagIf(h.Attached, flagAttached)|
 		flagIf(h.Suspended != nil, flagSuspended)|flagIf(h.Resumed != nil, flagResumed)|flagIf(h.Run != nil, flagRun)|
-		flagIf(h.noticeFlags() != 0, flagMore))
+		flagIf(h.noticeFlags() != 0, flagMore)|flagIf(h.needsPools(), flagDetail))
 	for _, s := range [...]*Suspension{h.Suspended, h.Resumed} {
 		if s != nil {
 			b = appendSuspension(b, s)
@@ -287,6 +296,9 @@ func appendHold(b []byte, h *Hold) []byte {
 	}
 	if h.noticeFlags() != 0 {
 		b = appendNotice(b, h)
+	}
+	if h.needsPools() {
+		b = appendDetail(b, h)
 	}
 	return b
 }

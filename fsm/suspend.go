@@ -86,6 +86,9 @@ func (m *Machine) suspend(c Suspend) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h := cl.hold
+	if h.Details().Pass != (Pass{}) {
+		return refused(fmt.Sprintf("%s is reserved, so it cannot be kept for a saved job", brief(h.Locks[0])))
+	}
 	if s := h.Suspended; s != nil {
 		if s.By != c.By || s.Context != c.Context || s.ContextID != c.ContextID {
 			return refused(h.suspendedText())
@@ -108,14 +111,19 @@ func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 	e := m.holdEvent(EventSuspended, h)
 	e.By, e.Context, e.Cause = s.By, s.Context, cause
 	updated := *h
-	updated.Ask, updated.Attached = Ask{}, false
-	updated.Lease, updated.Autounlock = 0, false
+	updated.detach()
 	updated.Suspended, updated.Resumed = s, nil
-	updated.Notice, updated.Orphaned, updated.KeptBy = 0, nil, ""
-	updated.Failover, updated.Due, updated.Pin, updated.Contact = 0, 0, Pin{}, ContactFresh
 	m.replaceHold(cl, &updated)
 	m.events = append(m.events, e)
 	m.updateAnswer(h.Ask, Result{Code: Done})
+}
+
+// detach clears the fields that tie a hold to a running holder. h must not be in the table yet.
+func (h *Hold) detach() {
+	h.Ask, h.Attached = Ask{}, false
+	h.Lease, h.Autounlock = 0, false
+	h.Notice, h.Orphaned, h.KeptBy = 0, nil, ""
+	h.Failover, h.Due, h.Pin, h.Contact = 0, 0, Pin{}, ContactFresh
 }
 
 func (m *Machine) resume(ask Ask, c Resume) Result {
@@ -142,8 +150,8 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 			return refused(fmt.Sprintf("%s already holds %s, or waits for it", brief(c.Owner), brief(h.Locks[i])))
 		}
 	}
-	m.remove(cl)
 	e := m.holdEvent(EventReleased, h)
+	m.remove(cl)
 	e.Cause, e.By = CauseResumed, c.By
 	m.events = append(m.events, e)
 	limit := c.Limit
@@ -153,12 +161,12 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	// The new hold begins before grantWaiters runs, so no waiter can get the locks in between.
 	resumed := m.grant(ask, Acquire{
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
-		Process: m.intern(c.Process), Autounlock: c.Autounlock,
-	}, h.Locks, nil, h.Suspended)
+		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command},
+	}, h.Locks, nil, h)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
 	m.holdEnded(h.Fence)
 	m.grantWaiters()
-	return Result{Code: Granted, Fence: resumed.Fence, Locks: resumed.Locks, Owner: resumed.Owner}
+	return resumed.granted(resumed.Owner, nil)
 }
 
 // suspendedText tells a user why a suspended hold cannot be used.

@@ -12,13 +12,14 @@ type Table struct {
 	Format  uint64 // the format that the cluster uses
 	Pauses  Pauses
 	Hosts   Hosts
+	Pools   Pools
 	Settled Millis // see [Machine.Settled]
 }
 
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
 // the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now Millis) Table {
-	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Hosts: s.records, Settled: s.settled}
+	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Hosts: s.records, Pools: s.pools, Settled: s.settled}
 	slices.SortFunc(t.Waits, waitsByRank)
 	for _, w := range t.Waits {
 		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) {

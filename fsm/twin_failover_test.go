@@ -81,11 +81,9 @@ func (t *twin) want(w Wait, queued []string) {
 func (t *twin) makeRoom(a Acquire, locks []string) {
 	for _, name := range locks {
 		holders := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) })
-		left := len(holders)
 		for _, h := range holders {
-			if h.Contact == ContactForfeit && (h.Mode != a.Mode || a.Mode == Exclusive || a.Mode == Slots && left >= int(a.Slots)) {
+			if h.Contact == ContactForfeit && h.Under() == 0 && !t.room(a, name) {
 				t.drop(h, CauseFailover, "")
-				left--
 			}
 		}
 	}

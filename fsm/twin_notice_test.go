@@ -22,7 +22,7 @@ func (t *twin) dueHolds() {
 			}
 			if h.Ending == nil {
 				due(h.Granted, h.Limit, CauseLimit)
-			} else {
+			} else if !h.reserved() {
 				end := h.Ending.At + h.Notice
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
@@ -69,7 +69,7 @@ func (t *twin) move(c Move) Result {
 	switch {
 	case t.format < 6:
 		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.Owner != c.Owner:
+	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
 		return Result{Code: NotHeld, Fence: c.Fence}
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
 		return Result{Code: Refused}
@@ -84,7 +84,7 @@ func (t *twin) keptBy(c KeptBy) Result {
 	switch {
 	case t.format < 6:
 		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || c.Owner != "" && h.Owner != c.Owner:
+	case h == nil || h.Suspended != nil || h.reserved() || c.Owner != "" && h.Owner != c.Owner:
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h.KeptBy = c.Text

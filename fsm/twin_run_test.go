@@ -105,6 +105,7 @@ func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 			if w.Ticket != c.ticket {
 				continue
 			}
+			open := 0
 			for _, name := range w.Request.Locks {
 				var found []twinClaim
 				shares := false
@@ -113,7 +114,7 @@ func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 						found, shares = append(found, twinClaim{fence: h.Fence}), h.Mode == w.Request.Mode && h.Mode != Exclusive
 					}
 				}
-				if shares && (w.Request.Mode == Shared || len(found) < int(w.Request.Slots)) {
+				if shares && (w.Request.Mode == Shared || t.mayFit(w.Request, name, found)) {
 					found = nil
 				}
 				for _, o := range t.waits {
@@ -121,7 +122,10 @@ func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 						found = append(found, twinClaim{ticket: o.Ticket})
 					}
 				}
-				if len(found) == 0 && w.Request.Choice == Any {
+				if len(found) == 0 {
+					open++
+				}
+				if open == wantedNames(w.Request) {
 					return nil
 				}
 				all = append(all, found...)

@@ -33,6 +33,8 @@ type twin struct {
 	pauses      []Unpause // likewise
 	unix        Millis
 	runs        map[string][]Run
+	counts      []SetSlots // all such commands
+	newest      []Wait     // all requests with Newest that were let in
 }
 
 func newTwin() *twin {
@@ -84,8 +86,10 @@ func (t *twin) run(ask Ask, c Command) Result {
 	switch c := c.(type) {
 	case Vouch, Reprieve:
 		return t.spare(c)
+	case SetSlots, Reserve, Unreserve:
+		return t.poolCommand(c)
 	case Acquire:
-		if t.format < 6 && c.Failover != 0 {
+		if t.format < 6 && (c.Failover != 0 || c.Terms != nil) {
 			return Result{Code: Refused}
 		}
 		if t.format < 5 {
@@ -111,6 +115,9 @@ func (t *twin) run(ask Ask, c Command) Result {
 				if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
 					return Result{Code: Refused, Reason: "the hold with this fence belongs to another owner"}
 				}
+				if h.reserved() {
+					return Result{Code: Refused}
+				}
 				if h.Suspended != nil && c.Owner != "" {
 					return Result{Code: NotHeld, Owner: t.busy(h.Locks)}
 				}
@@ -133,7 +140,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 			}
 		}
 		for _, h := range slices.Clone(t.holds) {
-			if mine(h.Owner, h.ID, h.Locks) && h.Suspended == nil {
+			if mine(h.Owner, h.ID, h.Locks) && h.Suspended == nil && !h.reserved() {
 				t.dropRun(h, CauseOwner, "", c.Exit)
 				r.Locks = union(r.Locks, h.Locks)
 			}
@@ -162,11 +169,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 		hit := false
 		for _, name := range append(slices.Clone(c.Locks), "") {
 			for _, h := range slices.Clone(t.holds) {
-				if c.Fence != 0 && (h.Fence != c.Fence || len(c.Locks) > 0 && !meet(h.Locks, c.Locks)) ||
+				if c.Fence != 0 && (h.Fence != c.Fence && h.Under() != c.Fence || len(c.Locks) > 0 && !meet(h.Locks, c.Locks)) ||
 					c.Fence == 0 && !slices.Contains(h.Locks, name) {
 					continue
 				}
 				hit = true
+				h = *t.hold(h.Fence)
 				if c.Now || h.Notice == 0 {
 					t.drop(h, CauseBroken, c.By)
 				} else {
@@ -210,7 +218,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		t.settle()
 	case Renew:
 		for i, h := range t.holds {
-			if h.Fence == c.Fence && h.Owner == c.Owner && h.Suspended == nil {
+			if h.Fence == c.Fence && h.Owner == c.Owner && h.Suspended == nil && !h.reserved() {
 				if c.Attach && h.Ask != ask {
 					t.supersede(h.Ask, holdEvent(h))
 					t.holds[i].Ask = ask
@@ -226,7 +234,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 					t.skip()
 					t.settle()
 				}
-				return Result{Fence: h.Fence, Locks: h.Locks, Ending: h.Ending}
+				return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Ending: h.Ending}
 			}
 		}
 		return Result{Code: NotHeld, Fence: c.Fence}
@@ -234,6 +242,9 @@ func (t *twin) run(ask Ask, c Command) Result {
 		for i, h := range t.holds {
 			if h.Fence != c.Fence || h.Ending != nil {
 				continue
+			}
+			if h.Details().Pass != (Pass{}) {
+				return Result{Code: Refused}
 			}
 			if s := h.Suspended; s != nil {
 				if s.By != c.By || s.Context != c.Context || s.ContextID != c.ContextID {
@@ -266,6 +277,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		t.settle()
 	case UseFormat:
 		t.format = max(t.format, c.Format)
+		t.numberHolders()
 	case RevokeToken:
 		known := slices.Contains(t.revoked, c.ID)
 		if t.format < 3 || !known && len(t.revoked) == 65_536 {
@@ -365,11 +377,11 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	t.event(EventReleased, e)
 	t.grant(Wait{Ask: ask, Request: Acquire{
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
-	}}, h.Locks, false)
+	}}, h.Locks, false, h.Details())
 	t.holds[len(t.holds)-1].Resumed, t.holds[len(t.holds)-1].Run = h.Suspended, h.Run
 	t.holdEnded(h.Fence)
 	t.settle()
-	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner}
+	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner, Slots: h.Details().Numbers}
 }
 
 // mark marks nodes as disconnected if away is true, and as connected otherwise.
@@ -471,12 +483,21 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		return Result{Code: Superseded}
 	}
 	t.turns[who] = max(t.turns[who], a.Turn)
+	terms := a.Wants()
+	if terms.Pass.Fence != 0 {
+		if r := t.reserve(terms.Pass, a.Locks); r.Code != Done {
+			return r
+		}
+		h := t.hold(terms.Pass.Fence)
+		a.Locks, a.Choice, a.Mode, a.Slots = h.Locks, All, h.Mode, h.Slots
+	}
+	a.Mode = t.modeOf(a)
 	for _, name := range a.Locks {
 		for i, h := range t.holds {
 			if h.Owner != a.Owner || h.ID != a.ID || !slices.Contains(h.Locks, name) {
 				continue
 			}
-			if h.Suspended != nil || h.Ending != nil {
+			if h.Suspended != nil || h.Ending != nil || !mayRepeat(h, terms) {
 				return Result{Code: Refused}
 			}
 			if a.Choice == All && len(union(h.Locks, a.Locks)) > len(h.Locks) || h.Mode != a.Mode || h.Slots != a.Slots {
@@ -491,19 +512,28 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if h.Failover, h.Contact, h.Due = a.Failover, ContactFresh, 0; a.Failover == 0 {
 				h.Pin = Pin{}
 			}
+			d := h.Details()
+			d.Reason, d.Replace = cmp.Or(terms.Reason, d.Reason), terms.Replace
+			h.Detail = d.orNil()
 			t.holds[i] = h
 			t.event(EventRenewed, holdEvent(h))
-			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks)}
+			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks), Slots: d.Numbers}
 		}
 	}
+	if terms.Pass.Fence != 0 {
+		return t.admitGuest(ask, a)
+	}
+	if t.unfit(a) {
+		return Result{Code: Refused}
+	}
 	for _, h := range t.holds {
-		if a.Mode == Slots && h.Mode == Slots && h.Slots != a.Slots && meet(h.Locks, a.Locks) {
+		if a.Mode == Slots && t.format < 6 && h.Mode == Slots && h.Slots != a.Slots && meet(h.Locks, a.Locks) {
 			return Result{Code: Refused}
 		}
 	}
 	own := func(w Wait) bool { return w.Request.Owner == a.Owner && w.Request.ID == a.ID }
 	for _, w := range t.waits {
-		if r := w.Request; !own(w) && a.Mode == Slots && r.Mode == Slots && r.Slots != a.Slots && meet(r.Locks, a.Locks) {
+		if r := w.Request; !own(w) && a.Mode == Slots && t.format < 6 && r.Mode == Slots && r.Slots != a.Slots && meet(r.Locks, a.Locks) {
 			return Result{Code: Refused}
 		}
 	}
@@ -516,7 +546,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				continue
 			}
 			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots &&
-				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) {
+				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) && sameTerms(r.Wants(), terms) {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
@@ -528,8 +558,9 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				if t.away(w) && !t.away(t.waits[i]) {
 					if locks := t.ready(t.waits[i]); locks != nil {
 						checks := t.checks(a, locks[0])
+						f := t.fence + 1
 						t.settle()
-						return Result{Code: Granted, Fence: t.fence, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
+						return Result{Code: Granted, Fence: f, Slots: t.hold(f).Details().Numbers, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 					}
 				}
 				t.settle()
@@ -541,16 +572,21 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	}
 	t.settle()
 	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Request: a}
-	if a.Once != 0 {
+	if a.Once != 0 || t.format >= 6 {
 		w.Asked = Moment{Table: t.now - min(t.now, a.Age), Unix: t.unix - min(t.unix, a.Age)}
 	}
 	if owner, skip := t.ran(w); skip {
 		return Result{Code: Skipped, Owner: owner}
 	}
+	if owner, late := t.replace(w); late {
+		return Result{Code: Replaced, Owner: owner}
+	}
 	if locks := t.ready(w); locks != nil {
 		checks := t.checks(a, locks[0])
-		t.grant(w, locks, false)
-		return Result{Code: Granted, Fence: t.fence, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
+		t.grant(w, locks, false, Detail{})
+		h := *t.hold(t.fence)
+		t.settle()
+		return Result{Code: Granted, Fence: h.Fence, Slots: h.Details().Numbers, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
 	t.want(w, t.queuedLocks())
@@ -602,24 +638,14 @@ func (t *twin) readyWithout(w Wait, ignored ...Contact) []string {
 		for _, o := range t.waits {
 			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name))
 		}
-		n := 0
-		for _, h := range t.holds {
-			if slices.Contains(h.Locks, name) && !slices.Contains(ignored, h.Contact) {
-				n++
-				free = free && h.Mode == w.Request.Mode && h.Mode != Exclusive
-			}
-		}
-		if free && (w.Request.Mode != Slots || n < int(w.Request.Slots)) {
+		if free && t.room(w.Request, name, ignored...) {
 			locks = append(locks, name)
 		}
 	}
-	switch {
-	case len(locks) == 0 || w.Request.Choice == All && len(locks) < len(w.Request.Locks):
-		return nil
-	case w.Request.Choice == Any:
-		return locks[:1]
+	if n := wantedNames(w.Request); len(locks) >= n {
+		return locks[:n]
 	}
-	return locks
+	return nil
 }
 
 // settle grants locks to waiters until none can be granted any more.
@@ -629,7 +655,7 @@ func (t *twin) settle() {
 		for _, w := range t.queue() {
 			if locks := t.ready(w); locks != nil {
 				t.waits = slices.DeleteFunc(t.waits, func(o Wait) bool { return o.Ticket == w.Ticket })
-				t.grant(w, locks, true)
+				t.grant(w, locks, true, Detail{})
 				again = true
 				break
 			}
@@ -637,8 +663,10 @@ func (t *twin) settle() {
 	}
 }
 
-func (t *twin) grant(w Wait, locks []string, waited bool) {
-	t.makeRoom(w.Request, locks)
+func (t *twin) grant(w Wait, locks []string, waited bool, from Detail) {
+	if from.Numbers == nil && !from.Reserved {
+		t.makeRoom(w.Request, locks)
+	}
 	t.fence++
 	a := w.Request
 	h := Hold{
@@ -649,11 +677,12 @@ func (t *twin) grant(w Wait, locks []string, waited bool) {
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: Moment{t.now, t.unix}, Once: a.Once != 0}
 	}
+	t.addDetail(&h, w, waited, from)
 	t.holds = append(t.holds, h)
 	e := holdEvent(h)
 	if waited {
 		e.Waited, e.Ticket = true, w.Ticket
-		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner})
+		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner, Slots: e.Slots})
 	}
 	t.event(EventGranted, e)
 }
@@ -665,6 +694,9 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	if h.Ending != nil {
 		cause, by = h.Ending.Cause, h.Ending.By
 	}
+	if t.awaitGuests(h, cause, by) {
+		return
+	}
 	t.holds = slices.DeleteFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence })
 	e := holdEvent(h)
 	e.Cause, e.By = cause, by
@@ -672,6 +704,9 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	t.follow(h.Ask, Result{})
 	t.holdEnded(h.Fence)
 	t.record(h, cause, exit)
+	if host := t.hold(h.Under()); host != nil && host.Ending != nil {
+		t.drop(*host, CauseNone, "")
+	}
 }
 
 // leave removes a waiter.
@@ -745,6 +780,7 @@ func (t *twin) checks(a Acquire, granted string) (checks []Check) {
 func holdEvent(h Hold) Event {
 	return Event{
 		Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks, Fence: h.Fence, Mode: h.Mode, Process: h.Process, Autounlock: h.Autounlock,
+		Slots: h.Details().Numbers,
 	}
 }
 
@@ -777,7 +813,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(380) {
+	for seed := range int64(460) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -786,8 +822,8 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.extras = true
 			m.format, simple.format = FormatRuns, FormatRuns
 		}
-		s.failover = seed >= 320
-		if seed >= 280 {
+		s.failover, s.pools = seed >= 320 && seed < 405, seed >= 380
+		if seed >= 280 && !s.pools {
 			m.format, simple.format = FormatNotice, FormatNotice
 		}
 		for i := 0; !s.done(); i++ {
@@ -822,6 +858,12 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 					want.Results[j].Owner = got.Results[j].Owner
 				}
 			}
+			got.Events = encodedPart(got.Events)
+			for j, v := range got.Events {
+				if v.Cause == CauseUnfit {
+					got.Events[j].By = "" // the twin makes no texts
+				}
+			}
 			if !reflect.DeepEqual(got, want) {
 				t.Fatalf("seed %d, entry %d: %+v\n got %+v\nwant %+v", seed, i, e, got, want)
 			}
@@ -832,6 +874,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				case EventQueued:
 					queued++
 				case EventWithdrawn:
+					extras["withdrawn, "+v.Cause.String()]++
 					if v.Cause == CauseSkipped {
 						extras["skipped after a wait"]++
 					}
@@ -870,6 +913,11 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	}
 	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover"} {
 		if extras[what] < 20 {
+			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
+		}
+	}
+	for _, what := range []string{"withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
+		if extras[what] < 5 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}
 	}

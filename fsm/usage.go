@@ -33,6 +33,7 @@ func (m *Machine) Usage(now Millis) []Usage {
 		{"nodes in open orders", parts, maxOpenParts, "see lockctl orders, and end some"},
 		{"pauses", len(m.pauses), maxPauses, "see lockctl pauses, and resume some"},
 		{"paused prefixes", prefixes, maxPrefixes, "see lockctl pauses, and resume some"},
+		{"stored counts of slots", len(m.pools), maxPools, "see lockctl slots, and clear some"},
 		{"revoked tokens", len(m.revoked), maxRevoked, "rotate the key to end further tokens"},
 	}
 }

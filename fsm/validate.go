@@ -93,6 +93,12 @@ func Validate(c Command) error {
 		return c.validate()
 	case Forget:
 		return c.validate()
+	case SetSlots:
+		return c.validate()
+	case Reserve:
+		return c.Pass.validate()
+	case Unreserve:
+		return c.validate()
 	case Suspend:
 		return c.validate()
 	case Resume:
@@ -131,7 +137,7 @@ func (a Acquire) Validate() error {
 		return fmt.Errorf("choice %d is not known", a.Choice)
 	case a.Mode > Slots:
 		return fmt.Errorf("mode %d is not known", a.Mode)
-	case a.Mode == Slots && a.Slots == 0:
+	case a.Mode == Slots && a.Slots == 0 && a.Wants().Take == 0:
 		return errNoSlots
 	case a.Mode != Slots && a.Slots != 0:
 		return errSlots

@@ -45,7 +45,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 			}
 		}
 		if mine != nil {
-			return Result{Code: Granted, Fence: mine.Fence, Locks: []string{name}, Owner: owner}
+			return Result{Code: Granted, Fence: mine.Fence, Locks: []string{name}, Slots: mine.SlotsOf(slices.Index(mine.Locks, name)), Owner: owner}
 		}
 		if !held {
 			held, busy = true, l.first().claimant().owner

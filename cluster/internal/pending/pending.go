@@ -145,7 +145,7 @@ func (p *Requests) send(c *Call) {
 		return
 	}
 	command := c.Command
-	if c.Claim != nil && c.Claim.request.Once != 0 {
+	if c.Claim != nil && c.Claim.request.Ages() {
 		command = fsm.Aged(command, fsm.Millis(time.Since(c.Claim.made).Milliseconds()))
 	}
 	c.sent++

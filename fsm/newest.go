@@ -1,0 +1,103 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// maxArrivals is the number of locks whose newest request the table remembers.
+const maxArrivals = 4096
+
+// arrival is the latest request with Newest for a lock. It outlasts its claim, because an older
+// request may return at any time from a lost connection or a stopped process.
+type arrival struct {
+	lock  string
+	who   claimant
+	asked Moment
+}
+
+// arrivals is sorted by lock. A list is never changed, so snapshots share it.
+type arrivals []*arrival
+
+func (list arrivals) search(lock string) (int, bool) {
+	return slices.BinarySearchFunc(list, lock, func(v *arrival, lock string) int { return cmp.Compare(v.lock, lock) })
+}
+
+// successor returns the owner of a request with Newest that was first made later than a.
+func (m *Machine) successor(a *Acquire) (owner string, found bool) {
+	for _, name := range a.Locks {
+		if i, ok := m.arrivals.search(name); ok {
+			// The extra millisecond allows for rounded timestamps.
+			if v := m.arrivals[i]; v.who != (claimant{a.Owner, a.ID}) && v.asked.Until(m.ago(0))+1 < a.Age {
+				return v.who.owner, true
+			}
+		}
+	}
+	return "", false
+}
+
+// replaceOlder ends the claims that give way to a request with Newest.
+func (m *Machine) replaceOlder(a *Acquire) {
+	m.noteArrival(a)
+	for _, name := range a.Locks {
+		for _, w := range slices.Collect(m.Queue(name)) {
+			if w.Request.Wants().Newest {
+				m.dismiss(w, CauseReplaced, a.Owner)
+			}
+		}
+		if l := m.locks[name]; a.Terms.Replace && l != nil && l.holders.head != nil {
+			// A hold loses its Notice when it is suspended. A request that runs inside the hold would end itself.
+			c := l.holders.head.claim
+			if h := c.hold; h.Details().Replace && h.Notice != 0 && !slices.Contains(a.Inside, Outer{h.Fence, h.ID}) {
+				m.evict(c, CauseReplaced, a.Owner)
+			}
+		}
+	}
+	m.grantWaiters()
+}
+
+func (m *Machine) noteArrival(a *Acquire) {
+	list := slices.Clone(m.arrivals)
+	for _, name := range a.Locks {
+		v := &arrival{name, claimant{a.Owner, a.ID}, m.ago(a.Age)}
+		if i, ok := list.search(name); ok {
+			list[i] = v
+		} else if list = slices.Insert(list, i, v); len(list) > maxArrivals {
+			oldest := slices.MinFunc(list, func(a, b *arrival) int { return cmp.Compare(a.asked.Table, b.asked.Table) })
+			list = slices.DeleteFunc(list, func(v *arrival) bool { return v == oldest })
+		}
+	}
+	m.arrivals = list
+}
+
+func (m *Machine) checkNewest() error {
+	for i, v := range m.arrivals {
+		if i >= maxArrivals || v.asked.Table > m.now || i > 0 && m.arrivals[i-1].lock >= v.lock {
+			return fmt.Errorf("I26: the newest request for %s is one too many, in the future or out of order", brief(v.lock))
+		}
+	}
+	seen := make(map[string]bool)
+	for _, c := range m.waits.claims {
+		if !c.wait.Request.Wants().Newest {
+			continue
+		}
+		for _, name := range c.locks() {
+			if seen[name] {
+				return fmt.Errorf("I26: two waiters for %s are the newest", brief(name))
+			}
+			seen[name] = true
+		}
+	}
+	return nil
+}
+
+func appendArrival(b []byte, v *arrival) []byte {
+	return appendMoment(appendID(appendString(appendString(b, v.lock), v.who.owner), v.who.id), v.asked)
+}
+
+func (r *reader) arrivals(m *Machine) {
+	for range r.count(maxArrivals, 5, "newest requests") {
+		m.arrivals = append(m.arrivals, &arrival{r.text(MaxName, "lock name"), claimant{r.text(MaxOwner, "owner"), r.id()}, r.moment()})
+	}
+}

@@ -1,0 +1,266 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+const (
+	// MaxTake is the largest number of slots of one hold, in all its locks together.
+	MaxTake = 4096
+	// MaxSlots is the largest stored count. A larger count in a request acts like MaxSlots.
+	MaxSlots = 1 << 24
+
+	maxPools = 16_384
+)
+
+// SetSlots stores the count of a lock's slots. A count of 0 deletes the stored one. Waiters that can
+// no longer fit end with CauseUnfit, and Result.Broken names their owners.
+type SetSlots struct {
+	Lock  string
+	Count uint32
+	By    string // only for people to read
+}
+
+func (SetSlots) isCommand() {}
+
+func (c SetSlots) validate() error {
+	if c.Count > MaxSlots {
+		return fmt.Errorf("%d slots are too many; at most %d are allowed", c.Count, MaxSlots)
+	}
+	return cmp.Or(checkName(c.Lock), checkText("user name", c.By, MaxOwner))
+}
+
+// Pools lists the stored counts, sorted by lock. A list is never changed, so snapshots share it.
+type Pools []*SetSlots
+
+func (p Pools) search(lock string) (int, bool) {
+	return slices.BinarySearchFunc(p, lock, func(v *SetSlots, lock string) int { return cmp.Compare(v.Lock, lock) })
+}
+
+// Count returns the stored count of a lock, or 0.
+func (p Pools) Count(lock string) uint32 {
+	if i, ok := p.search(lock); ok {
+		return p[i].Count
+	}
+	return 0
+}
+
+// Pools returns the stored counts.
+func (m *Machine) Pools() Pools { return m.pools }
+
+// Slots returns how many slots of a lock are held, and its count: the stored one, or else the smallest
+// among the holders, or else 0.
+func (m *Machine) Slots(name string) (used, count uint32) {
+	if l := m.locks[name]; l != nil && l.pool != nil {
+		used, count = l.pool.used, l.pool.smallest()
+	}
+	return used, cmp.Or(m.pools.Count(name), count)
+}
+
+// Take returns how many slots the hold has in each of its locks. It is 0 in other modes.
+func (h *Hold) Take() uint32 {
+	if h.Mode != Slots {
+		return 0
+	}
+	return uint32(max(1, len(h.Details().Numbers)/len(h.Locks)))
+}
+
+// SlotsOf returns the hold's slot numbers in Locks[i], rising. There are none below [FormatPools].
+func (h *Hold) SlotsOf(i int) []uint32 {
+	all := h.Details().Numbers
+	n := len(all) / len(h.Locks)
+	return all[i*n : (i+1)*n : (i+1)*n]
+}
+
+// names returns how many of its locks the request needs.
+func (a *Acquire) names() int {
+	switch {
+	case a.Choice == All:
+		return len(a.Locks)
+	case a.Mode == Slots || a.Terms == nil:
+		return 1
+	}
+	return max(1, int(a.Terms.Take))
+}
+
+// demand is the room that a request needs in one lock. In other modes than Slots, only mode is set.
+type demand struct {
+	mode        Mode
+	stored      bool // count is the stored one, so the holders' counts do not matter
+	take, count uint32
+}
+
+func (m *Machine) demand(a *Acquire, lock string) demand {
+	if a.Mode != Slots {
+		return demand{mode: a.Mode}
+	}
+	stored := m.pools.Count(lock)
+	return demand{Slots, stored != 0, max(1, a.Wants().Take), min(cmp.Or(stored, a.Slots), MaxSlots)}
+}
+
+// fits reports whether there is room beside holders with these slots, and with this smallest count.
+func (d demand) fits(used, smallest uint32) bool {
+	if d.stored {
+		smallest = 0
+	}
+	return used+d.take <= smaller(d.count, smallest)
+}
+
+// smaller returns the smaller of two counts. A count of 0 stands for none.
+func smaller(a, b uint32) uint32 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// resolveTake decides whether the Take of a request in exclusive mode means slots. A retry keeps the
+// meaning of the claimant's earlier claim, which may be nil.
+func (m *Machine) resolveTake(a *Acquire, earlier *claim) {
+	if a.Mode != Exclusive || a.Wants().Take == 0 {
+		return
+	}
+	slots := slices.ContainsFunc(a.Locks, func(name string) bool { return m.pools.Count(name) != 0 })
+	if earlier != nil {
+		mode, _ := earlier.mode()
+		slots = mode == Slots
+	}
+	if slots || len(a.Locks) == 1 || a.Choice == All {
+		a.Mode = Slots
+	}
+}
+
+// unfit says why a request could not be granted even if its locks were free, or returns "".
+func (m *Machine) unfit(a *Acquire) string {
+	switch take := int(a.Wants().Take); {
+	case take == 0:
+		return ""
+	case a.Mode != Slots && (take > len(a.Locks) || take != a.names()):
+		return fmt.Sprintf("the request takes %d locks, but names %d", take, len(a.Locks))
+	case a.Mode != Slots:
+		return ""
+	}
+	for _, name := range a.Locks {
+		switch d := m.demand(a, name); {
+		case d.count == 0:
+			return fmt.Sprintf("%s has no stored count of slots: give one in the request, or store one with lockctl slots", brief(name))
+		case d.take > d.count:
+			return fmt.Sprintf("the request takes %d slots, but %s has only %d", d.take, brief(name), d.count)
+		}
+	}
+	return ""
+}
+
+func (m *Machine) setSlots(c SetSlots) Result {
+	i, found := m.pools.search(c.Lock)
+	rest := m.pools[i:]
+	switch {
+	case found:
+		rest = rest[1:]
+	case c.Count != 0 && len(m.pools) >= maxPools:
+		return refused(fmt.Sprintf("cannot store the count: %d locks have one already; clear some first", maxPools))
+	}
+	var entry Pools
+	if c.Count != 0 {
+		entry = Pools{&c}
+	}
+	m.pools = slices.Concat(m.pools[:i], entry, rest)
+	var owners names
+	for _, w := range slices.Collect(m.Queue(c.Lock)) {
+		if reason := m.unfit(&w.Request); reason != "" {
+			m.dismiss(w, CauseUnfit, reason)
+			owners.add(w.Request.Owner)
+		}
+	}
+	if l := m.locks[c.Lock]; l != nil {
+		m.markDirty(l)
+	}
+	m.grantWaiters()
+	return Result{Broken: owners.list}
+}
+
+// freeNumbers returns the lowest n free slot numbers of each lock.
+func (m *Machine) freeNumbers(locks []string, n int) []uint32 {
+	numbers := make([]uint32, 0, n*len(locks))
+	for _, name := range locks {
+		set := &slotSet{}
+		if l := m.locks[name]; l != nil && l.pool != nil {
+			set = &l.pool.taken
+		}
+		numbers = set.appendFree(numbers, n)
+	}
+	return numbers
+}
+
+// numberHolders gives numbers to the slot holders of an earlier format, in the order of their fences.
+func (m *Machine) numberHolders() {
+	claims := slices.DeleteFunc(slices.Clone(m.holds.claims), func(c *claim) bool { return c.hold.Mode != Slots })
+	slices.SortFunc(claims, byAge)
+	for _, c := range claims {
+		h := *c.hold
+		h.Detail = &Detail{Numbers: m.freeNumbers(h.Locks, 1)}
+		for i, n := range h.Detail.Numbers {
+			c.seats[i].lock.pool.taken.put(n, true)
+		}
+		m.replaceHold(c, &h)
+		m.amendAnswer(h.Ask, func(r *Result) { r.Slots = h.Detail.Numbers })
+	}
+}
+
+func (m *Machine) checkPools() error {
+	for i, p := range m.pools {
+		if p.validate() != nil || p.Count == 0 || m.format < FormatPools || i > 0 && m.pools[i-1].Lock >= p.Lock {
+			return fmt.Errorf("I25: the stored count of %s is invalid or out of order", brief(p.Lock))
+		}
+	}
+	for _, c := range m.holds.claims {
+		h, want := c.hold, 0
+		if m.format >= FormatPools {
+			want = int(h.Take()) * len(h.Locks)
+		}
+		if len(h.Details().Numbers) != want || h.needsPools() && m.format < FormatPools {
+			return fmt.Errorf("I25: the details of fence %d do not fit its mode, or format %d", h.Fence, m.format)
+		}
+	}
+	for _, c := range m.waits.claims {
+		if reason := m.unfit(&c.wait.Request); reason != "" {
+			return fmt.Errorf("I25: ticket %d can never be granted: %s", c.wait.Ticket, reason)
+		}
+	}
+	return nil
+}
+
+func appendSetSlots(b []byte, c *SetSlots) []byte {
+	return appendString(appendUvarints(appendString(b, c.Lock), uint64(c.Count)), c.By)
+}
+
+func (r *reader) setSlots() SetSlots {
+	return SetSlots{Lock: r.text(MaxName, "lock name"), Count: uint32(r.upTo(MaxSlots, "slots")), By: r.text(MaxOwner, "user name")}
+}
+
+func (r *reader) pools(m *Machine) {
+	for range r.count(maxPools, 4, "stored counts") {
+		m.pools = append(m.pools, new(r.setSlots()))
+	}
+}
+
+func appendSlots(b []byte, numbers []uint32) []byte {
+	b = appendUvarints(b, uint64(len(numbers)))
+	for _, n := range numbers {
+		b = appendUvarints(b, uint64(n))
+	}
+	return b
+}
+
+func (r *reader) slots() (numbers []uint32) {
+	for range r.count(MaxTake, 1, "slot numbers") {
+		numbers = append(numbers, uint32(r.upTo(MaxSlots-1, "slot number")))
+	}
+	return numbers
+}
+
+// someSlots reads a list that is left out if it is empty.
+func (r *reader) someSlots() []uint32 {
+	numbers := r.slots()
+	if numbers == nil {
+		r.fail("an empty list of slot numbers")
+	}
+	return numbers
+}

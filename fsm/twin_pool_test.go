@@ -1,0 +1,303 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+)
+
+// encodedPart clears the fields of events that stay with their replica.
+func encodedPart(events []Event) []Event {
+	for i := range events {
+		e := &events[i]
+		e.Hold, e.Wait, e.Exit, e.Count = nil, nil, 0, 0
+	}
+	return events
+}
+
+// addTerms gives many requests Terms, and makes the commands for counts and reservations.
+func (s *script) addTerms(c Command) Command {
+	if !s.pools || s.table.format < FormatPools && s.next(8) != 0 {
+		return c
+	}
+	if s.table.format < FormatPools && s.next(2) == 0 {
+		return UseFormat{FormatPools}
+	}
+	pass, locks := Pass{1, Seal{1}}, s.locks()
+	for _, h := range s.table.Snapshot().Holds() {
+		if h.Details().Pass.Reserves() && s.next(8) != 0 {
+			pass, locks = Pass{h.Fence, Seal{byte(1 + s.next(8)/7)}}, h.Locks[:1]
+		}
+	}
+	switch a := c.(type) {
+	case Acquire:
+		t := Terms{Reason: s.owner()}
+		switch s.next(8) {
+		case 0, 1, 2:
+			t.Take, a.Slots = uint32(1+s.next(3)), a.Slots*uint32(s.next(3))
+		case 3:
+			t.Newest, a.Age = true, Millis(s.next(2)*200)
+		case 4, 5:
+			t.Newest, t.Replace, a.Notice, a.Locks, a.Mode, a.Slots, a.Once, a.Retry = true, true, 40, []string{"a"}, Exclusive, 0, 0, false
+		}
+		if !t.Replace && s.next(3) == 0 {
+			t.Pass.Seal = Seal{1}
+		}
+		a.Terms = &t
+		return a
+	case OrderOpen, OrderEnd, Pause, Unpause, Withdraw, ProcessGone:
+		switch s.next(8) {
+		case 0, 1:
+			return SetSlots{Lock: s.locks()[0], Count: uint32(max(0, s.next(7)-1))}
+		case 2:
+			return Reserve{pass}
+		case 3:
+			return Unreserve{pass, locks, "ann"}
+		case 4, 5, 6:
+			x := Extras{Notice: Millis(s.next(3) * 40), Failover: Millis(s.next(2)), Terms: &Terms{Pass: pass}}
+			return Acquire{Owner: s.owner(), ID: s.id(), Locks: locks, Process: s.process(), Autounlock: true, Extras: x}
+		}
+	}
+	return c
+}
+
+func (t *twin) stored(name string) (count uint32) {
+	for _, c := range t.counts {
+		if c.Lock == name {
+			count = c.Count
+		}
+	}
+	return count
+}
+
+func wantedNames(a Acquire) int {
+	if a.Choice == All {
+		return len(a.Locks)
+	}
+	if a.Mode != Slots && a.Wants().Take > 0 {
+		return int(a.Terms.Take)
+	}
+	return 1
+}
+
+func (t *twin) modeOf(a Acquire) Mode {
+	if a.Mode != Exclusive || a.Wants().Take == 0 {
+		return a.Mode
+	}
+	slots := slices.ContainsFunc(a.Locks, func(name string) bool { return t.stored(name) > 0 })
+	for _, w := range t.waits {
+		if r := w.Request; r.Owner == a.Owner && r.ID == a.ID && slices.Equal(r.Locks, a.Locks) && sameTerms(r.Wants(), a.Wants()) {
+			slots = r.Mode == Slots
+		}
+	}
+	for _, name := range slices.Backward(a.Locks) {
+		for _, h := range t.holds {
+			if h.Owner == a.Owner && h.ID == a.ID && slices.Contains(h.Locks, name) {
+				slots = h.Mode == Slots
+			}
+		}
+	}
+	if slots || len(a.Locks) == 1 || a.Choice == All {
+		return Slots
+	}
+	return Exclusive
+}
+
+func mayRepeat(h Hold, terms Terms) bool {
+	switch {
+	case h.reserved() || h.Details().Pass != terms.Pass:
+		return false
+	case h.Mode == Slots && h.Under() == 0:
+		return h.Take() == max(1, terms.Take)
+	}
+	return terms.Take == 0 || int(terms.Take) == len(h.Locks)
+}
+
+func (t *twin) unfit(a Acquire) bool {
+	if take := int(a.Wants().Take); a.Mode != Slots {
+		return take > len(a.Locks) || take > 0 && a.Choice == All && take < len(a.Locks)
+	}
+	return slices.ContainsFunc(a.Locks, func(name string) bool { return !t.fits(a, name) })
+}
+
+// fits reports whether a request can have a lock beside these holders.
+func (t *twin) fits(a Acquire, name string, holders ...Hold) bool {
+	used, count := max(1, a.Wants().Take), a.Slots
+	for _, h := range holders {
+		if h.Mode != a.Mode || h.Mode == Exclusive {
+			return false
+		}
+		used, count = used+h.Take(), min(count, cmp.Or(h.Slots, count))
+	}
+	return a.Mode != Slots || used <= cmp.Or(t.stored(name), count)
+}
+
+func (t *twin) room(a Acquire, name string, ignored ...Contact) bool {
+	return t.fits(a, name, slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool {
+		return !slices.Contains(h.Locks, name) || h.Under() != 0 || slices.Contains(ignored, h.Contact)
+	})...)
+}
+
+// mayFit is fits for the search for deadlocks, which applies a holder's count only to that holder.
+func (t *twin) mayFit(a Acquire, name string, holders []twinClaim) bool {
+	var all []Hold
+	for _, c := range holders {
+		h := *t.hold(c.fence)
+		if !t.fits(a, name, h) {
+			return false
+		}
+		if h.Slots = 0; h.Under() == 0 {
+			all = append(all, h)
+		}
+	}
+	return t.fits(a, name, all...)
+}
+
+func (t *twin) freeNumbers(locks []string, take uint32) (numbers []uint32) {
+	for _, name := range locks {
+		for n, left := uint32(0), take; left > 0; n++ {
+			if !slices.ContainsFunc(t.holds, func(h Hold) bool {
+				i := slices.Index(h.Locks, name)
+				return i >= 0 && slices.Contains(h.SlotsOf(i), n)
+			}) {
+				numbers, left = append(numbers, n), left-1
+			}
+		}
+	}
+	return numbers
+}
+
+func (t *twin) numberHolders() {
+	for i, h := range t.holds {
+		if t.format >= 6 && h.Mode == Slots && h.Detail == nil {
+			t.holds[i].Detail = &Detail{Numbers: t.freeNumbers(h.Locks, 1)}
+			if r, ok := t.answers[h.Ask]; ok {
+				r.Slots = t.holds[i].Detail.Numbers
+				t.answers[h.Ask] = r
+			}
+		}
+	}
+}
+
+func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
+	if t.format < 6 {
+		return
+	}
+	terms := w.Request.Wants()
+	if h.Mode == Slots && from.Numbers == nil {
+		from.Numbers = t.freeNumbers(h.Locks, max(1, terms.Take))
+	}
+	h.Detail = Detail{Numbers: from.Numbers, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
+	if h.Began = (Moment{t.now, t.unix}); waited {
+		h.Waited = elapsed(cmp.Or(w.Asked, Moment{Table: w.Since}), h.Began)
+	}
+}
+
+// replace applies Newest and Replace, or returns the owner of a newer request.
+func (t *twin) replace(w Wait) (owner string, late bool) {
+	a := w.Request
+	if !a.Wants().Newest {
+		return "", false
+	}
+	for _, name := range a.Locks {
+		if i := slices.IndexFunc(t.newest, func(o Wait) bool { return slices.Contains(o.Request.Locks, name) }); i >= 0 {
+			if o := t.newest[i]; (o.Request.Owner != a.Owner || o.Request.ID != a.ID) && elapsed(o.Asked, Moment{t.now, t.unix})+1 < a.Age {
+				return o.Request.Owner, true
+			}
+		}
+	}
+	t.newest = slices.Insert(t.newest, 0, w)
+	for _, name := range a.Locks {
+		for _, o := range t.queue() {
+			if o.Request.Wants().Newest && slices.Contains(o.Request.Locks, name) {
+				t.leave(o, EventWithdrawn, CauseReplaced)
+				t.events[len(t.events)-1].By = a.Owner
+			}
+		}
+		for _, h := range t.holds {
+			if a.Terms.Replace && h.Details().Replace && h.Suspended == nil && slices.Contains(h.Locks, name) && !slices.Contains(a.Inside, Outer{h.Fence, h.ID}) {
+				t.giveNotice(h, CauseReplaced, a.Owner)
+			}
+		}
+	}
+	t.settle()
+	return "", false
+}
+
+func (t *twin) poolCommand(c Command) (r Result) {
+	if t.format < 6 {
+		return Result{Code: Refused}
+	}
+	switch c := c.(type) {
+	case SetSlots:
+		t.counts = append(t.counts, c)
+		for _, w := range t.queue() {
+			if t.unfit(w.Request) {
+				t.leave(w, EventWithdrawn, CauseUnfit)
+				r.Broken = union(r.Broken, []string{w.Request.Owner})
+			}
+		}
+	case Reserve:
+		return t.reserve(c.Pass, nil)
+	case Unreserve:
+		h := t.reservation(c.Pass, c.Locks)
+		if h == nil {
+			return Result{Code: NotHeld}
+		}
+		r.Locks = h.Locks
+		t.drop(*h, CauseUnreserved, c.By)
+		if h := t.hold(c.Pass.Fence); h != nil {
+			r.Ending = h.Ending
+		}
+	}
+	t.settle()
+	return r
+}
+
+func (t *twin) reservation(p Pass, locks []string) *Hold {
+	if h := t.hold(p.Fence); h != nil && h.Under() == 0 && h.Details().Pass.Seal == p.Seal && len(union(h.Locks, locks)) == len(h.Locks) {
+		return h
+	}
+	return nil
+}
+
+func (t *twin) reserve(p Pass, locks []string) Result {
+	h := t.reservation(p, locks)
+	if h == nil || h.Ending != nil {
+		return Result{Code: NotHeld}
+	}
+	if d := *h.Detail; !d.Reserved {
+		if d.Reserved = true; h.Ask != (Ask{}) {
+			t.supersede(h.Ask, holdEvent(*h))
+		}
+		h.detach()
+		h.Detail, h.Process = &d, Process{}
+		t.event(EventRenewed, holdEvent(*h))
+	}
+	return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Detail.Numbers}
+}
+
+func (t *twin) admitGuest(ask Ask, a Acquire) Result {
+	if t.drained(a.Process) || slices.ContainsFunc(t.waits, func(w Wait) bool {
+		return w.Request.Owner == a.Owner && w.Request.ID == a.ID && meet(w.Request.Locks, a.Locks)
+	}) {
+		return Result{Code: Refused}
+	}
+	d := t.hold(a.Terms.Pass.Fence).Details()
+	t.grant(Wait{Ask: ask, Request: a}, a.Locks, false, d)
+	return Result{Code: Granted, Fence: t.fence, Locks: a.Locks, Slots: d.Numbers, Owner: t.busy(a.Locks)}
+}
+
+func (t *twin) awaitGuests(h Hold, cause Cause, by string) (found bool) {
+	if cause == CauseOrder {
+		cause = CauseUnreserved
+	}
+	for _, g := range t.holds {
+		if g.Under() == h.Fence {
+			found = true
+			if t.giveNotice(*t.hold(h.Fence), cause, by); g.Notice != 0 {
+				t.giveNotice(g, cause, by)
+			}
+		}
+	}
+	return found
+}
