@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/lockerd/lockerd/transport"
 )
@@ -93,10 +94,9 @@ func (c *conn) askAnchor(ctx context.Context, q *transport.Request) (watchers []
 	if err := c.request(q); err != nil {
 		return nil, err
 	}
-	timeout := c.startTimer(answerTime)
-	defer timeout.Stop()
+	deadline := time.Now().Add(answerTime)
 	for {
-		r, err := c.next(ctx, timeout.C)
+		r, err := c.next(ctx, deadline)
 		switch {
 		case err != nil:
 			return nil, err

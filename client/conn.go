@@ -34,17 +34,15 @@ const serverProbe = transport.ServerSilence / 3
 type conn struct {
 	nc      net.Conn
 	at      endpoint
-	proto   int // protocol version, 1 or 2; 0 until the server's first reply shows it
-	replies chan transport.Reply
-	stop    chan struct{}
-	ended   chan struct{} // closed when the reader has ended; err is the reason
+	proto   int                  // protocol version, 1 or 2; 0 until the server's first reply shows it
+	replies chan transport.Reply // closed when the reader has ended; err is the reason
 	err     error
 	// unansweredRenewals counts the RENEW requests that hold.watchConn has sent, and that the
 	// server has not answered yet. A later request on this connection skips their answers.
 	unansweredRenewals int
 	release            func()      // called by close; may be nil
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
-	timer              *time.Timer // limits the wait for an answer; see startTimer
+	alarm              alarm       // wakes next for its deadline, and for overdue
 	out                []byte      // buffer for encoding requests
 	overdue            overdue
 }
@@ -63,13 +61,7 @@ func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 }
 
 func newConn(nc net.Conn, at endpoint) *conn {
-	c := &conn{
-		nc:      nc,
-		at:      at,
-		replies: make(chan transport.Reply),
-		stop:    make(chan struct{}),
-		ended:   make(chan struct{}),
-	}
+	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
 	go c.read()
 	return c
 }
@@ -108,7 +100,7 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 }
 
 func (c *conn) read() {
-	defer close(c.ended)
+	defer close(c.replies)
 	in := &countingReader{Reader: c.nc}
 	r := transport.NewReplyReader(in)
 	for {
@@ -123,12 +115,7 @@ func (c *conn) read() {
 			c.err = err
 			return
 		}
-		select {
-		case c.replies <- reply:
-		case <-c.stop:
-			c.err = net.ErrClosed
-			return
-		}
+		c.replies <- reply
 	}
 }
 
@@ -144,22 +131,12 @@ func (r *countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// startTimer returns a timer that fires after d. Each call reuses the same timer, and so cancels the
-// previous timeout.
-func (c *conn) startTimer(d time.Duration) *time.Timer {
-	if c.timer == nil {
-		c.timer = time.NewTimer(d)
-	} else {
-		c.timer.Reset(d) // since Go 1.23, no old value is left in the channel
-	}
-	return c.timer
-}
-
 // close ends the connection and its reader. It must not be called twice.
 func (c *conn) close() {
-	close(c.stop)
+	c.alarm.timer.Stop()
 	c.nc.Close()
-	<-c.ended
+	for range c.replies { // until the reader has ended
+	}
 	if c.release != nil {
 		c.release()
 	}
@@ -205,12 +182,17 @@ func (c *conn) exchange(ctx context.Context, q *transport.Request, onOther func(
 	return c.status(ctx, onOther)
 }
 
-// next waits for the next reply. If timeout is not nil and fires first, the error wraps
+// next waits for the next reply. If the deadline passes first, the error wraps
 // errSilent. If the client should leave the server, it wraps errOvertaken.
-func (c *conn) next(ctx context.Context, timeout <-chan time.Time) (transport.Reply, error) {
+func (c *conn) next(ctx context.Context, deadline time.Time) (transport.Reply, error) {
 	for {
+		c.alarm.ringBy(c.overdue.due)
+		c.alarm.ringBy(deadline)
 		select {
-		case r := <-c.replies:
+		case r, ok := <-c.replies:
+			if !ok {
+				return transport.Reply{}, again("lock server %v: %w", c.at, c.err)
+			}
 			if c.proto == 0 {
 				c.proto = 1
 				if r.Kind == transport.ReplyProto { // a version 2 server always sends this reply first
@@ -221,18 +203,20 @@ func (c *conn) next(ctx context.Context, timeout <-chan time.Time) (transport.Re
 				c.overdue.stop()
 			}
 			return r, nil
-		case <-c.overdue.due:
-			c.overdue.startCheck(c.at)
+		case <-c.alarm.rings:
+			c.alarm.heard()
+			if hasPassed(deadline) {
+				return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
+			}
+			if hasPassed(c.overdue.due) {
+				c.overdue.startCheck(c.at)
+			}
 		case <-c.overdue.checked:
 			if err := c.overdue.finishCheck(c.at); err != nil {
 				return transport.Reply{}, err
 			}
-		case <-c.ended:
-			return transport.Reply{}, again("lock server %v: %w", c.at, c.err)
 		case <-ctx.Done():
 			return transport.Reply{}, context.Cause(ctx)
-		case <-timeout:
-			return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
 		}
 	}
 }
@@ -276,9 +260,9 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 		return err
 	}
 	c.overdue.expect(seek.Stagger)
-	timeout := time.After(answerTime)
+	deadline := time.Now().Add(answerTime)
 	for {
-		r, err := c.next(ctx, timeout)
+		r, err := c.next(ctx, deadline)
 		switch {
 		case err != nil:
 			return err
@@ -297,10 +281,9 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 // status waits for the status block that answers the last request. It passes all other replies
 // to onOther, unless onOther is nil.
 func (c *conn) status(ctx context.Context, onOther func(transport.Reply)) (transport.Status, error) {
-	timeout := c.startTimer(answerTime)
-	defer timeout.Stop()
+	deadline := time.Now().Add(answerTime)
 	for {
-		r, err := c.next(ctx, timeout.C)
+		r, err := c.next(ctx, deadline)
 		switch {
 		case err != nil:
 			return transport.Status{}, err

@@ -36,7 +36,6 @@ func TestFailoverRenewsAfterAQuarterOfItsTime(t *testing.T) {
 	defer c.close()
 	h := &hold{l: l, conn: c, renewed: bootTime()}
 	p := h.startPinger()
-	defer p.timer.Stop()
 	for renewals, after := range []time.Duration{14 * time.Second, 15 * time.Second} {
 		if err := p.ping(h.renewed + after); err != nil || c.unansweredRenewals != renewals {
 			t.Errorf("after %v: got %d renewals and %v, want %d", after, c.unansweredRenewals, err, renewals)

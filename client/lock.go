@@ -163,15 +163,14 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 	}
 	// A working server replies at once: with its protocol version, with a notice that the lock is
 	// busy, or with the grant.
-	silence := c.startTimer(answerTime)
-	defer silence.Stop()
+	deadline := time.Now().Add(answerTime)
 	answered, reported := false, false
 	for {
-		r, err := c.next(ctx, silence.C)
+		r, err := c.next(ctx, deadline)
 		switch {
 		case errors.Is(err, errSilent) && answered:
 			if left := transport.ServerSilence - transport.Silence(c.nc); left > 0 {
-				silence.Reset(left)
+				deadline = time.Now().Add(left)
 				continue
 			}
 			a.queued = true
@@ -185,9 +184,9 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			return err
 		}
 		answered = true
-		// A waiter may get no reply for a long time. So from now on, the timer only triggers a
+		// A waiter may get no reply for a long time. So from now on, the deadline only triggers a
 		// check whether the server's host still answers the kernel's keepalive probes.
-		silence.Reset(transport.ServerSilence)
+		deadline = time.Now().Add(transport.ServerSilence)
 		switch r.Kind {
 		case transport.ReplyCheck:
 			reported = a.reportIfDead(ctx, c, r) || reported
@@ -390,9 +389,8 @@ func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) 
 	}
 	// The server does not answer DEAD_PID. But Append has added the line "EOF", which makes the server
 	// close the connection. That shows that the report has arrived.
-	select {
-	case <-second.ended:
-	case <-ctx.Done():
+	for err == nil {
+		_, err = second.next(ctx, time.Time{})
 	}
 	return true
 }

@@ -38,11 +38,10 @@ type overdue struct {
 	locker *Locker // nil if there is no other server
 	since  time.Time
 	pause  time.Duration
-	timer  *time.Timer
 	check  *check
 
-	// conn.next waits on both channels. At most one is not nil.
-	due     <-chan time.Time
+	// conn.next waits for both. At most one is set.
+	due     time.Time
 	checked <-chan struct{}
 }
 
@@ -50,32 +49,27 @@ type overdue struct {
 func (o *overdue) expect(pause time.Duration) {
 	if o.locker != nil {
 		o.since, o.pause = time.Now(), pause
-		o.schedule()
+		o.schedule(o.since)
 	}
 }
 
 // schedule sets the time of the next check. Checks get rarer as the silence lasts.
-func (o *overdue) schedule() {
-	pause := min(max(o.pause, time.Since(o.since)/4), maxCheckPause)
-	if o.timer == nil {
-		o.timer = time.NewTimer(pause)
-	} else {
-		o.timer.Reset(pause)
-	}
-	o.due, o.checked = o.timer.C, nil
+func (o *overdue) schedule(now time.Time) {
+	pause := min(max(o.pause, now.Sub(o.since)/4), maxCheckPause)
+	o.due, o.checked = now.Add(pause), nil
 }
 
-func (o *overdue) stop() { o.due, o.checked = nil, nil }
+func (o *overdue) stop() { o.due, o.checked = time.Time{}, nil }
 
 func (o *overdue) startCheck(at endpoint) {
 	o.check = o.locker.check(at)
-	o.due, o.checked = nil, o.check.done
+	o.due, o.checked = time.Time{}, o.check.done
 }
 
 // finishCheck returns an error if the client should leave the server.
 func (o *overdue) finishCheck(at endpoint) error {
 	if o.check.best == at {
-		o.schedule()
+		o.schedule(time.Now())
 		return nil
 	}
 	o.stop()

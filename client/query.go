@@ -88,9 +88,9 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 		if err := c.send([]byte("proto 2\nPING\n\nEOF\n\n")); err != nil {
 			return err
 		}
-		timeout := time.After(answerTime)
+		deadline := time.Now().Add(answerTime)
 		for {
-			r, err := c.next(ctx, timeout)
+			r, err := c.next(ctx, deadline)
 			switch {
 			case errors.Is(err, errClosedWithoutReply): // a server of IPC::Locker
 			case err != nil:
@@ -155,8 +155,8 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 		if err := c.request(&q); err != nil {
 			return err
 		}
-		for timeout := time.After(answerTime); ; {
-			switch r, err := c.next(ctx, timeout); {
+		for deadline := time.Now().Add(answerTime); ; {
+			switch r, err := c.next(ctx, deadline); {
 			case err != nil:
 				return err
 			case r.Kind == transport.ReplyWhy:
@@ -299,17 +299,16 @@ func (c *conn) askLines(ctx context.Context, q *transport.Request, blanks int, d
 	if err := c.request(q); err != nil {
 		return err
 	}
-	timeout := time.NewTimer(answerTime)
-	defer timeout.Stop()
+	deadline := time.Now().Add(answerTime)
 	for n, left := 0, blanks; left > 0; n++ {
-		r, err := c.next(ctx, timeout.C)
+		r, err := c.next(ctx, deadline)
 		switch {
 		case err != nil:
 			return err
 		case n == maxEntries:
 			return fmt.Errorf("lock server %v: %w: more than %d lines", c.at, transport.ErrReply, maxEntries)
 		}
-		timeout.Reset(answerTime)
+		deadline = time.Now().Add(answerTime)
 		switch r.Kind {
 		case transport.ReplyBlank:
 			left--

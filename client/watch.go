@@ -13,9 +13,8 @@ import (
 // returns nil if ctx has ended, or if the monitor has to reconnect.
 func (h *hold) watchConn(ctx context.Context) *Loss {
 	p := h.startPinger()
-	defer p.timer.Stop()
 	for {
-		r, err := h.conn.next(ctx, p.timer.C)
+		r, err := h.conn.next(ctx, p.wake)
 		if err != nil && ctx.Err() != nil { // a reply must be handled, or unansweredRenewals would be wrong
 			return nil
 		}
@@ -68,11 +67,11 @@ func (h *hold) finishRenewal(st transport.Status, sent time.Duration) *Loss {
 }
 
 // pinger sends the pings of a hold on one connection. Here a RENEW also counts as a ping. While a
-// ping is pending, the timer fires when the answer is overdue. Otherwise it fires when the next
+// ping is pending, wake is when the answer is overdue. Otherwise it is when the next
 // ping is due.
 type pinger struct {
 	h        *hold
-	timer    *time.Timer
+	wake     time.Time
 	interval time.Duration // from an answer to the next ping
 	timeout  time.Duration // how long an answer may take
 
@@ -81,7 +80,7 @@ type pinger struct {
 	confirm bool          // send RENEW until one succeeds, even without a lease: see confirmTime
 }
 
-// startPinger returns a pinger whose timer is set for the first ping. The caller must stop the timer.
+// startPinger returns a pinger that wakes for the first ping.
 func (h *hold) startPinger() pinger {
 	o := &h.l.opts
 	p := pinger{h: h, interval: pingInterval, timeout: pingAnswer, confirm: o.Once > 0}
@@ -95,8 +94,8 @@ func (h *hold) startPinger() pinger {
 	if p.confirm {
 		first = min(first, confirmTime)
 	}
-	p.timer = time.NewTimer(p.interval)
-	// wakeIn costs a system call, so call it only if the timer may have to fire sooner. The hold
+	p.wake = time.Now().Add(p.interval)
+	// wakeIn costs a system call, so call it only if the pinger may have to wake sooner. The hold
 	// limit can be near only if it is short, or if the hold has been renewed or reattached since
 	// the grant.
 	limitMayBeNear := o.HoldLimit > 0 && (o.HoldLimit < 2*p.interval || h.renewed != h.Since)
@@ -106,13 +105,13 @@ func (h *hold) startPinger() pinger {
 	return p
 }
 
-// wakeIn sets the timer to d, or to the end of the lease or the hold limit if that comes first. The
+// wakeIn wakes the pinger after d, or at the end of the lease or the hold limit if that comes first. The
 // client must report such a loss by itself, because the servers may be unreachable.
 func (p *pinger) wakeIn(d time.Duration) {
 	if _, left := p.h.left(bootTime()); left < d {
 		d = left + time.Millisecond
 	}
-	p.timer.Reset(d)
+	p.wake = time.Now().Add(d)
 }
 
 // ping sends PING or RENEW. The server answers both.
