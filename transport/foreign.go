@@ -56,15 +56,21 @@ func foreignStart(first byte) *Foreign {
 // protocol that sets user, lock, locks or boot may end with such a version, because a lock or a user
 // may be called "HTTP/1.1".
 func foreignLine(line []byte) *Foreign {
-	line = bytes.TrimRight(line, " \t\r")
+	const lower = 'a' - 'A'
+	if len(line) > 0 && line[0]|lower == 'g' || len(line) >= 5 && line[4] == ':' { // rules out most lines cheaply
+		key, _ := word(line)
+		if bytes.EqualFold(key, []byte("get")) || len(line) >= 5 && bytes.EqualFold(line[:5], []byte("host:")) {
+			return &Foreign{Protocol: "HTTP/1.1"} // in HTTP/0.9, a GET line has no version
+		}
+	}
 	n := len(line)
-	key, rest := word(line)
-	if bytes.EqualFold(key, []byte("get")) || n >= 5 && bytes.EqualFold(line[:5], []byte("host:")) {
-		return &Foreign{Protocol: "HTTP/1.1"} // in HTTP/0.9, a GET line has no version
+	for n > 0 && (line[n-1] == ' ' || line[n-1] == '\t' || line[n-1] == '\r') {
+		n--
 	}
 	if n < 4 || line[n-2] != '.' || line[n-4] != '/' {
 		return nil
 	}
+	key, rest := word(line[:n])
 	switch string(key) {
 	case "user", "locks", "lock", "boot", "processes", "instance":
 		return nil

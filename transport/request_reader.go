@@ -168,10 +168,12 @@ func (r *Reader) take(line []byte) Verb {
 	}
 	switch string(w) {
 	case "user":
-		r.set.User, r.faults[setUser] = name("user", firstWord(rest))
+		r.set.User, r.faults[setUser] = name("user", firstWordLike(rest, r.set.User))
 	case "locks", "lock":
 		r.set.LocksGen++
-		r.set.Locks, r.faults[setLocks] = names(rest)
+		if same := len(r.set.Locks) == 1 && r.set.Locks[0] == string(rest) && r.faults[setLocks] == nil; !same {
+			r.set.Locks, r.faults[setLocks] = names(rest)
+		}
 	case "block":
 		r.set.Block = isTrue(rest)
 	case "timeout":
@@ -179,8 +181,9 @@ func (r *Reader) take(line []byte) Verb {
 	case "autounlock":
 		r.set.Autounlock = isTrue(rest)
 	case "hostname":
+		v := firstWordLike(rest, r.set.Host)
 		r.set.Host, r.faults[setHost] = "", nil
-		if v := firstWord(rest); v != "" {
+		if v != "" {
 			r.set.Host, r.faults[setHost] = host(v)
 		}
 	case "pid":
@@ -230,7 +233,7 @@ func (r *Reader) takeProto2(key string, rest []byte) {
 	case "start":
 		r.set.Start, r.faults[setStart] = number("start", firstWord(rest))
 	case "boot":
-		r.set.Boot, r.faults[setBoot] = name("boot", firstWord(rest))
+		r.set.Boot, r.faults[setBoot] = name("boot", firstWordLike(rest, r.set.Boot))
 	case "streams":
 		r.set.Streams = true
 	case "fence":
@@ -312,7 +315,10 @@ func (r *Reader) fault(of []int) *Fault {
 
 // verbOf returns the verb with the name w, or VerbNone if there is none.
 func verbOf(w []byte) Verb {
-	for v, name := range verbNames {
+	if len(w) == 0 || w[0] > 'Z' && string(w) != verbNames[VerbProto] {
+		return VerbNone // all other verbs are in capitals, and most lines are settings
+	}
+	for v, name := range &verbNames {
 		if string(w) == name {
 			return Verb(v)
 		}
@@ -323,6 +329,15 @@ func verbOf(w []byte) Verb {
 func firstWord(rest []byte) string {
 	w, _ := word(rest)
 	return string(w)
+}
+
+// firstWordLike is firstWord for a setting that clients repeat. It allocates nothing if the word
+// equals old.
+func firstWordLike(rest []byte, old string) string {
+	if string(rest) == old {
+		return old
+	}
+	return firstWord(rest)
 }
 
 // isTrue reports whether a value is true in Perl. An empty value and 0 are false.
