@@ -294,7 +294,9 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 func (l *link) read(conn net.Conn, r *bufio.Reader) error {
 	var buf []byte
 	for {
-		l.extendDeadline(conn)
+		if !hasFrame(r) {
+			l.extendDeadline(conn)
+		}
 		kind, b, err := transport.ReadFrame(r, buf, peerwire.MaxFrame)
 		if err != nil {
 			return err

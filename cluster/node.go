@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -75,10 +74,6 @@ type Node struct {
 	holders      clientport.Holders
 	backups      autobackup.Schedule
 	commandLines liveness.CommandReader
-
-	// timers are reused by submit. The pool is not global, because a timer made in a simulation
-	// uses the simulated clock, and does not work outside that simulation.
-	timers sync.Pool
 
 	opened  chan struct{} // closed when Open has set all fields
 	closing atomic.Bool   // Close has begun

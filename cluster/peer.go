@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -117,7 +118,7 @@ func (srv *server) servePeer(conn net.Conn) {
 
 	var buf []byte
 	for {
-		if conn.SetReadDeadline(time.Now().Add(p.maxSilence())) != nil {
+		if !hasFrame(r) && conn.SetReadDeadline(time.Now().Add(p.maxSilence())) != nil {
 			return
 		}
 		kind, b, err := transport.ReadFrame(r, buf, maxPeerRequest)
@@ -138,6 +139,12 @@ func (srv *server) servePeer(conn net.Conn) {
 			buf = nil
 		}
 	}
+}
+
+// hasFrame reports whether r has buffered a whole frame, so that reading it needs no deadline.
+func hasFrame(r *bufio.Reader) bool {
+	b, _ := r.Peek(r.Buffered())
+	return len(b) >= transport.FrameHeader && uint32(len(b)-transport.FrameHeader) >= binary.BigEndian.Uint32(b)
 }
 
 func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
@@ -227,11 +234,12 @@ func (p *peer) handle(kind byte, b []byte) error {
 // the wire.
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.set.noteConnected(p, prop.Ask.Node)
+	ask := prop.Ask
 	p.owner.propose(prop, encoded, func(res fsm.Result, err error) {
 		if err != nil {
 			p.out.Send(peerwire.FrameBounced, nil)
 			return
 		}
-		p.out.Send(peerwire.FrameResults, peerwire.AppendAnswer(nil, prop.Ask, res))
+		p.out.Send(peerwire.FrameResults, peerwire.AppendAnswer(make([]byte, 0, usualProposal), ask, res))
 	})
 }

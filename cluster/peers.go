@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -138,7 +139,7 @@ func (ps *peers) push(events []fsm.Event) {
 			continue
 		}
 		var requester *peer
-		if concernsClients(e.Kind) {
+		if concernsClients(e.Kind) && !pending.InAnswer(&e) {
 			requester = ps.byIncarnation[e.Ask.Node]
 		}
 		if requester != nil {

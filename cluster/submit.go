@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
@@ -88,40 +89,62 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	if d := n.pending.Leaderless(); d > n.cfg.NoLeaderGrace {
 		return fsm.Result{}, n.router.noLeader()
 	}
-	answered := make(chan fsm.Result, 1)
-	c := &pending.Call{Command: cmd, Claim: claim, Finish: func(_ fsm.Ask, res fsm.Result) { answered <- res }}
-	n.pending.Add(c)
+	c := newCall(cmd, claim)
+	n.pending.Add(&c.Call)
 	n.router.rest.end()
-	graceTimer, ok := n.timers.Get().(*time.Timer)
-	if ok {
-		graceTimer.Reset(n.cfg.NoLeaderGrace) // since Go 1.23, no old value is left in the channel
-	} else {
-		graceTimer = time.NewTimer(n.cfg.NoLeaderGrace)
-	}
-	defer func() {
-		graceTimer.Stop()
-		n.timers.Put(graceTimer)
-		if _, breaks := cmd.(fsm.Break); breaks && err != nil {
-			n.pending.Abandon(c)
+	if err := n.await(ctx, c); err != nil {
+		if _, breaks := cmd.(fsm.Break); breaks {
+			n.pending.Abandon(&c.Call)
 		}
-	}()
+		return fsm.Result{}, err
+	}
+	if c.Unsure(c.result) {
+		return fsm.Result{}, clientport.ErrUnsure
+	}
+	return c.result, nil
+}
+
+// call is a command for whose result a goroutine waits.
+type call struct {
+	pending.Call
+	wake     chan struct{} // signalled when the call is answered or stalled
+	answered atomic.Bool
+	result   fsm.Result
+}
+
+func newCall(cmd fsm.Command, claim *Claim) *call {
+	c := &call{wake: make(chan struct{}, 1)}
+	c.Call = pending.Call{Command: cmd, Claim: claim, Finish: c.finish, Stalled: c.wake}
+	return c
+}
+
+func (c *call) finish(_ fsm.Ask, res fsm.Result) {
+	c.result = res
+	c.answered.Store(true)
+	signal(c.wake)
+}
+
+// await waits until c is answered. A timer, and a channel that all calls share, are costly. So only a
+// stalled call watches the grace period and the node's end. A node that stops loses its route, which
+// stalls all its calls.
+func (n *Node) await(ctx context.Context, c *call) error {
+	var graceOver <-chan time.Time
+	var stopped <-chan struct{}
 	for {
 		select {
-		case res := <-answered:
-			if c.Unsure(res) {
-				return fsm.Result{}, clientport.ErrUnsure
+		case <-c.wake:
+			if c.answered.Load() {
+				return nil
 			}
-			return res, nil
+			graceOver, stopped = time.After(n.cfg.NoLeaderGrace), n.life.ctx.Done()
+		case <-graceOver:
+			if n.pending.Leaderless() >= n.cfg.NoLeaderGrace {
+				return n.router.noLeader()
+			}
+		case <-stopped:
+			return clientport.ErrClosed
 		case <-ctx.Done():
-			return fsm.Result{}, fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
-		case <-n.life.ctx.Done():
-			return fsm.Result{}, clientport.ErrClosed
-		case <-graceTimer.C:
-			d := n.pending.Leaderless()
-			if d >= n.cfg.NoLeaderGrace {
-				return fsm.Result{}, n.router.noLeader()
-			}
-			graceTimer.Reset(n.cfg.NoLeaderGrace - d)
+			return fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
 		}
 	}
 }

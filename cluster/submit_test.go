@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"testing"
 	"time"
@@ -34,4 +35,22 @@ func TestFailedBreakIsNotSentLater(t *testing.T) {
 	if len(next.got) > 0 {
 		t.Errorf("the next leader got %+v", next.got)
 	}
+}
+
+// TestSentCommandFailsAfterAWholeGracePeriod loses the leader twice while a command waits for its answer.
+func TestSentCommandFailsAfterAWholeGracePeriod(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const grace = time.Minute
+		n := unopened(t, Config{Name: "n", NoLeaderGrace: grace})
+		n.pending.Answer(fsm.Ask{}, fsm.Result{Node: 7})
+		n.pending.SetRoute(new(silentLeader))
+		time.AfterFunc(2*grace, func() { n.pending.SetRoute(nil) })
+		time.AfterFunc(2*grace+grace/2, func() { n.pending.SetRoute(new(silentLeader)) })
+		time.AfterFunc(4*grace, func() { n.pending.SetRoute(nil) })
+		began := time.Now()
+		_, err := n.Submit(t.Context(), fsm.Release{Owner: "amy", Fence: 1})
+		if took := time.Since(began); !errors.Is(err, ErrNoLeader) || took != 5*grace {
+			t.Errorf("got %v after %v, want %v after %v", err, took, ErrNoLeader, 5*grace)
+		}
+	})
 }

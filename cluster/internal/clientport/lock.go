@@ -109,21 +109,18 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 // longer than slowLock, the session watches the connection, because a client that hangs up
 // must not get a grant.
 func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
-	ctx, cancel := context.WithCancelCause(s.ctx)
-	defer cancel(nil)
+	w := s.armWatch()
+	ctx := w.ctx
 	if !s.waitEnd.IsZero() {
 		var stop context.CancelFunc
 		ctx, stop = context.WithDeadlineCause(ctx, s.waitEnd, waitTimeout(h))
 		defer stop()
 	}
-	over := make(chan struct{})
-	watch := time.AfterFunc(slowLock, func() {
-		defer close(over)
-		s.watchForHangup(cancel)
-	})
 	claim, res, err := s.node.Acquire(ctx, acquireCommand(h.request), func(e fsm.Event) { s.notify(h, e) })
-	if !watch.Stop() {
-		s.endWatch(over)
+	if !w.timer.Stop() {
+		s.endWatch(w.over)
+		s.hangup = nil
+		defer w.cancel(nil)
 	}
 	cause := context.Cause(ctx)
 	if err != nil {
@@ -154,6 +151,31 @@ func (s *session) withdraw(c Claim) {
 	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
 	defer cancel()
 	c.Withdraw(ctx)
+}
+
+// hangupWatch starts watchForHangup when a LOCK is slow. Until that happens, all LOCKs of a session
+// use the same one.
+type hangupWatch struct {
+	ctx    context.Context // ends when the client gives up
+	cancel context.CancelCauseFunc
+	timer  *time.Timer
+	over   chan struct{} // closed when watchForHangup has returned
+}
+
+// armWatch returns a watch that starts after slowLock.
+func (s *session) armWatch() *hangupWatch {
+	if s.hangup != nil {
+		s.hangup.timer.Reset(slowLock)
+		return s.hangup
+	}
+	w := &hangupWatch{over: make(chan struct{})}
+	w.ctx, w.cancel = context.WithCancelCause(s.ctx)
+	w.timer = time.AfterFunc(slowLock, func() {
+		defer close(w.over)
+		s.watchForHangup(w.cancel)
+	})
+	s.hangup = w
+	return w
 }
 
 // watchForHangup reads from the connection until the request is answered. If the client hangs

@@ -76,6 +76,7 @@ type session struct {
 	waiting   bool                       // a LOCK waits, and waitEnd is the read deadline
 	waitEnd   time.Time                  // the deadline of a LOCK's wait; zero if it has none
 	rollCall  *rollCall                  // nil unless the waiting client owes a sign of life
+	hangup    *hangupWatch               // nil until it is needed: see armWatch
 	client    *access.Caller             // nil until it is needed: see caller
 	detached  []fsm.Fence                // see detach
 
@@ -184,6 +185,9 @@ func (s *session) endOnError(err error) {
 // but send no more notices. A grant that was not reported is cancelled.
 func (s *session) end() {
 	s.in.Release()
+	if s.hangup != nil {
+		s.hangup.cancel(nil)
+	}
 	for _, h := range s.held {
 		s.cfg.Holders.drop(h.fence, s)
 		h.claim.Forget()

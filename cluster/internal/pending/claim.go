@@ -208,6 +208,10 @@ func (c *Claim) dropEarlyEvents() {
 	}
 }
 
+// InAnswer reports whether e is a grant without a wait. A claim needs no such event, because the
+// answer to its request says the same.
+func InAnswer(e *fsm.Event) bool { return e.Kind == fsm.EventGranted && !e.Waited }
+
 // Deliver passes events to the claims of this node. The same event may come twice, in a
 // message of the leader and from the node's own log. Only the first one has an effect.
 func (p *Requests) Deliver(events []fsm.Event) {
@@ -215,8 +219,9 @@ func (p *Requests) Deliver(events []fsm.Event) {
 	defer p.notifyMu.Unlock()
 	var calls []func()
 	p.mu.Lock()
-	for _, e := range events {
-		if e.Ask.Node != p.node || p.node == 0 {
+	for i := range events {
+		e := &events[i]
+		if e.Ask.Node != p.node || p.node == 0 || InAnswer(e) {
 			continue
 		}
 		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
@@ -229,9 +234,9 @@ func (p *Requests) Deliver(events []fsm.Event) {
 		switch {
 		case c == nil:
 		case p.open[e.Ask.Seq] != nil:
-			c.keepEvent(e) // the client must get the answer first
-		case p.applyEvent(c, e):
-			calls = append(calls, func() { c.notify(e) })
+			c.keepEvent(*e) // the client must get the answer first
+		case p.applyEvent(c, *e):
+			calls = append(calls, func() { c.notify(*e) })
 		}
 	}
 	p.mu.Unlock()

@@ -45,6 +45,9 @@ type Call struct {
 	Claim   *Claim                            // set for an Acquire, and for a Renew with Attach
 	Finish  func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
 
+	// Stalled, if not nil, is signalled when the command has no route to a leader. It needs a buffer.
+	Stalled chan<- struct{}
+
 	seq      uint64
 	repeated bool // a copy with an earlier number may have taken effect
 	sent     int  // how often it was sent
@@ -102,8 +105,18 @@ func (p *Requests) Add(c *Call) {
 	if a, ok := c.Command.(fsm.Acquire); ok && c.Claim != nil {
 		c.Claim.request = a
 	}
+	if p.route == nil {
+		c.stall()
+	}
 	p.unnumbered = append(p.unnumbered, c)
 	p.number()
+}
+
+func (c *Call) stall() {
+	select {
+	case c.Stalled <- struct{}{}:
+	default:
+	}
 }
 
 // number moves commands from unnumbered to open, gives each a number and sends it, until the send
@@ -165,6 +178,12 @@ func (p *Requests) SetRoute(r Route) {
 	defer p.mu.Unlock()
 	if r == nil && p.route != nil {
 		p.noRouteSince = time.Now()
+		for _, c := range p.open {
+			c.stall()
+		}
+		for _, c := range p.unnumbered {
+			c.stall()
+		}
 	}
 	if r != nil {
 		p.noRouteSince = time.Time{}
@@ -223,57 +242,60 @@ func (p *Requests) Answer(ask fsm.Ask, res fsm.Result) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	p.mu.Lock()
-	tell := p.handleAnswer(ask, res)
+	answered, tell := p.handleAnswer(ask, &res)
 	p.mu.Unlock()
+	if answered != nil {
+		answered.Finish(ask, res)
+	}
 	for _, f := range tell {
 		f()
 	}
 }
 
-// handleAnswer updates the state of a command and its claim. It returns functions, which the caller
-// must call. They give the client the result, and any events that arrived before the result. It returns
-// none if the command has to be sent again, if the command was already answered, or if the answer is
-// for an earlier incarnation.
-func (p *Requests) handleAnswer(ask fsm.Ask, res fsm.Result) (tell []func()) {
+// handleAnswer updates the state of a command and its claim. It may replace the result. The caller must
+// then finish the answered call, and run the functions, which pass on events that came before the result.
+// There is no answered call if the command has to be sent again, if it was already answered, or if the
+// answer is for an earlier incarnation.
+func (p *Requests) handleAnswer(ask fsm.Ask, res *fsm.Result) (answered *Call, tell []func()) {
 	if ask == (fsm.Ask{}) {
-		p.joined(res)
-		return nil
+		p.joined(*res)
+		return nil, nil
 	}
 	c := p.open[ask.Seq]
 	if ask.Node != p.node || c == nil {
-		return nil
+		return nil, nil
 	}
 	switch {
 	case res.Code == fsm.Stranger: // the table has ended this node's incarnation
 		c.sent-- // this copy had no effect
-		return p.rejoin()
+		return nil, p.rejoin()
 	case res.Code == fsm.Stale:
 		// The table thinks that this node already has the answer. Only a bug in this file could cause
 		// that. Resend the command under a new number, so that it is at least not lost.
 		c.repeated = true
 		p.renumber(c)
-		return nil
+		return nil, nil
 	case res.Code == fsm.Done && c.acquires():
 		// The request was sent twice. The first copy was granted or queued, but its hold or
 		// waiter has ended since then. The client has not been told any of this.
 		var again bool
-		if res, again = c.Claim.answerFromEvents(); again {
+		if *res, again = c.Claim.answerFromEvents(); again {
 			p.renumber(c)
-			return nil
+			return nil, nil
 		}
 	}
 	p.close(c)
 	defer p.number()
 	if c.Finish != nil && (c.Claim == nil || !c.Claim.ended) { // otherwise nothing waits for the result
-		tell = append(tell, func() { c.Finish(ask, res) })
+		answered = c
 	}
 	if c.Claim != nil {
-		p.updateClaim(c, res)
+		p.updateClaim(c, *res)
 		for _, e := range p.applyEarlyEvents(c.Claim) {
 			tell = append(tell, func() { c.Claim.notify(e) })
 		}
 	}
-	return tell
+	return answered, tell
 }
 
 // acquires reports whether the command is a request for locks whose client still waits.
