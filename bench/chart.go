@@ -15,7 +15,7 @@ const (
 )
 
 // colors are easy to tell apart for colour-blind readers too (Okabe and Ito).
-var colors = []string{"#0072b2", "#d55e00", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#000000"}
+var colors = []string{"#0072b2", "#d55e00", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#000000", "#999999"}
 
 // chart draws the latencies as SVG: for each system a line from the median to the 99th
 // percentile, with a dot at the median. The axis is logarithmic.

@@ -19,12 +19,16 @@ import (
 type lockerd struct {
 	*farm.Farm
 	name                 string
+	program              string // path of lockerd; empty for the one beside this program
 	serverKey, clientKey string // paths of key files; empty for a cluster without keys
 }
 
+// baselineName is the name of the system that --baseline adds.
+const baselineName = "baseline"
+
 // withKeys writes new keys into dir, for a cluster that is not started yet.
-func withKeys(dir string) (*lockerd, error) {
-	l := &lockerd{name: "lockerd keys", serverKey: filepath.Join(dir, "server.key"), clientKey: filepath.Join(dir, "client.key")}
+func withKeys(program, dir string) (*lockerd, error) {
+	l := &lockerd{name: "lockerd keys", program: program, serverKey: filepath.Join(dir, "server.key"), clientKey: filepath.Join(dir, "client.key")}
 	server := keys.New()
 	lower, err := server.For(keys.Client)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,17 +24,18 @@ import (
 )
 
 type options struct {
-	servers int
-	rounds  int
-	length  time.Duration // duration of one measurement
-	clients []int
-	waiters int
-	line    bool
-	keys    bool
-	alone   bool // leave out the other products
-	out     string
-	lockerd string            // path of the program
-	peers   map[string]string // maps the name of another product to the path of its program
+	servers  int
+	rounds   int
+	length   time.Duration // duration of one measurement
+	clients  []int
+	waiters  int
+	line     bool
+	keys     bool
+	alone    bool // leave out the other products
+	out      string
+	lockerd  string            // path of the program
+	baseline string            // path of another build of lockerd, or empty
+	peers    map[string]string // maps the name of another product to the path of its program
 }
 
 func main() {
@@ -45,6 +47,9 @@ func main() {
 	}
 	if err == nil {
 		err = o.run(ctx, os.Stdout)
+	}
+	if err == nil && o.baseline != "" && o.servers >= 3 { // fewer servers cannot lose their leader
+		err = o.compareRecovery(ctx, os.Stdout)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "versus:", strings.ReplaceAll(err.Error(), "\n", "; "))
@@ -63,7 +68,14 @@ func parse(args []string) (*options, error) {
 	f.IntVar(&o.waiters, "waiters", 100, "hand one lock through a queue of `N` clients")
 	f.BoolVar(&o.line, "line", false, "also measure lockerd's plain line protocol")
 	f.BoolVar(&o.keys, "keys", false, "also measure a second lockerd cluster, with a key and TLS")
-	f.BoolVar(&o.alone, "alone", false, "with --keys: leave out the other products")
+	f.Func("baseline", "also measure the lockerd in this `directory`, such as an earlier release", func(dir string) error {
+		path, err := filepath.Abs(filepath.Join(dir, "lockerd"))
+		if err == nil {
+			o.baseline, err = exec.LookPath(path)
+		}
+		return err
+	})
+	f.BoolVar(&o.alone, "alone", false, "with --keys or --baseline: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -91,8 +103,9 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	if o.alone && (!o.keys || len(o.peers) > 0) {
-		return errors.New("--alone compares lockerd only with itself: give --keys, and no path of another product")
+	withItself := o.keys || o.baseline != ""
+	if o.alone && (!withItself || len(o.peers) > 0) {
+		return errors.New("--alone compares lockerd only with itself: give --keys or --baseline, and no path of another product")
 	}
 	if o.alone || len(o.peers) > 0 {
 		return nil
@@ -109,7 +122,7 @@ func (o *options) findPeers() error {
 		}
 		o.peers[p.name] = path
 	}
-	if len(o.peers) == 0 && !o.keys {
+	if len(o.peers) == 0 && !withItself {
 		return errors.Join(missing...)
 	}
 	return nil
@@ -131,16 +144,19 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close()) }()
-	clusters := []*lockerd{{name: "lockerd"}}
+	clusters := []*lockerd{{name: "lockerd", program: o.lockerd}}
+	if o.baseline != "" {
+		clusters = append(clusters, &lockerd{name: baselineName, program: o.baseline})
+	}
 	if o.keys {
-		l, err := withKeys(d.dir)
+		l, err := withKeys(o.lockerd, d.dir)
 		if err != nil {
 			return fmt.Errorf("cannot make the keys: %w", err)
 		}
 		clusters = append(clusters, l)
 	}
 	for _, l := range clusters {
-		if l.Farm, err = farm.New(ctx, farm.Options{Binary: o.lockerd, Servers: o.servers, Key: l.serverKey}); err != nil {
+		if l.Farm, err = farm.New(ctx, farm.Options{Binary: l.program, Servers: o.servers, Key: l.serverKey}); err != nil {
 			return fmt.Errorf("cannot start %s: %w", l.name, err)
 		}
 		defer func() { err = errors.Join(err, l.Close()) }()
@@ -201,7 +217,7 @@ func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 // products, with the versions of the peers.
 func (o *options) startSystems(clusters []*lockerd, d *daemons) (systems []*system, versions string, err error) {
 	for _, l := range clusters {
-		systems = append(systems, &system{name: l.name, ours: true, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
+		systems = append(systems, &system{name: l.name, ours: l.name != baselineName, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
 	}
 	versions = "lockerd"
 	for _, p := range peers {

@@ -22,7 +22,7 @@ type locker = loadgen.Locker
 // system is one contestant: a product together with one of its kinds of client, such as "etcd Mutex".
 type system struct {
 	name    string
-	ours    bool // true for lockerd, false for the products that it is compared with
+	ours    bool // true for lockerd, false for the baseline and the other products
 	keys    bool // lockerd with keys; the report also compares it with lockerd without keys
 	connect func(ctx context.Context, i int, lock string) (locker, error)
 	waiting func(ctx context.Context) (int, error) // counts the waiting clients; nil if the system has no queue

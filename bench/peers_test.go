@@ -21,7 +21,7 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 	if _, err := parse([]string{"--keys"}); err != nil {
 		t.Errorf("--keys without any peer: %v", err)
 	}
-	for _, name := range []string{"etcd", "redis-server", "other"} {
+	for _, name := range []string{"etcd", "redis-server", "other", "lockerd"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -36,6 +36,9 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 		{"--redis redis-server", "--redis needs --servers 1"},
 		{"--keys", "etcd"},
 		{"--keys --alone", ""},
+		{"--baseline " + dir, "etcd"},
+		{"--alone --baseline " + dir, ""},
+		{"--baseline missing", "missing/lockerd"},
 		{"--alone", "give --keys"},
 		{"--keys --alone --etcd etcd", "no path of another product"},
 		{"--etcd missing", "not found"},

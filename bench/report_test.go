@@ -109,3 +109,13 @@ func TestKeysAreComparedWithNoKeys(t *testing.T) {
 		t.Errorf("want %q as the only ratio in\n%s", want, &b)
 	}
 }
+
+func TestMissingTimesOfLockbenchAreAnError(t *testing.T) {
+	output := []byte(`{"runs": 20, "death": {"count": 20, "p50_ms": 4.5, "worst_ms": 9}}`)
+	if got, err := (recovery{field: "death"}).parse(output); err != nil || got != (delays{4.5, 9}) {
+		t.Errorf("got %v, error %v, want 4.5 and 9", got, err)
+	}
+	if _, err := (recovery{field: "walking"}).parse(output); err == nil {
+		t.Error("a missing field: got no error")
+	}
+}
