@@ -22,7 +22,7 @@ import (
 // are connected.
 func (lead *leaderTerm) syncConnected() fsm.Incarnation {
 	for _, c := range lead.connectionChanges(math.MaxUint64, lead.nodesInOrders()) {
-		lead.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Now: lead.base, Proposals: []fsm.Proposal{{Command: c}}}), 0)
+		lead.writeEarly(c)
 	}
 	var last fsm.Incarnation
 	lead.replica.View(func(m *fsm.Machine) {

@@ -123,12 +123,14 @@ func (srv *server) serveTerm(ctx context.Context) {
 	}
 	lead := newLeaderTerm(srv)
 	lead.reprieve()
+	lead.noteGap(ctx)
 	known := lead.syncConnected()
 	lead.from = time.Now() // syncConnected may have waited for Raft; that time does not count against holds
 	var jobs sync.WaitGroup
 	jobs.Go(func() { lead.run(ctx) })
 	jobs.Go(func() { lead.tick(ctx) })
 	jobs.Go(func() { lead.vouch(ctx) })
+	jobs.Go(func() { lead.findDeadlocks(ctx) })
 	jobs.Go(func() { lead.giveUpNodes(ctx) })
 	jobs.Go(func() { lead.trackConnections(ctx, known) })
 	jobs.Go(func() { lead.reconcileMembers(ctx) })
@@ -143,6 +145,30 @@ func (srv *server) serveTerm(ctx context.Context) {
 	srv.router.setTerm(nil)
 	jobs.Wait()
 	srv.log.Info("no longer leading", "term", lead.term)
+}
+
+// noteGap lets the table see how much time it has missed since its last entry: see fsm.Clock.
+func (lead *leaderTerm) noteGap(ctx context.Context) {
+	var hasAges bool
+	lead.replica.View(func(m *fsm.Machine) {
+		hasAges = m.Format() >= fsm.FormatQueues && (m.Counts().Locks > 0 || len(m.Pauses()) > 0)
+	})
+	if hasAges {
+		// The entries before and after the gap need different times. The table must not count
+		// time that has not passed.
+		pause(ctx, time.Millisecond)
+		lead.base++
+		lead.writeEarly(fsm.Tick{})
+	}
+}
+
+// writeEarly writes a command before the term's clock and proposer have started.
+func (lead *leaderTerm) writeEarly(c fsm.Command) {
+	e := fsm.Entry{Now: lead.base, Proposals: []fsm.Proposal{{Command: c}}}
+	if lead.writeUnixTime.Load() {
+		e.Unix = fsm.Millis(max(lead.wallClock().UnixMilli(), 0))
+	}
+	lead.raft.Apply(fsm.AppendEntry(nil, e), 0)
 }
 
 // tick advances the replicated time when a hold or an order reaches its deadline. It also does so

@@ -161,7 +161,7 @@ func (ps *peers) push(events []fsm.Event) {
 
 // concernsWatchers reports whether the nodes that watch the event's process need the event.
 func concernsWatchers(e fsm.Event) bool {
-	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack && e.Kind != fsm.EventLate && e.Kind != fsm.EventRollCall
+	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack && e.Kind != fsm.EventLate && e.Kind != fsm.EventRollCall && e.Kind != fsm.EventDeadlock
 }
 
 // concernsClients reports whether the node of a client needs events of this kind.

@@ -25,10 +25,10 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 	return n.acquire(ctx, a, inProcess(notify))
 }
 
-// inProcess drops the events that only a remote client needs: a roll call, and the owner's release.
+// inProcess drops the events that only a remote client needs: a roll call, a deadlock, and the owner's release.
 func inProcess(notify func(fsm.Event)) func(fsm.Event) {
 	return func(e fsm.Event) {
-		if e.Kind != fsm.EventRollCall && (e.Kind != fsm.EventReleased || e.Cause != fsm.CauseOwner) {
+		if e.Kind != fsm.EventRollCall && e.Kind != fsm.EventDeadlock && (e.Kind != fsm.EventReleased || e.Cause != fsm.CauseOwner) {
 			notify(e)
 		}
 	}

@@ -178,21 +178,26 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		}
 		m.grantWaiters()
 	}
-	cycle, locks := m.deadlock(c)
-	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle, Locks: locks}
+	cycle := m.deadlock(c)
+	if delete(m.cycles, updated.Ticket); !a.NoDeadlock { // otherwise it may have missed the event that ends it
+		m.noteCycle(cycle)
+	}
+	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle.Text, Locks: cycle.Locks}
 }
 
 // enqueue adds a waiter for a, and turns the Busy result r into Queued or Deadlocked.
 func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
 	m.ticket++
-	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Request: a, Asked: asked}
+	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: asked}
 	c := m.addWait(w)
-	if r.Reason, r.Locks = m.deadlock(c); r.Reason != "" && a.NoDeadlock {
+	cycle := m.closedCycle(c)
+	if r.Reason, r.Locks = cycle.Text, cycle.Locks; r.Reason != "" && a.NoDeadlock {
 		m.remove(c)
 		m.grantWaiters() // grants nothing here, but empties m.dirty
 		r.Code = Deadlocked
 		return
 	}
+	m.noteCycle(cycle)
 	m.events = append(m.events, m.waitEvent(EventQueued, w))
 	if m.drained(a.Process) {
 		m.passOver(c)
@@ -233,7 +238,7 @@ func (m *Machine) grantable(a *Acquire, from Contact) []string {
 	if m.drained(a.Process) {
 		return nil
 	}
-	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Request: *a}).rank() // the rank that a would have as a waiter
+	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}).rank() // the rank that a would have as a waiter
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return m.chooseLocks(a, from, func(i int) (*lock, bool) {
 		l := m.locks[a.Locks[i]]

@@ -27,7 +27,7 @@ func (m *Machine) check(indexes bool) error {
 		return err
 	}
 	for _, check := range [...]func() error{
-		m.checkLocks, m.checkDeadlines, m.checkTurns, m.checkRemoved,
+		m.checkLocks, m.checkDeadlines, m.checkClock, m.checkCycles, m.checkTurns, m.checkRemoved,
 		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkRecords,
 		m.checkPools, m.checkNewest, m.checkReservations,
 	} {

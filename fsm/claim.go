@@ -123,6 +123,7 @@ func (m *Machine) remove(c *claim) {
 		m.holds.remove(uint64(c.hold.Fence), c)
 	} else {
 		m.waits.remove(uint64(c.wait.Ticket), c)
+		delete(m.cycles, c.wait.Ticket)
 	}
 	for i := range c.seats {
 		s := &c.seats[i]

@@ -6,7 +6,7 @@ import (
 )
 
 // Kinds of commands on the wire and in the log. A number is never reused. Kinds up to 31 are for
-// locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders, and from 48 on for pools.
+// locks, nodes, servers, tokens and pauses. Kinds from 32 on are for orders, and from 48 on for pools and queues.
 const (
 	kindAcquire byte = iota + 1
 	kindRelease
@@ -50,6 +50,7 @@ const (
 	kindSetSlots byte = iota + 48
 	kindReserve
 	kindUnreserve
+	kindFindDeadlocks
 )
 
 // Flags of requests and of holds.
@@ -145,7 +146,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindUnreserve) {
+	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindFindDeadlocks) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -196,6 +197,8 @@ func kindOf(c Command) byte {
 		return kindRenew
 	case Vouch:
 		return kindVouch
+	case FindDeadlocks:
+		return kindFindDeadlocks
 	case Reprieve:
 		return kindReprieve
 	case NoteHosts:
@@ -357,6 +360,8 @@ func (r *reader) command(kind byte) Command {
 		return c
 	case kindVouch:
 		return Vouch{Fences: readNumbers[Fence](r), Lost: r.bool()}
+	case kindFindDeadlocks:
+		return FindDeadlocks{}
 	case kindReprieve:
 		return Reprieve{}
 	case kindNoteHosts:

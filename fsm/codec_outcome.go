@@ -131,6 +131,9 @@ func AppendEvent(dst []byte, e Event) []byte {
 	dst = append(dst, byte(e.Cause))
 	dst = appendString(dst, e.By)
 	dst = binary.AppendUvarint(dst, uint64(e.At))
+	if e.Cycle != nil {
+		dst = appendCycle(dst, e.Cycle)
+	}
 	if e.Order != nil {
 		dst = appendOrder(dst, e.Order)
 	}
@@ -149,7 +152,7 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	r.version()
 	e := Event{Kind: EventKind(r.byte())}
 	switch {
-	case e.Kind > EventRollCall:
+	case e.Kind > EventDeadlock:
 		r.failNewer("event kind %d is not known here", e.Kind)
 	case e.Kind == 0:
 		r.fail("an event of kind 0")
@@ -171,6 +174,9 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 	}
 	e.By = body.text(MaxOwner, "user name")
 	e.At = body.millis()
+	if e.Kind == EventDeadlock {
+		e.Cycle = body.cycle()
+	}
 	if e.OfOrder() {
 		e.Order = body.order()
 	}

@@ -79,6 +79,7 @@ func fullCommands() []Command {
 		Renew{Owner: "ann", Fence: 5, Pin: Pin{Turn: 300, Pinned: true}},
 		Vouch{Fences: []Fence{1, 300}, Lost: true},
 		Reprieve{},
+		FindDeadlocks{},
 		NoteHosts{Drop: []Origin{{"n1", "b1"}}, Set: []Host{fullHost()}},
 		Forget{Origins: []Origin{{"n1", "b1"}}, Fence: 300, By: "root"},
 		Acquire{Locks: []string{"a"}, Extras: Extras{Command: "make", Terms: &Terms{Take: 300, Newest: true, Replace: true, Reason: "a b", Pass: Pass{300, Seal(id)}}}},
@@ -134,6 +135,7 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("result of an ending hold", AppendResult(nil, Result{Fence: 300, Ending: &Ending{Cause: CauseBroken, By: "root", At: 5}}))
 	line("event of an ending hold", AppendEvent(nil, Event{Kind: EventEnding, Fence: 300, Cause: CauseLimit}))
 	line("snapshot of format 6", encode(t, tableWithNotices(t)))
+	line("event of a deadlock", AppendEvent(nil, Event{Kind: EventDeadlock, Ticket: 300, Cycle: &Cycle{"text", []string{"a"}, []Link{{5, 300, 1}}}}))
 	line("event of a roll call", AppendEvent(nil, Event{Kind: EventRollCall, Ticket: 300}))
 	line("snapshot with failover", encode(t, tableWithFailover(t)))
 	line("result with slots", AppendResult(nil, Result{Code: Granted, Slots: []uint32{0, 300}}))
@@ -273,7 +275,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 			t.Errorf("%s: got %+v, %v; want %v", name, v, err, ErrCorrupt)
 		}
 	}
-	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventRollCall + 1})); !errors.Is(err, ErrNewer) {
+	if _, _, err := DecodeEvent(AppendEvent(nil, Event{Kind: EventDeadlock + 1})); !errors.Is(err, ErrNewer) {
 		t.Errorf("later event kind: got %v, want %v", err, ErrNewer)
 	}
 	if _, _, err := DecodeResult([]byte{2, 0}); !errors.Is(err, ErrNewer) {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,8 +22,11 @@ type step struct {
 	on       []*step // its dependencies: the steps that it depends on
 	users    []*step // the steps that depend on it
 	stuck    int     // the weight of its dependencies that are not yet known to be free
+	limits   []*step // holders with a smaller count than the demand's, from the smallest that may be stuck
 	expanded bool    // explore has set step.on and step.need
-	from     *step   // the previous step on the shortest path from the new waiter
+	from     *step   // the previous step on the shortest path from the waiter whose cycle is described
+	visited  bool    // by knots
+	knot     *step   // after knots: the same for all steps that are in cycles with each other
 }
 
 type stepKey struct {
@@ -42,63 +46,107 @@ const (
 	stepHolders                 // the holders of a lock never leave room for this demand
 )
 
-func (s *step) isStuck() bool { return s.expanded && s.stuck >= s.need }
+func (s *step) isStuck() bool {
+	if len(s.limits) > 0 {
+		return !s.demand.fits(uint32(s.stuck), s.limits[0].claim.hold.Slots)
+	}
+	return s.expanded && s.stuck >= s.need
+}
 
 // weight returns how much a dependency counts. That is 1, but the holder of a pool counts by its slots.
 func (s *step) weight(dep *step) int {
 	if s.kind != stepHolders || s.demand.mode != Slots || dep.claim.hold.Mode != Slots {
 		return 1
 	}
-	switch h := dep.claim.hold; {
-	case !s.demand.fits(h.Take(), h.Slots):
-		return int(s.demand.count) // this holder alone is in the way
-	case h.Under() != 0:
-		return 0 // several guests may share the same slots
-	default:
-		return int(h.Take())
+	return int(dep.claim.hold.Take())
+}
+
+// findLimits sets step.limits.
+func (s *step) findLimits() {
+	if s.kind != stepHolders || s.demand.stored {
+		return
+	}
+	for _, dep := range s.on {
+		if count := dep.claim.hold.Slots; count != 0 && count < s.demand.count {
+			s.limits = append(s.limits, dep)
+		}
+	}
+	slices.SortFunc(s.limits, func(a, b *step) int { return cmp.Compare(a.claim.hold.Slots, b.claim.hold.Slots) })
+}
+
+// discount takes note that a dependency is free.
+func (s *step) discount(dep *step) {
+	s.stuck -= s.weight(dep)
+	for len(s.limits) > 0 && !s.limits[0].isStuck() {
+		s.limits = s.limits[1:]
 	}
 }
 
-// deadlock describes the cycle that a waiter is part of, and returns the locks that the text names.
-// Without a cycle, both results are empty.
-func (m *Machine) deadlock(c *claim) (text string, locks []string) {
+// deadlock returns the cycle of which a waiter learns from its result, or the zero Cycle.
+func (m *Machine) deadlock(c *claim) Cycle {
 	if len(c.wait.Request.Inside) == 0 {
-		return "", nil // no hold depends on this waiter
+		return Cycle{}
 	}
-	steps := m.explore(c)
+	return m.cycleOf(c)
+}
+
+// closedCycle is deadlock for a new waiter. Even without an outer hold, it can close a cycle by
+// overtaking others. With NoDeadlock, it must then fail, instead of a request that came earlier.
+func (m *Machine) closedCycle(c *claim) Cycle {
+	overtakes := func(s seat) bool { return s.next != nil }
+	if c.wait.Request.NoDeadlock && m.format >= FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats, overtakes) {
+		return m.cycleOf(c)
+	}
+	return m.deadlock(c)
+}
+
+func (m *Machine) cycleOf(c *claim) Cycle {
+	steps, _ := m.explore([]*claim{c}, maxSearch)
+	return steps[0].cycle()
+}
+
+// markFree finds out which steps are stuck.
+func markFree(steps []*step) {
 	// Assume that every step is stuck. Mark a step as free if fewer than step.need of its
 	// dependencies are stuck, and repeat until nothing changes.
 	free := slices.DeleteFunc(slices.Clone(steps), (*step).isStuck)
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {
 			was := user.isStuck()
-			if user.stuck -= user.weight(free[i]); was && !user.isStuck() {
+			if user.discount(free[i]); was && !user.isStuck() {
 				free = append(free, user)
 			}
 		}
 	}
-	// Search the stuck steps breadth first, for the shortest path from the waiter back to itself.
-	root := steps[0]
-	for next := []*step{root}; len(next) > 0 && root.isStuck() && root.from == nil; next = next[1:] {
-		for _, s := range next[0].on {
-			if s.isStuck() && s.from == nil {
-				s.from = next[0]
-				next = append(next, s)
+}
+
+// cycle searches the stuck steps breadth first, for the shortest path from a waiter back to itself.
+// Without such a path, it returns the zero Cycle.
+func (s *step) cycle() Cycle {
+	for next := []*step{s}; len(next) > 0 && s.isStuck() && s.from == nil; next = next[1:] {
+		for _, dep := range next[0].on {
+			if dep.isStuck() && dep.knot == s.knot && dep.from == nil {
+				dep.from = next[0]
+				next = append(next, dep)
 			}
 		}
 	}
-	if root.from == nil {
-		return "", nil
+	if s.from == nil {
+		return Cycle{}
 	}
-	return describeCycle(root)
+	return describeCycle(s)
 }
 
-// explore builds the graph of the holds and waiters that block a waiter, the nearest first. The
-// first step is the waiter's.
-func (m *Machine) explore(c *claim) []*step {
-	steps := []*step{{stepKey: stepKey{claim: c}}}
-	known := map[stepKey]*step{steps[0].stepKey: steps[0]}
-	for i, left := 0, maxSearch; i < len(steps) && left > 0; i++ {
+// explore builds the graph of the claims that block some waiters, the nearest first, and finds the stuck
+// steps. The first steps are those of the waiters. The graph is complete unless it needs more edges
+// than the parameter left allows.
+func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete bool) {
+	known := make(map[stepKey]*step)
+	for i, c := range waiters {
+		steps = append(steps, &step{stepKey: stepKey{claim: c}})
+		known[steps[i].stepKey] = steps[i]
+	}
+	for i := 0; i < len(steps) && left > 0; i++ {
 		s := steps[i]
 		s.need = m.dependencies(s.stepKey, func(key stepKey) bool {
 			dep := known[key]
@@ -112,19 +160,21 @@ func (m *Machine) explore(c *claim) []*step {
 			left--
 			return left > 0
 		})
+		s.findLimits()
 		s.expanded = true
 	}
-	return steps
+	markFree(steps)
+	return steps, left > 0
 }
 
 // dependencies calls add for each step that s depends on. It returns how many of them must be stuck
 // for s to be stuck. If add returns false, the two lists that can be long are cut short: the holders
-// of a lock, and the waiters that run inside a hold.
+// of a lock, and the waiters and guests that run inside a hold.
 func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
-		for _, inner := range m.inner[Outer{h.Fence, h.ID}] {
+		for _, inner := range slices.Concat(m.inner[Outer{h.Fence, h.ID}], s.claim.guests()) {
 			if !add(stepKey{claim: inner}) {
 				break
 			}
@@ -150,7 +200,7 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	return 1
 }
 
-// blockingHolders does the work of dependencies for a stepHolders.
+// blockingHolders does the work of dependencies for a stepHolders. Guests count through their reservation.
 func (l *lock) blockingHolders(d demand, add func(stepKey) bool) (need int) {
 	if l.holders.head == nil {
 		return 1
@@ -159,7 +209,7 @@ func (l *lock) blockingHolders(d demand, add func(stepKey) bool) (need int) {
 	if held == Shared && d.mode == Shared {
 		return 1
 	}
-	for holder := l.holders.head; holder != nil && add(stepKey{claim: holder.claim}); {
+	for holder := l.holders.head; holder != nil && (holder.claim.hold.Under() != 0 || add(stepKey{claim: holder.claim})); {
 		holder = holder.next
 	}
 	if held == Slots && d.mode == Slots {
@@ -170,12 +220,13 @@ func (l *lock) blockingHolders(d demand, add func(stepKey) bool) (need int) {
 
 // describeCycle names every hold and every wait of the cycle that leads from root back to root.
 // The text fits into Result.Reason.
-func describeCycle(root *step) (text string, locks []string) {
+func describeCycle(root *step) Cycle {
 	path := []*step{root.from}
 	for s := root.from; s != root; s = s.from {
 		path = append(path, s.from)
 	}
 	slices.Reverse(path)
+	var links []Link
 	var parts []string
 	var named [][]string // the locks that each element of parts mentions
 	for i, s := range path {
@@ -187,21 +238,30 @@ func describeCycle(root *step) (text string, locks []string) {
 		waiter, before := path[i-1], path[(i-2+len(path))%len(path)]
 		who := brief(waiter.claim.claimant().owner) + " is earlier in the queue"
 		named = append(named, []string{s.seat.lock.name})
+		link := Link{Ticket: waiter.claim.wait.Ticket, Lock: slices.Index(waiter.claim.locks(), s.seat.lock.name)}
 		if before.kind == stepClaim {
-			named[len(parts)] = append(named[len(parts)], before.from.lock.name)
-			who = brief(before.claim.hold.Owner) + " holds " + brief(before.from.lock.name)
+			held := before.from.lock
+			if held == nil { // the hold is a guest, and follows its reservation
+				held = before.from.from.lock
+			}
+			link.Outer = before.claim.hold.Fence
+			named[len(parts)] = append(named[len(parts)], held.name)
+			who = brief(before.claim.hold.Owner) + " holds " + brief(held.name)
+		}
+		if len(links) < maxLinks {
+			links = append(links, link)
 		}
 		parts = append(parts, who+" and waits for "+brief(s.seat.lock.name))
 	}
 	for n := min(len(parts), MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
-		text = strings.Join(parts[:n], "; ")
+		text := strings.Join(parts[:n], "; ")
 		if n < len(parts) {
 			text += fmt.Sprintf("; and %d more", len(parts)-n)
 		}
 		if len(text) <= MaxReason {
 			var all names
 			all.add(slices.Concat(named[:n]...)...)
-			return text, all.list
+			return Cycle{Text: text, Locks: all.list, Links: links}
 		}
 	}
 }

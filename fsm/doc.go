@@ -116,12 +116,19 @@
 //   - Suppose A is granted the lock, the answer is lost, and the hold expires. Then A asks again,
 //     with a Turn above 1. A never started its command, so its own run does not make it Skipped.
 //
+// From format 6 on, the window may be as long as the time between two scheduled starts. It closes early
+// by a tenth, but at most by 30 s. It also closes early by the time that the run has waited for its
+// grant. Together, these two take away at most half of the window.
+//
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix
 // time, which the leader writes into each entry. The larger of the two ages counts.
 //
 // The table forgets a lock's runs with Once only when their window has passed. It remembers them
-// for at most 16,384 locks, and refuses Once for any further lock.
+// for at most 16,384 locks, and refuses Once for any further lock. From format 6 on, up to 8,192 of these
+// schedules are established before any is forgotten: first those with the most runs, and then the oldest.
+// A schedule with a single run qualifies only while fewer than 2,048 are established. An established
+// schedule is remembered until 100 days after its last window.
 //
 // # Deadlocks
 //
@@ -131,6 +138,11 @@
 // deadlock is a cycle of holds and waiters in which no hold can end and no waiter can be granted.
 // The search considers modes, slots, choices and the order of the queues, but no time limits. The
 // result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
+//
+// Other steps can close a cycle too: a waiter overtakes another or returns to its queues, or a lock gets
+// fewer slots. From format 6 on, [FindDeadlocks] finds these cycles. It tells one nested waiter of each
+// deadlock, unless one knows already: preferably a waiter with NoDeadlock, and then the youngest. The
+// table remembers a cycle ([Machine.Deadlocks]) with the waiter that has been told.
 //
 // # Notice
 //
@@ -206,6 +218,10 @@
 // holds, by (deadline, fence), and then the orders, by id. Then it grants the free locks to waiters. A
 // deadline is start + duration + 1 ms. The extra millisecond keeps anything from ending early, since
 // timestamps are rounded down. A deadline beyond the largest Millis never comes.
+//
+// Now misses outages, and the idle time before each election. From format 6 on, the table notes a gap
+// when the Unix time of an entry has run ahead of Now ([Clock]). Gaps count for ages and for priorities,
+// and never for deadlines. An age includes only the latest 256 gaps.
 //
 // # Repeated requests
 //
@@ -303,8 +319,9 @@
 //	     locks. Every seat belongs to a claim that is in the table. Claims satisfy the
 //	     rules for requests.
 //	I7   The deadline of every hold that has one is in the heap, once, and none is
-//	     at or before Now. Nothing begins after Now.
-//	I8   Every index has all the entries that it should have, and no others.
+//	     at or before Now. Nothing begins after Now. The gaps of the Clock are in order.
+//	I8   Every index has all the entries that it should have, and no others. Every known
+//	     deadlock belongs to a waiter in the table.
 //	I9   Every lock and every host in the table is in use.
 //	I10  The node of every waiter is in the table. Remembered answers are at or above
 //	     the floor, and in order. Each names the current hold or waiter of its request.
@@ -334,7 +351,7 @@
 //	     A table with a format below 4 has no pauses and no effects of a Recover.
 //	I21  There are not too many runs, and none is in the future. If a hold or a waiter
 //	     uses Once, the table remembers a window for its lock. No waiter that should be
-//	     skipped is left waiting.
+//	     skipped is left waiting. Not too many schedules are established.
 //	I22  Only a hold with a Notice is orphaned or (but see I27) ending, and not in the
 //	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
 //	     table with a format below 6.
@@ -363,7 +380,8 @@
 // at most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
 // with a priority walks past the waiters that it overtakes. A run with Once scans its lock's queue
 // when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
-// takes at most 8,192 steps. The first late hold of a lock scans the queue. A request that begins a
+// takes at most 8,192 steps, and a FindDeadlocks 65,536.
+// The first late hold of a lock scans the queue. A request that begins a
 // head start, or ends a forfeit hold, may scan the holders.
 // So does the end of a reservation. A grant of slots scans at most one bit for each held slot. SetSlots
 // and a request with Newest scan their queues, and copy a list with one pointer for each lock in it.

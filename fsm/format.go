@@ -39,6 +39,10 @@ const FormatHosts = 6
 // FormatPools is the first format with slot numbers, stored counts, Newest and reservations.
 const FormatPools = 6
 
+// FormatQueues is the first format with a [Clock], [FindDeadlocks], established schedules, and windows
+// that may be as long as the schedule's period.
+const FormatQueues = 6
+
 // ErrFormat is the error of [ForFormat] for a command that cannot do without [FormatNotice]. Its text
 // is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
@@ -55,6 +59,8 @@ func FormatOf(c Command) uint64 {
 		return FormatHosts
 	case kindSetSlots, kindReserve, kindUnreserve:
 		return FormatPools
+	case kindFindDeadlocks:
+		return FormatQueues
 	case kindAcquireExtras, kindReleaseExit:
 		return FormatRuns
 	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy, kindRenewPin, kindVouch, kindReprieve:
@@ -88,7 +94,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	case ProcessGone:
 		v.Unwatched = false
 		c = v
-	case Move, KeptBy, Vouch, Reprieve, NoteHosts, Forget, SetSlots, Reserve, Unreserve:
+	case Move, KeptBy, Vouch, Reprieve, FindDeadlocks, NoteHosts, Forget, SetSlots, Reserve, Unreserve:
 		return nil, ErrFormat
 	}
 	if format < FormatRuns {
@@ -115,6 +121,7 @@ func (m *Machine) useFormat(c UseFormat) Result {
 		m.numberHolders()
 	}
 	m.format = max(m.format, c.Format)
+	m.syncClock()
 	return Result{}
 }
 

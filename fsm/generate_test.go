@@ -34,8 +34,8 @@ func (s *script) entry() Entry {
 	}
 	e := Entry{Now: s.now}
 	if s.extras {
-		s.now += Millis(s.next(100) / 99 * 50_000) // a rare jump, so that waiting time can outweigh a priority
-		e.Unix = 1000 + s.now + Millis(s.next(30))
+		s.now += Millis(s.next(100) / 99 * 50_000)                            // a rare jump, so that waiting time can outweigh a priority
+		e.Unix = 1000 + s.now + s.now/700*20_000%130_000 + Millis(s.next(30)) // with gaps, and steps back
 	}
 	for range 1 + s.next(2) {
 		e.Proposals = append(e.Proposals, s.proposal())

@@ -129,7 +129,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		Command:    a.Command,
 	}
 	if a.Record || a.Once != 0 {
-		h.Run = &Start{At: m.ago(0), Once: a.Once != 0}
+		h.Run = m.start(&a, w)
 	}
 	t := a.Wants()
 	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace}
@@ -179,7 +179,7 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	m.events = append(m.events, e)
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
 	m.holdEnded(c.hold.Fence)
-	m.record(c.hold, cause, exit)
+	m.record(c.hold, cause, by, exit)
 	if f := c.hold.Under(); f != 0 {
 		m.guestEnded(f)
 	}

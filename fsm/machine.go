@@ -39,13 +39,14 @@ type Hold struct {
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
-// each queue follows from the fields Since, Request.Priority and Ticket.
+// each queue follows from the fields Since, Missed, Request.Priority and Ticket.
 type Wait struct {
 	Ticket  Ticket
 	Ask     Ask
 	Since   Millis
 	Request Acquire
 	Asked   Moment // the request's arrival minus its Age; below [FormatPools], zero without Request.Once
+	Missed  Millis // the time that the table had not counted before Since: see Clock
 }
 
 // Waited returns how long the client has been asking.
@@ -68,6 +69,7 @@ type Node struct {
 // its methods return are immutable and stay valid.
 type Machine struct {
 	now    Millis
+	clock  Clock
 	format uint64 // the format that the cluster uses
 
 	// The last fence, ticket and incarnation that were given out. They only grow.
@@ -94,6 +96,7 @@ type Machine struct {
 	origins   map[Origin]originClaims
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
+	cycles    map[Ticket]*Cycle  // known deadlocks, by the waiter that has been told
 
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
@@ -116,6 +119,7 @@ func New() *Machine {
 		hosts:  make(map[string]*host),
 		turns:  turns{live: make(map[claimant]int)},
 		inner:  make(map[Outer][]*claim),
+		cycles: make(map[Ticket]*Cycle),
 
 		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
@@ -129,6 +133,7 @@ func New() *Machine {
 // commands; the caller must not change them afterwards.
 func (m *Machine) Apply(e Entry) Outcome {
 	m.now, m.unix = max(m.now, e.Now), e.Unix
+	m.syncClock()
 	m.turns.forget(m.now)
 	m.expire()
 	out := Outcome{Results: make([]Result, len(e.Proposals))}
@@ -195,6 +200,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.keptBy(c)
 	case Vouch:
 		return m.vouch(c)
+	case FindDeadlocks:
+		return m.findDeadlocks()
 	case Reprieve:
 		return m.reprieve()
 	case NoteHosts:

@@ -100,11 +100,15 @@ const (
 	// EventRollCall: a waiter may soon get the locks of a late hold. Its node should withdraw it unless
 	// the client shows a sign of life within RollCallTime.
 	EventRollCall
+
+	// EventDeadlock: a waiter is part of Event.Cycle. If its request has NoDeadlock, its node should
+	// withdraw it.
+	EventDeadlock
 )
 
 func (k EventKind) String() string {
 	return word(int(k), "none", "granted", "queued", "released", "withdrawn", "superseded", "renewed", "away", "back",
-		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended", "ending", "late", "roll-call")
+		"order-opened", "order-freezing", "order-frozen", "order-ended", "order-closed", "suspended", "ending", "late", "roll-call", "deadlock")
 }
 
 // Cause says why a hold or a wait ended.
@@ -160,6 +164,7 @@ type Event struct {
 	By         string
 	At         Millis
 	Order      *Order
+	Cycle      *Cycle   // EventDeadlock
 	Context    string   // EventSuspended
 	Slots      []uint32 // see Detail.Numbers
 

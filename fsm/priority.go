@@ -8,12 +8,12 @@ const PriorityStep = Millis(60_000)
 
 // rank is the key by which all queues sort a waiter. It never changes.
 type rank struct {
-	since  int64 // Wait.Since minus Priority × PriorityStep
+	since  int64 // Wait.Since plus Wait.Missed, minus Priority × PriorityStep
 	ticket Ticket
 }
 
 func (w *Wait) rank() rank {
-	return rank{int64(min(w.Since, maxTime)) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
+	return rank{int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
 }
 
 // maxTime caps the time in a rank, so that the sums cannot overflow an int64. It is millions of

@@ -70,6 +70,10 @@ func restore(b []byte) (*Machine, error) {
 	r.sessions(m)
 	r.holds(m)
 	r.waits(m)
+	if m.format >= FormatQueues {
+		m.clock = r.clock()
+		r.knownCycles(m)
+	}
 	r.turns(m)
 	r.away(m)
 	r.removed(m)
@@ -175,6 +179,9 @@ func (r *reader) waits(m *Machine) {
 		w := &Wait{Ticket: Ticket(r.uvarint()), Ask: r.ask(), Since: r.millis(), Request: r.acquire()}
 		if r.runs {
 			w.Request.Extras, w.Asked = r.extras(), r.moment()
+		}
+		if m.format >= FormatQueues {
+			w.Missed = r.millis()
 		}
 		if r.err == nil && w.Ticket <= last {
 			r.fail("ticket %d after %d", w.Ticket, last)

@@ -13,6 +13,15 @@ const (
 	// The table remembers runs for at most this many locks.
 	maxHistories = 2048   // locks that were never requested with Once
 	maxSchedules = 16_384 // locks that were requested with Once
+
+	// An established schedule is remembered until keepEstablished after its window. Names that have run
+	// only once get few of these places, because most of them never run again.
+	maxEstablished  = maxSchedules / 2
+	maxUnproven     = maxSchedules / 8
+	keepEstablished = Millis(100 * 24 * 3_600_000)
+
+	// A window closes early by a tenth, but at most by maxSlack: no scheduler starts its jobs on the dot.
+	maxSlack = Millis(30_000)
 )
 
 // Moment is a point in time on two clocks: the table's time (see [Millis]) and Unix time.
@@ -68,8 +77,29 @@ func (x Extras) Undone() Exit {
 // Start is the beginning of a run.
 type Start struct {
 	At   Moment
-	Once bool // its request had Once
-	Sure bool // with Once: a Renew has shown that the command runs
+	Once bool   // its request had Once
+	Sure bool   // with Once: a Renew has shown that the command runs
+	Late Millis // with Once: how long before At its client began to ask; 0 before FormatQueues
+}
+
+// start returns the Start of a run that is granted now. If the request was queued, w is its waiter.
+func (m *Machine) start(a *Acquire, w *Wait) *Start {
+	s := &Start{At: m.ago(0), Once: a.Once != 0}
+	if s.Once && m.format >= FormatQueues {
+		if s.Late = a.Age; w != nil {
+			s.Late = w.Asked.Until(s.At)
+		}
+	}
+	return s
+}
+
+// covers reports whether a run is recent enough to skip a request: see Runs in the package comment.
+func (m *Machine) covers(run *Start, asked Moment, window Millis) bool {
+	if m.format >= FormatQueues {
+		slack := min(window/10, maxSlack)
+		window -= slack + min(run.Late, window/2-slack)
+	}
+	return run.At.Until(asked) < window
 }
 
 // SureAfter is the minimum age of a hold with Once at which a [Renew] proves that its command is
@@ -83,7 +113,7 @@ func (m *Machine) confirm(run *Start) *Start {
 	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < SureAfter {
 		return run
 	}
-	return &Start{At: run.At, Once: true, Sure: true}
+	return &Start{At: run.At, Once: true, Sure: true, Late: run.Late}
 }
 
 // Run records an ended hold that had a [Start]. It is never changed.
@@ -96,6 +126,7 @@ type Run struct {
 	Took  Millis
 	Cause Cause
 	Exit  Exit
+	By    string // as in the hold's EventReleased; empty before FormatQueues
 }
 
 // history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
@@ -108,6 +139,8 @@ type history struct {
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
 	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
 	last, good *Run
+
+	established bool // other names cannot push this schedule out; last is not nil
 }
 
 // histories are the histories of all locks.
@@ -159,23 +192,71 @@ func (hs *histories) trim() {
 	}
 }
 
-// mayForget reports whether a schedule's window has passed, and its lock is not in use.
+// closedFor reports whether a schedule's window has passed at least span ago.
+func (h *history) closedFor(span Millis, now Moment) bool {
+	if h.last == nil {
+		return true
+	}
+	age := h.last.At.Until(now)
+	return age >= h.window && age-h.window >= span
+}
+
+// mayForget reports whether a schedule may make room for a new one.
 func (m *Machine) mayForget(h *history, now Moment) bool {
-	return m.locks[h.name] == nil && (h.last == nil || h.last.At.Until(now) >= h.window)
+	return m.locks[h.name] == nil && h.closedFor(0, now) && (!h.established || h.closedFor(keepEstablished, now))
+}
+
+// establish gives the free places for established schedules to those with the most runs, and among
+// these to the oldest. It also updates all, which lists all histories.
+func (m *Machine) establish(all []*history) {
+	if m.format < FormatQueues {
+		return
+	}
+	taken, now := 0, m.ago(0)
+	for _, h := range all {
+		if h.established && !m.mayForget(h, now) {
+			taken++
+		}
+	}
+	fits := func(h *history) bool { return taken < maxUnproven || len(h.runs) > 1 && taken < maxEstablished }
+	var candidates []int
+	for i, h := range all {
+		if !h.established && len(h.runs) > 0 && fits(h) && !h.closedFor(keepEstablished, now) {
+			candidates = append(candidates, i)
+		}
+	}
+	slices.SortFunc(candidates, func(i, j int) int {
+		a, b := all[i], all[j]
+		return cmp.Or(cmp.Compare(len(b.runs), len(a.runs)), cmp.Compare(a.runs[0].Fence, b.runs[0].Fence), cmp.Compare(a.name, b.name))
+	})
+	for _, i := range candidates {
+		h := *all[i]
+		if !fits(&h) {
+			break
+		}
+		h.established, all[i] = true, &h
+		m.histories.put(h)
+		taken++
+	}
 }
 
 // schedule makes sure that the table can remember the run of a request with Once. If there are too
-// many schedules, it forgets each one whose window has passed and whose lock is neither held nor
-// waited for. If that makes no room, it returns the reason to refuse the request.
+// many schedules, it forgets all that mayForget allows. If that makes no room, it returns the reason to
+// refuse the request.
 func (m *Machine) schedule(a Acquire) (refusal string) {
 	hs := &m.histories
 	h := hs.get(a.Locks[0])
 	if h.window == 0 && hs.schedules >= maxSchedules {
-		for _, old := range hs.unsorted() {
+		all := hs.unsorted()
+		m.establish(all)
+		for _, old := range all {
 			if old.window != 0 && m.mayForget(old, m.ago(0)) {
 				delete(hs.byName, old.name)
 				hs.schedules--
 			}
+		}
+		if hs.schedules >= maxSchedules && m.format >= FormatQueues {
+			return fmt.Sprintf("the cluster remembers %d other locks that run once, and has no room for a new name: use fewer names or shorter windows", maxSchedules)
 		}
 		if hs.schedules >= maxSchedules {
 			return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", maxSchedules)
@@ -195,7 +276,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		return "", false
 	}
 	if l := m.locks[a.Locks[0]]; l != nil && l.holders.head != nil && !a.Retry {
-		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && h.Run.At.Until(asked) < a.Once {
+		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && m.covers(h.Run, asked, a.Once) {
 			return h.Owner, true
 		}
 	}
@@ -209,7 +290,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		// never received that grant, and never started its command.
 		return "", false
 	}
-	if run != nil && run.At.Until(asked) < a.Once {
+	if run != nil && m.covers(&run.Start, asked, a.Once) {
 		return run.Owner, true
 	}
 	return "", false
@@ -226,11 +307,14 @@ func (m *Machine) skipWaiters(name string) {
 }
 
 // record remembers the run of a hold that has ended. The caller must call grantWaiters.
-func (m *Machine) record(h *Hold, cause Cause, exit Exit) {
+func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	if h.Run == nil || exit == ExitNotRun {
 		return
 	}
 	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
+	if m.format >= FormatQueues {
+		run.By = by
+	}
 	for _, name := range h.Locks {
 		hist := m.histories.get(name)
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
@@ -275,10 +359,15 @@ func (m *Machine) noteRun(hist history, run *Run) {
 }
 
 func (m *Machine) checkHistories() error {
-	hs, schedules := &m.histories, 0
+	hs, schedules, established := &m.histories, 0, 0
 	for _, h := range hs.unsorted() {
 		if h.window != 0 {
 			schedules++
+		}
+		if h.established {
+			if established++; established > maxEstablished || m.format < FormatQueues {
+				return fmt.Errorf("I21: the schedule of %s cannot be established", brief(h.name))
+			}
 		}
 		if checkName(h.name) != nil || len(h.runs) > MaxRuns || h.window == 0 && (len(h.runs) == 0 || h.last != nil || h.good != nil) {
 			return fmt.Errorf("I21: the history of %s is invalid", brief(h.name))

@@ -16,22 +16,49 @@ func appendMoment(b []byte, at Moment) []byte { return appendUvarints(b, at.Tabl
 
 func (r *reader) moment() Moment { return Moment{Table: r.millis(), Unix: r.millis()} }
 
+// Flags of a Start. Before FormatQueues, their byte is Start.Sure alone.
+const (
+	flagSure = 1 << iota
+	flagLate
+)
+
 func appendStart(b []byte, s Start) []byte {
-	return appendBool(appendBool(appendMoment(b, s.At), s.Once), s.Sure)
+	b = append(appendBool(appendMoment(b, s.At), s.Once), flagIf(s.Sure, flagSure)|flagIf(s.Late != 0, flagLate))
+	if s.Late != 0 {
+		b = appendUvarints(b, s.Late)
+	}
+	return b
 }
 
-func (r *reader) start() Start { return Start{At: r.moment(), Once: r.bool(), Sure: r.bool()} }
+func (r *reader) start() Start {
+	s := Start{At: r.moment(), Once: r.bool()}
+	flags := r.upTo(flagSure|flagLate, "flags")
+	if s.Sure = flags&flagSure != 0; flags&flagLate != 0 {
+		if s.Late = r.millis(); s.Late == 0 {
+			r.fail("a run that is late by 0")
+		}
+	}
+	return s
+}
 
-func appendRun(b []byte, run *Run) []byte {
+func (s *Snapshot) appendRun(b []byte, run *Run) []byte {
 	b = appendString(appendID(appendString(appendStart(b, run.Start), run.Owner), run.ID), run.Host)
-	return appendUvarints(b, uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit))
+	b = appendUvarints(b, uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit))
+	if s.format >= FormatQueues {
+		b = appendString(b, run.By)
+	}
+	return b
 }
 
-func (r *reader) run() *Run {
-	return &Run{
+func (r *reader) run(format uint64) *Run {
+	run := &Run{
 		Start: r.start(), Owner: r.text(MaxOwner, "owner"), ID: r.id(), Host: r.text(MaxHost, "host name"),
 		Fence: Fence(r.uvarint()), Took: r.millis(), Cause: Cause(r.upTo(uint64(lastCause), "cause")), Exit: r.exit(),
 	}
+	if format >= FormatQueues {
+		run.By = r.text(MaxOwner, "user name")
+	}
+	return run
 }
 
 func (r *reader) exit() Exit { return Exit(r.upTo(uint64(maxExit), "exit status")) }
@@ -41,16 +68,19 @@ func (s *Snapshot) sortedHistories() []*history {
 	return slices.SortedFunc(slices.Values(s.histories), func(a, b *history) int { return cmp.Compare(a.name, b.name) })
 }
 
-func appendHistory(b []byte, h *history) []byte {
+func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	b = binary.AppendUvarint(appendString(b, h.name), uint64(h.window))
 	for _, run := range [...]*Run{h.last, h.good} {
 		if b = appendBool(b, run != nil); run != nil {
-			b = appendRun(b, run)
+			b = s.appendRun(b, run)
 		}
+	}
+	if s.format >= FormatQueues && h.last != nil {
+		b = appendBool(b, h.established)
 	}
 	b = binary.AppendUvarint(b, uint64(len(h.runs)))
 	for _, run := range h.runs {
-		b = appendRun(b, run)
+		b = s.appendRun(b, run)
 	}
 	return b
 }
@@ -64,11 +94,12 @@ func (r *reader) histories(m *Machine) {
 		h := history{name: r.string(MaxName, "lock name"), window: r.millis()}
 		for _, run := range [...]**Run{&h.last, &h.good} {
 			if r.bool() {
-				*run = r.run()
+				*run = r.run(m.format)
 			}
 		}
+		h.established = m.format >= FormatQueues && h.last != nil && r.bool()
 		for range r.count(MaxRuns, leastRun, "runs") {
-			h.runs = append(h.runs, r.run())
+			h.runs = append(h.runs, r.run(m.format))
 		}
 		if h.name <= last {
 			r.fail("the history of %s is out of order", brief(h.name))

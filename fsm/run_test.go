@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"math/rand"
 	"strings"
 	"testing"
 )
@@ -83,5 +84,67 @@ func TestDeadlockIsFoundBehindALongQueue(t *testing.T) {
 	inner := Acquire{Owner: "inner", Locks: []string{"a"}, Block: true, Extras: Extras{Inside: []Outer{{Fence: 1}}}}
 	if r := m.Apply(Entry{Proposals: []Proposal{{Command: inner}}}).Results[0]; r.Reason != `"0" holds "a" and waits for "a"` {
 		t.Errorf("got the reason %q", r.Reason)
+	}
+}
+
+func TestOtherNamesNeverPushOutAnEstablishedSchedule(t *testing.T) {
+	m := New()
+	apply(m, UseFormat{Format: FormatRuns})
+	runOnce(m, "before-the-upgrade", 10)
+	apply(m, UseFormat{Format: FormatQueues})
+	pass := func(span Millis) { m.Apply(Entry{Now: m.Now() + span}) }
+	item := 0
+	flood := func(window Millis) (granted int) {
+		for ; runOnce(m, fmt.Sprint("item", item), window).Code == Granted; item++ {
+			granted++
+		}
+		mustCheck(t, m)
+		return granted
+	}
+	pass(10)
+	flood(10)
+	for range 2 {
+		pass(10)
+		runOnce(m, "between-two-floods", 10)
+	}
+	pass(10)
+	m, err := Restore(encode(t, m))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := flood(1000), maxSchedules-maxUnproven-1; got != want {
+		t.Errorf("got room for %d new names, want %d", got, want)
+	}
+	for _, name := range []string{"before-the-upgrade", "between-two-floods"} {
+		if r := runOnce(m, name, 10); r.Code != Granted {
+			t.Errorf("%s: got %+v, want a grant", name, r)
+		}
+	}
+	if pass(keepEstablished + 1000); flood(10) != maxSchedules {
+		t.Error("schedules that were given up long ago still take room")
+	}
+}
+
+// Three hosts have the same crontab. Their starts scatter, and some requests wait for a leader.
+func TestWindowAsLongAsThePeriodGivesOneRunForEachStart(t *testing.T) {
+	rng := rand.New(rand.NewSource(1))
+	for _, period := range []Millis{2000, 60_000, 3_600_000, 86_400_000} {
+		m := New()
+		apply(m, UseFormat{Format: FormatQueues})
+		for firing := range Millis(200) {
+			asked, runs := (firing+1)*period, 0
+			leader := asked + Millis(rng.Intn(3))*period/5
+			for range 3 {
+				asked += Millis(rng.Intn(int(min(period/30, 10_000))))
+				now := max(asked, leader)
+				a := Acquire{Owner: "cron", Locks: []string{"job"}, Extras: Extras{Once: period, Age: now - asked}}
+				if m.Apply(Entry{Now: now, Proposals: []Proposal{{Command: a}, {Command: Release{Owner: "cron", Locks: a.Locks}}}}).Results[0].Code == Granted {
+					runs++
+				}
+			}
+			if runs != 1 {
+				t.Fatalf("period %d, start %d: got %d runs", period, firing, runs)
+			}
+		}
 	}
 }

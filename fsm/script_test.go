@@ -28,6 +28,7 @@ import (
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
 //	reprieve
+//	find
 //	suspend FENCE by=B [context=C] [file=ID] [ended]
 //	resume FENCE owner=O [by=B] [file=ID] [id=N] [limit=MS] [lease=MS] [host=H pid=N] [auto]
 //	tick
@@ -45,7 +46,7 @@ import (
 //
 // One more command, "format N", is a UseFormat. Every command also takes now=MS (the time of
 // the entry), unix=MS, ask=NODE/SEQ and floor=SEQ. Views: table, status, claim, nodes, process,
-// removed, revoked ID..., orders, runs LOCK. "new" starts with an empty table, and
+// removed, revoked ID..., orders, ages, deadlocks, runs LOCK. "new" starts with an empty table, and
 // "recover unix=SECONDS settle=MS" calls Machine.Recover.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
@@ -264,6 +265,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach"), Pin: Pin{a.number("turn"), a.has("pinned")}}
 	case "vouch":
 		p.Command = Vouch{Fences: numbers[Fence](a, "fences"), Lost: a.has("lost")}
+	case "find":
+		p.Command = FindDeadlocks{}
 	case "reprieve":
 		p.Command = Reprieve{}
 	case "suspend":
@@ -400,6 +403,19 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 		if at, ok := m.NextDeadline(); ok {
 			fmt.Fprintf(&b, "next deadline %d\n", at)
 		}
+	case "ages":
+		t := m.Snapshot().Table(m.Now())
+		for _, h := range t.Holds {
+			fmt.Fprintf(&b, "%s holds for %d\n", h.Owner, t.Age(h.Granted))
+		}
+		for _, w := range t.Waits {
+			fmt.Fprintf(&b, "%s waits for %d\n", w.Request.Owner, t.Age(w.Since))
+		}
+	case "deadlocks":
+		for _, c := range m.Deadlocks() {
+			fmt.Fprintln(&b, c.Text, c.Links)
+		}
+		fmt.Fprintln(&b, "changed:", m.DeadlocksChanged())
 	case "runs":
 		for _, r := range m.Runs(a.word(0)) {
 			fmt.Fprintf(&b, "fence=%d owner=%s began=%d/%d took=%d once=%v cause=%v", r.Fence, r.Owner, r.At.Table, r.At.Unix, r.Took, r.Once, r.Cause)

@@ -46,6 +46,9 @@ type Snapshot struct {
 	histories   []*history // in no order
 	floor       uint64
 	settled     Millis
+	clock       Clock
+	knownCycles []*Cycle
+	deadlocks   []*Cycle // the result of Machine.Deadlocks
 }
 
 // sessionCopy is a session at the time of the snapshot.
@@ -80,6 +83,9 @@ func (m *Machine) Snapshot() *Snapshot {
 		histories:   m.histories.unsorted(),
 		floor:       m.floor,
 		settled:     m.settled,
+		clock:       m.clock,
+		knownCycles: m.sortedCycles(),
+		deadlocks:   m.Deadlocks(),
 	}
 	for i, o := range m.sessions {
 		s.sessions[i] = sessionCopy{node: o.node, floor: o.floor, answers: slices.Clone(o.answers)}
@@ -143,7 +149,9 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarints: Now, last fence, last ticket, last incarnation
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
-//	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked
+//	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked,
+//	    and from format 6 on with Missed
+//	the Clock, uvarint count, known deadlocks by ticket; only from format 6 on
 //	uvarint count, turns by time
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
@@ -167,7 +175,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	}
 	w.b = s.appendPauses(w.b)
 	if s.format >= FormatRuns {
-		writeList(w, s.sortedHistories(), appendHistory)
+		writeList(w, s.sortedHistories(), s.appendHistory)
 	}
 	if s.format >= FormatHosts {
 		writeList(w, s.records, appendHost)
@@ -180,6 +188,10 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	writeSessions(w, s.sessions)
 	writeList(w, holds, appendHold)
 	writeList(w, s.Waits(), s.appendWait)
+	if s.format >= FormatQueues {
+		w.b = appendClock(w.b, s.clock)
+		writeList(w, s.knownCycles, appendCycle)
+	}
 	writeList(w, s.turns, appendTurn)
 
 	// The remaining sections are optional. Snapshots of the first release have none of them.
@@ -258,6 +270,9 @@ func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
 	b = appendAcquire(b, w.Request)
 	if s.format >= FormatRuns {
 		b = appendMoment(appendExtras(b, w.Request.Extras), w.Asked)
+	}
+	if s.format >= FormatQueues {
+		b = appendUvarints(b, w.Missed)
 	}
 	return b
 }

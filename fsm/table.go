@@ -14,12 +14,19 @@ type Table struct {
 	Hosts   Hosts
 	Pools   Pools
 	Settled Millis // see [Machine.Settled]
+
+	Clock     Clock
+	Deadlocks []*Cycle // see [Machine.Deadlocks]
 }
+
+// Age returns how long ago one of the table's times was, with elections and outages.
+func (t Table) Age(then Millis) Millis { return t.Clock.Between(then, t.Now) }
 
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
 // the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now Millis) Table {
 	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Hosts: s.records, Pools: s.pools, Settled: s.settled}
+	t.Clock, t.Deadlocks = s.clock, s.deadlocks
 	slices.SortFunc(t.Waits, waitsByRank)
 	for _, w := range t.Waits {
 		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) {

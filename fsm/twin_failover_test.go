@@ -49,7 +49,7 @@ func (t *twin) loseContact(h *Hold) {
 		h.Contact, h.Due = ContactUnwanted, 0
 	default:
 		if h.Contact, h.Due = ContactForfeit, 0; h.Run != nil && h.Run.Once {
-			h.Run = &Start{At: h.Run.At, Once: true, Sure: true}
+			h.Run = &Start{At: h.Run.At, Once: true, Sure: true, Late: h.Run.Late}
 		}
 		t.skip()
 	}

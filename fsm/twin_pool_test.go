@@ -137,17 +137,11 @@ func (t *twin) room(a Acquire, name string, ignored ...Contact) bool {
 	})...)
 }
 
-// mayFit is fits for the search for deadlocks, which applies a holder's count only to that holder.
+// mayFit is fits for the search for deadlocks.
 func (t *twin) mayFit(a Acquire, name string, holders []twinClaim) bool {
 	var all []Hold
 	for _, c := range holders {
-		h := *t.hold(c.fence)
-		if !t.fits(a, name, h) {
-			return false
-		}
-		if h.Slots = 0; h.Under() == 0 {
-			all = append(all, h)
-		}
+		all = append(all, *t.hold(c.fence))
 	}
 	return t.fits(a, name, all...)
 }

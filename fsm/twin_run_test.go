@@ -7,7 +7,7 @@ import (
 
 // queueOrder compares two waiters: a step of priority is worth a minute of waiting.
 func queueOrder(a, b Wait) int {
-	since := func(w Wait) int { return int(w.Since) - 60_000*int(w.Request.Priority) }
+	since := func(w Wait) int { return int(w.Since+w.Missed) - 60_000*int(w.Request.Priority) }
 	return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(a.Ticket, b.Ticket))
 }
 
@@ -24,13 +24,16 @@ func elapsed(from, to Moment) Millis {
 }
 
 // record remembers the run of a hold that has ended. The twin never forgets a run.
-func (t *twin) record(h Hold, cause Cause, exit Exit) {
+func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
 	if h.Run == nil || cause == CauseUndelivered || exit == ExitNotRun {
 		return
 	}
+	if t.format < 6 {
+		by = ""
+	}
 	for _, name := range h.Locks {
 		t.runs[name] = append(t.runs[name], Run{
-			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, Exit: exit,
+			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, By: by, Exit: exit,
 		})
 	}
 	t.skip()
@@ -60,17 +63,37 @@ func (t *twin) ran(w Wait) (owner string, skip bool) {
 		return "", false
 	}
 	for _, h := range t.holds {
-		if h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && !a.Retry && h.Locks[0] == a.Locks[0] && elapsed(h.Run.At, w.Asked) < a.Once {
+		if h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && !a.Retry && h.Locks[0] == a.Locks[0] && t.recent(*h.Run, w) {
 			return h.Owner, true
 		}
 	}
 	for _, r := range slices.Backward(t.runs[a.Locks[0]]) {
 		if r.Once && (!a.Retry || r.Exit == Exited(0)) {
 			unheard := a.Turn > 1 && r.Owner == a.Owner && r.ID == a.ID && a.ID != RequestID{}
-			return r.Owner, !unheard && elapsed(r.At, w.Asked) < a.Once
+			return r.Owner, !unheard && t.recent(r.Start, w)
 		}
 	}
 	return "", false
+}
+
+// recent reports whether a run is in the window of a request.
+func (t *twin) recent(run Start, w Wait) bool {
+	age, window := elapsed(run.At, w.Asked), w.Request.Once
+	if t.format < 6 {
+		return age < window
+	}
+	return 2*age < window || age+run.Late+min(window/10, 30_000) < window
+}
+
+// compareClocks adds up the time by which the Unix time gains on the table's.
+func (t *twin) compareClocks() {
+	switch ahead := int(t.unix) - int(t.now); {
+	case t.format < 6 || t.unix == 0:
+	case t.ahead == nil || ahead <= *t.ahead-60_000:
+		t.ahead = &ahead
+	case ahead >= *t.ahead+100:
+		t.missed, t.ahead = t.missed+Millis(ahead-*t.ahead), &ahead
+	}
 }
 
 // skip ends all waiters that must be skipped because of a run.
@@ -89,13 +112,18 @@ type twinClaim struct {
 	ticket Ticket
 }
 
-// inCycle reports whether the waiter with a ticket is part of a deadlock. If isNew, the waiter
+// stuckBehind returns the claims that block a waiter for ever, directly or not. If isNew, the waiter
 // counts as queued even if its node is disconnected or its host is drained.
-func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
+func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 	away := func(w Wait) bool { return t.away(w) && !(isNew && w.Ticket == ticket) }
 	ends := map[twinClaim]bool{}
 	// blockers returns the claims that keep c from ending, except those that are known to end.
 	blockers := func(c twinClaim) (all []twinClaim) {
+		for _, h := range t.holds {
+			if guest := (twinClaim{fence: h.Fence}); c.fence != 0 && h.Under() == c.fence && !ends[guest] {
+				all = append(all, guest)
+			}
+		}
 		for _, w := range t.waits {
 			for _, h := range t.holds {
 				if h.Fence == c.fence && slices.Contains(w.Request.Inside, Outer{h.Fence, h.ID}) && !ends[twinClaim{ticket: w.Ticket}] {
@@ -110,7 +138,7 @@ func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 				var found []twinClaim
 				shares := false
 				for _, h := range t.holds {
-					if slices.Contains(h.Locks, name) && !ends[twinClaim{fence: h.Fence}] {
+					if slices.Contains(h.Locks, name) && h.Under() == 0 && !ends[twinClaim{fence: h.Fence}] {
 						found, shares = append(found, twinClaim{fence: h.Fence}), h.Mode == w.Request.Mode && h.Mode != Exclusive
 					}
 				}
@@ -156,7 +184,30 @@ func (t *twin) inCycle(ticket Ticket, isNew bool) bool {
 			}
 		}
 	}
-	return slices.Contains(reached, twinClaim{ticket: ticket})
+	return reached
+}
+
+func (t *twin) findDeadlocks() Result {
+	if t.format < 6 {
+		return Result{Code: Refused}
+	}
+	blocks := func(a, b Ticket) bool { return slices.Contains(t.stuckBehind(b, false), twinClaim{ticket: a}) }
+	var told []Ticket
+	for _, kind := range [][2]bool{{true, true}, {true, false}, {false, true}, {false, false}} {
+		for _, w := range slices.Backward(t.waits) {
+			if kind == [2]bool{slices.Contains(t.warned, w.Ticket), w.Request.NoDeadlock} && len(w.Request.Inside) > 0 && blocks(w.Ticket, w.Ticket) &&
+				!slices.ContainsFunc(told, func(o Ticket) bool { return blocks(o, w.Ticket) && blocks(w.Ticket, o) }) {
+				told = append(told, w.Ticket)
+			}
+		}
+	}
+	for _, w := range t.waits {
+		if slices.Contains(told, w.Ticket) && !slices.Contains(t.warned, w.Ticket) {
+			t.event(EventDeadlock, waitEvent(w))
+		}
+	}
+	t.warned = told
+	return Result{}
 }
 
 // twinCycle stands for the text of a cycle, which the twin does not make.
@@ -164,7 +215,12 @@ const twinCycle = "a cycle"
 
 // cycle returns the Reason of the result for a waiter.
 func (t *twin) cycle(w Wait, isNew bool) string {
-	if len(w.Request.Inside) > 0 && t.inCycle(w.Ticket, isNew) {
+	t.warned = slices.DeleteFunc(t.warned, func(o Ticket) bool { return o == w.Ticket })
+	asks := len(w.Request.Inside) > 0 || isNew && w.Request.NoDeadlock && t.format >= 6
+	if asks && slices.Contains(t.stuckBehind(w.Ticket, isNew), twinClaim{ticket: w.Ticket}) {
+		if t.format >= 6 && !w.Request.NoDeadlock {
+			t.warned = append(t.warned, w.Ticket)
+		}
 		return twinCycle
 	}
 	return ""

@@ -32,6 +32,9 @@ type twin struct {
 	revoked     []uint64  // in the order of the commands
 	pauses      []Unpause // likewise
 	unix        Millis
+	ahead       *int // of the Unix time over now, when the clocks were last compared
+	missed      Millis
+	warned      []Ticket
 	runs        map[string][]Run
 	counts      []SetSlots // all such commands
 	newest      []Wait     // all requests with Newest that were let in
@@ -43,6 +46,7 @@ func newTwin() *twin {
 
 func (t *twin) apply(e Entry) Outcome {
 	t.now, t.unix, t.events = max(t.now, e.Now), e.Unix, nil
+	t.compareClocks()
 	t.dueHolds()
 	t.dueOrders()
 	t.settle()
@@ -84,6 +88,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return Result{Code: Refused, Reason: err.Error()}
 	}
 	switch c := c.(type) {
+	case FindDeadlocks:
+		return t.findDeadlocks()
 	case Vouch, Reprieve:
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:
@@ -230,7 +236,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 					t.holds[i].Pin = c.Pin
 				}
 				if h.Run != nil && h.Run.Once && t.now >= h.Run.At.Table+500 {
-					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true}
+					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true, Late: h.Run.Late}
 					t.skip()
 					t.settle()
 				}
@@ -278,6 +284,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 	case UseFormat:
 		t.format = max(t.format, c.Format)
 		t.numberHolders()
+		t.compareClocks()
 	case RevokeToken:
 		known := slices.Contains(t.revoked, c.ID)
 		if t.format < 3 || !known && len(t.revoked) == 65_536 {
@@ -571,7 +578,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		}
 	}
 	t.settle()
-	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Request: a}
+	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Missed: t.missed, Request: a}
 	if a.Once != 0 || t.format >= 6 {
 		w.Asked = Moment{Table: t.now - min(t.now, a.Age), Unix: t.unix - min(t.unix, a.Age)}
 	}
@@ -676,6 +683,11 @@ func (t *twin) grant(w Wait, locks []string, waited bool, from Detail) {
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = &Start{At: Moment{t.now, t.unix}, Once: a.Once != 0}
+		if a.Once != 0 && t.format >= 6 {
+			if h.Run.Late = a.Age; waited {
+				h.Run.Late = elapsed(w.Asked, h.Run.At)
+			}
+		}
 	}
 	t.addDetail(&h, w, waited, from)
 	t.holds = append(t.holds, h)
@@ -703,7 +715,7 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	t.event(EventReleased, e)
 	t.follow(h.Ask, Result{})
 	t.holdEnded(h.Fence)
-	t.record(h, cause, exit)
+	t.record(h, cause, by, exit)
 	if host := t.hold(h.Under()); host != nil && host.Ending != nil {
 		t.drop(*host, CauseNone, "")
 	}

@@ -27,7 +27,7 @@ func (m *Machine) Usage(now Millis) []Usage {
 	}
 	prefixes, _ := m.pauses.find(ScopeLock, "")
 	return []Usage{
-		{"open windows of --once", schedules, maxSchedules, "use fewer lock names or shorter windows"},
+		{"remembered names of --once", schedules, maxSchedules, "use fewer lock names or shorter windows"},
 		{"registered nodes", len(m.sessions), maxSessions, "look for nodes that restart all the time"},
 		{"open orders", len(m.orders.open), MaxOpenOrders, "see lockctl orders, and end some"},
 		{"nodes in open orders", parts, maxOpenParts, "see lockctl orders, and end some"},

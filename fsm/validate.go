@@ -115,7 +115,7 @@ func Validate(c Command) error {
 		return c.validate()
 	case OrderEnd:
 		return c.validate()
-	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve:
+	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve, FindDeadlocks:
 		return nil
 	}
 	return errCommand

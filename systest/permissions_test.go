@@ -219,6 +219,12 @@ func hiddenCycle(d *desk, n *farm.Node) {
 	if _, err := client.Acquire(ctx, closing); !errors.Is(err, client.ErrDeadlock) || strings.Contains(err.Error(), "a/hidden") {
 		d.t.Errorf("got %v, want a deadlock without the name of the hidden lock", err)
 	}
+	closing.FailOnDeadlock = false
+	waits.Go(func() { _, _ = client.Acquire(ctx, closing) })
+	d.awaitOutput("deadlock: the cycle has locks that the lock rules hide", "lockctl --key-file client.key why first")
+	if got, err := ask(n.Client(), "proto 2\nuser bob\nlocks first\nWHY", grantTime); err != nil || strings.Contains(got, "a/hidden") {
+		d.t.Errorf("WHY: got %q, %v; want no hidden name", got, err)
+	}
 }
 
 // TestClusterWithOwnCertificates also replaces the authority while the cluster runs.

@@ -61,12 +61,13 @@ type Waiter struct {
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`
 
-	Priority int32 `json:"priority,omitempty"`
+	Priority   int32 `json:"priority,omitempty"`
+	Deadlocked bool  `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
 }
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.
 type Event struct {
-	// For a lock, Kind is granted, queued, late, roll-call, ending, released, suspended, withdrawn, superseded,
+	// For a lock, Kind is granted, queued, late, roll-call, deadlock, ending, released, suspended, withdrawn, superseded,
 	// renewed, away or back. For an order, it is order-opened, order-freezing, order-frozen,
 	// order-ended or order-closed.
 	Kind string `json:"kind"`

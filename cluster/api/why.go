@@ -17,6 +17,14 @@ type Why struct {
 	// Paused has the pauses of this lock, and the drained hosts of the entries in Waiters. Its counts
 	// cover only the entries in Holders and Waiters. GET /v1/pauses has the full counts.
 	Paused *Pauses `json:"paused,omitempty"`
+
+	Deadlock *Deadlock `json:"deadlock,omitempty"` // a known deadlock that includes a waiter for this lock
+}
+
+// Deadlock is a cycle of holds and waiters that block each other.
+type Deadlock struct {
+	Text  string   `json:"text"`
+	Locks []string `json:"locks,omitempty"` // the locks that Text names; absent if lock rules hide one of them
 }
 
 // Holder is a hold with its command.

@@ -167,6 +167,9 @@ func printWaiter(w io.Writer, v api.Waiter) {
 	if len(v.Locks) > 1 {
 		what += " for " + plain(v.Choice) + " of " + names(v.Locks)
 	}
+	if v.Deadlocked {
+		what += " (deadlock)"
+	}
 	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d\n", what, plain(v.Owner), plain(v.Mode), process(v.Host, v.PID), duration(v.Waited), v.Place)
 }
 

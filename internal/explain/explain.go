@@ -64,6 +64,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	} else if why.Holds > len(why.Holders) {
 		say("%s has %d holders in all", lock, why.Holds)
 	}
+	if d := why.Deadlock; d != nil {
+		say("deadlock: %s; this lasts until one of these jobs ends or gives up", transport.Printable(d.Text))
+	}
 	if p := why.Paused; p != nil {
 		if p.SettleMS > 0 {
 			say("the cluster was restored or recovered, and grants nothing for another %s", Duration(p.SettleMS))

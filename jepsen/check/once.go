@@ -44,6 +44,11 @@ func (q onceRequest) skipped() bool {
 	return q.Type() == history.Fail && q.Return.Error == history.Skipped
 }
 
+// shortWindow is the window without the slack that the cluster leaves for a scheduler's early starts.
+func (q onceRequest) shortWindow() time.Duration {
+	return q.Call.Window - min(q.Call.Window/10, 30*time.Second)
+}
+
 // schedule lists the onceRequests of one lock, in the order of their calls.
 type schedule []onceRequest
 
@@ -126,14 +131,15 @@ func (s schedule) mayHaveRun(q onceRequest, until time.Duration) bool {
 }
 
 // repeatedRuns checks that no request runs the job when it should have been skipped. A request must
-// be skipped if an earlier run that counts certainly began after the start of the request's window.
+// be skipped if an earlier run that counts was certainly asked for within the request's short window, or
+// began in the last half of its window.
 func repeatedRuns(all []schedule) Result {
 	r := Result{Verdict: Pass}
 	for _, s := range all {
 		var last *onceRequest // the latest run so far that counts, ordered by began.from
 		for _, q := range s.runs() {
 			r.Looked++
-			if last != nil && last.began.from > q.madeBy-q.Call.Window+clockError {
+			if last != nil && max(last.Call.Time+q.shortWindow(), last.began.from+q.Call.Window/2) > q.madeBy+clockError {
 				r.problem(q.Return.Index, "op %d: %s asked for %s at %v with a window of %v and ran the job, but the run of %s (op %d) began between %v and %v",
 					q.Return.Index, q.Call.Owner, q.Call.Locks[0], q.Call.Time, q.Call.Window, last.Call.Owner, last.Return.Index, last.began.from, last.began.to)
 			}
@@ -218,7 +224,7 @@ func (s schedule) countRuns(own schedule) (runs int, conclusive bool) {
 	for _, q := range own {
 		if q.counts {
 			runs++
-			spread = spread || q.madeBy-first.Call.Time+clockError >= q.Call.Window
+			spread = spread || q.madeBy-first.Call.Time+clockError >= q.shortWindow()
 		}
 	}
 	if runs > 0 {

@@ -96,7 +96,9 @@ func judgeOnceCases(t *testing.T, check string, cases []onceCase) {
 
 func TestNoJobRunsTwice(t *testing.T) {
 	judgeOnceCases(t, "no job runs twice", []onceCase{
-		{name: "within the window", want: Fail, asks: []ask{ran(1, 1.1), ran(10.5, 10.6)}},
+		{name: "within the window", want: Fail, asks: []ask{ran(1, 1.1), ran(9.5, 9.6)}},
+		{name: "in the last tenth of the window", want: Pass, asks: []ask{ran(1, 1.1), ran(10.5, 10.6)}},
+		{name: "half a window after a late run", want: Pass, asks: []ask{ran(1, 1.1).until(40), ran(20, 40.1), ran(46, 46.1)}},
 		{name: "after the window", want: Pass, asks: []ask{ran(1, 1.1), ran(11.2, 11.3)}},
 		{name: "another lock", want: Pass, asks: []ask{ran(1, 1.1), ran(2, 2.1).on("m")}},
 		{name: "the first run may have begun early enough", want: Pass, asks: []ask{ran(1, 3), ran(12, 12.1)}},
@@ -104,8 +106,8 @@ func TestNoJobRunsTwice(t *testing.T) {
 		{name: "a waiter runs after a long job", want: Fail, asks: []ask{ran(1, 1.1).until(30), ran(2, 30.1)}},
 		{name: "the next firing waits for a long job", want: Pass, asks: []ask{ran(1, 1.1).until(30), ran(20, 30.1)}},
 		{name: "a run began after the request", want: Fail, asks: []ask{ran(3, 3.1).until(30), ran(1, 30.1)}},
-		{name: "a waiter's run begins at the release before it", want: Fail, asks: []ask{ran(1, 1.1).until(40), ran(20, 40.1), ran(45, 45.1)}},
-		{name: "a request may be in transit for a second", want: Pass, asks: []ask{ran(1, 1.1), ran(10.5, 11.5)}},
+		{name: "a waiter's run begins at the release before it", want: Fail, asks: []ask{ran(1, 1.1).until(40), ran(20, 40.1), ran(44, 44.1)}},
+		{name: "a request may be in transit for a second", want: Pass, asks: []ask{ran(1, 1.1), ran(9.5, 10.5)}},
 		{name: "the wait for a leader does not count", want: Fail, fault: "kill", asks: []ask{ran(1, 1.1), ran(6, 26)}},
 		{name: "the wait for a disk does not count", want: Fail, fault: "stall", asks: []ask{ran(1, 1.1), ran(6, 26)}},
 		{name: "a stopped server reads the request late", want: Pass, fault: "pause", asks: []ask{ran(1, 1.1), ran(6, 26)}},

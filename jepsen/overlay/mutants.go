@@ -376,7 +376,7 @@ func drift() Ticket {
 	{
 		Name: "long-window", About: "a run that has ended counts for three times the window",
 		Check:    "no skip without a run",
-		Patches:  []Patch{{"fsm/run.go", "if run != nil && run.At.Until(asked) < a.Once {", "if run != nil && run.At.Until(asked) < 3*a.Once {"}},
+		Patches:  []Patch{{"fsm/run.go", "if run != nil && m.covers(&run.Start, asked, a.Once) {", "if run != nil && m.covers(&run.Start, asked, 3*a.Once) {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{

@@ -142,6 +142,7 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 	if !who.IsAdmin() {
 		view.HideArguments(why)
 	}
+	view.HideDeadlock(why, func(locks []string) bool { return p.access.MayLearn(who, locks) })
 	answer(w, http.StatusOK, why)
 }
 

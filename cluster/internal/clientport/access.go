@@ -80,9 +80,17 @@ func (s *session) visibleTable(q transport.Request) (fsm.Table, error) {
 
 // cycle returns the description of a deadlock. If the deadlock involves locks that the client may
 // not see, cycle returns a text that names no locks.
-func (s *session) cycle(q transport.Request, res fsm.Result) string {
-	if s.cfg.Access.HidesLocks() && !s.cfg.Access.MayLearn(s.caller(q), res.Locks) {
+func (s *session) cycle(q transport.Request, text string, locks []string) string {
+	if s.cfg.Access.HidesLocks() && !s.cfg.Access.MayLearn(s.caller(q), locks) {
 		return "the request closes a cycle with locks that the lock rules hide"
 	}
-	return res.Reason
+	return text
+}
+
+// lateCycle is cycle for an EventDeadlock.
+func (s *session) lateCycle(n notice) string {
+	if c := n.event.Cycle; c != nil {
+		return s.cycle(n.hold.request, c.Text, c.Locks)
+	}
+	return "the request waits in a cycle, which lockctl why shows" // the node has missed the table's event
 }

@@ -81,7 +81,7 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 		}
 		s.out = transport.AppendWaiting(s.out, res.Owner, place)
 		if res.Reason != "" {
-			s.out = transport.AppendDeadlock(s.out, s.cycle(q, res))
+			s.out, h.warned = transport.AppendDeadlock(s.out, s.cycle(q, res.Reason, res.Locks)), true
 		}
 		s.waiting = true
 		goesOn := s.await(h)
@@ -100,7 +100,7 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 	case fsm.Skipped:
 		return s.refuse(skippedFault(res.Owner))
 	case fsm.Deadlocked:
-		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res))})
+		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res.Reason, res.Locks))})
 	}
 	return s.answer(transport.Status{Owner: res.Owner, Fault: refusedFault(res)})
 }
@@ -239,6 +239,12 @@ func (s *session) await(h *sessionHold) bool {
 				s.beginRollCall(h)
 				continue
 			}
+			if n.event.Kind == fsm.EventDeadlock && !h.request.NoDeadlock {
+				if !h.warned { // the node may deliver the event again
+					s.out, h.warned = transport.AppendDeadlock(s.out, s.lateCycle(n)), true
+				}
+				continue
+			}
 			s.endRollCall()
 			rest := notices[i+1:]
 			s.requeue(rest)
@@ -334,6 +340,10 @@ func (s *session) answerWait(n notice, later []notice) bool {
 			return s.probe(h, n.event)
 		}
 		return s.answerGranted(h, n.event.Fence, n.event.Locks, true)
+	}
+	if n.event.Kind == fsm.EventDeadlock {
+		s.withdraw(h.claim)
+		return s.refuse(transport.Faultf(transport.WordDeadlock, "%s", s.lateCycle(n)))
 	}
 	h.claim.Forget()
 	if n.event.Kind == fsm.EventSuperseded {

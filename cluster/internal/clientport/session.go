@@ -101,6 +101,7 @@ type sessionHold struct {
 	claim   Claim
 	fence   fsm.Fence
 	locks   []string
+	warned  bool // the client has got the line "deadlock"
 }
 
 // watchState says which goroutine reads the connection.

@@ -69,6 +69,7 @@ func (s *session) why(q transport.Request) bool {
 	if !s.caller(q).IsAdmin() {
 		view.HideArguments(why)
 	}
+	view.HideDeadlock(why, func(locks []string) bool { return s.cfg.Access.MayLearn(s.caller(q), locks) })
 	s.out = transport.AppendWhy(s.out, encode(why))
 	return s.flush() == nil
 }

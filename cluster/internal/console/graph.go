@@ -22,12 +22,14 @@ const (
 )
 
 // graph shows who waits for whom. An arrow leads from a waiter to a lock, and from a lock to its
-// holder. An owner is one box, however many locks it holds or waits for.
+// holder. An owner is one box, however many locks it holds or waits for. A job also has an arrow to each
+// request that waits inside it.
 type graph struct {
 	Width, Height int
 	Boxes         []*box
 	Arrows        []arrow
 	Cycle         bool
+	Deadlocks     some[string]
 	More          int // how many locks have waiters but are not shown
 }
 
@@ -45,8 +47,44 @@ type arrow struct {
 	Cycle bool
 }
 
+// deadlocks are the known deadlocks that the viewer may see.
+type deadlocks struct {
+	texts []string
+	waits map[fsm.Ticket]bool
+	holds map[fsm.Fence]bool
+	ahead map[string][]*fsm.Wait // by lock: waiters that block a later one in the queue
+}
+
+func deadlocksOf(t fsm.Table) deadlocks {
+	d := deadlocks{waits: make(map[fsm.Ticket]bool), holds: make(map[fsm.Fence]bool), ahead: make(map[string][]*fsm.Wait)}
+	if len(t.Deadlocks) == 0 {
+		return d
+	}
+	waits := make(map[fsm.Ticket]*fsm.Wait)
+	for _, w := range t.Waits {
+		waits[w.Ticket] = w
+	}
+	for _, c := range t.Deadlocks {
+		if slices.ContainsFunc(c.Links, func(l fsm.Link) bool { return waits[l.Ticket] == nil }) {
+			continue
+		}
+		d.texts = append(d.texts, c.Text)
+		for i, l := range c.Links {
+			d.waits[l.Ticket], d.holds[l.Outer] = true, true
+			if next := c.Links[(i+1)%len(c.Links)]; next.Outer == 0 {
+				lock := waits[l.Ticket].Request.Locks[l.Lock]
+				d.ahead[lock] = append(d.ahead[lock], waits[next.Ticket])
+			}
+		}
+	}
+	return d
+}
+
+func (d deadlocks) hasHold(h *fsm.Hold) bool { return d.holds[h.Fence] }
+func (d deadlocks) hasWait(w *fsm.Wait) bool { return d.waits[w.Ticket] }
+
 func graphOf(t fsm.Table) graph {
-	queues := queuesOf(t)
+	queues, stuck := queuesOf(t), deadlocksOf(t)
 	holding, waiting := make(map[string]bool), make(map[string]bool)
 	for _, q := range queues {
 		for _, h := range q.holds {
@@ -56,16 +94,17 @@ func graphOf(t fsm.Table) graph {
 			waiting[w.Request.Owner] = true
 		}
 	}
-	// Chains and cycles consist of owners that both hold and wait. So these owners come first
-	// when the graph must leave something out.
+	// When the graph must leave something out, known deadlocks come first. Next come the owners that
+	// both hold and wait, because other chains and cycles consist of them.
 	holderWaits := func(h *fsm.Hold) bool { return waiting[h.Owner] }
 	waiterHolds := func(w *fsm.Wait) bool { return holding[w.Request.Owner] }
 	queues = prefer(queues, func(q *queue) bool {
 		return slices.ContainsFunc(q.holds, holderWaits) || slices.ContainsFunc(q.waits, waiterHolds)
 	})
+	queues = prefer(queues, func(q *queue) bool { return slices.ContainsFunc(q.waits, stuck.hasWait) })
 
 	shown := first(queues, graphLocks)
-	g := graph{More: shown.More}
+	g := graph{More: shown.More, Deadlocks: first(stuck.texts, graphFan)}
 	owners := make(map[string]*box)
 	owner := func(name string, p fsm.Process) *box {
 		if owners[name] == nil {
@@ -80,14 +119,28 @@ func graphOf(t fsm.Table) graph {
 		}
 		return owners[name]
 	}
+	jobs := make(map[fsm.Outer]*box)
+	var waits []*fsm.Wait
 	for _, q := range shown.Rows {
-		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), between(q.since, t.Now)), lockURL(q.name))
+		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), span(t.Age(q.since))), lockURL(q.name))
 		lock.Lock = true
-		for _, h := range first(prefer(q.holds, holderWaits), graphFan).Rows {
+		for _, h := range first(prefer(prefer(q.holds, holderWaits), stuck.hasHold), graphFan).Rows {
 			connect(lock, owner(h.Owner, h.Process))
+			jobs[fsm.Outer{Fence: h.Fence, ID: h.ID}] = owners[h.Owner]
 		}
-		for _, w := range first(prefer(q.waits, waiterHolds), graphFan).Rows {
+		for _, w := range first(prefer(prefer(q.waits, waiterHolds), stuck.hasWait), graphFan).Rows {
 			connect(owner(w.Request.Owner, w.Request.Process), lock)
+			waits = append(waits, w)
+		}
+		for _, w := range first(stuck.ahead[q.name], graphFan).Rows {
+			connect(lock, owner(w.Request.Owner, w.Request.Process))
+		}
+	}
+	for _, w := range waits {
+		for _, outer := range w.Request.Inside {
+			if job, inner := jobs[outer], owners[w.Request.Owner]; job != nil && job != inner {
+				connect(job, inner)
+			}
 		}
 	}
 	g.layOut()

@@ -33,7 +33,7 @@ type party struct {
 }
 
 func (p *page) holder(h *fsm.Hold) *party {
-	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, Process: h.Process, For: between(h.Granted, p.table.Now), Fence: h.Fence}
+	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, Process: h.Process, For: span(p.table.Age(h.Granted)), Fence: h.Fence}
 	switch {
 	case h.Suspended != nil:
 		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
@@ -63,7 +63,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 
 func (p *page) waiter(w *fsm.Wait) *party {
 	q := w.Request
-	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, Process: q.Process, For: between(w.Since, p.table.Now)}
+	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, Process: q.Process, For: span(p.table.Age(w.Since))}
 	switch {
 	case p.table.Away[w.Ticket]:
 		r.Note = "passed over: its node is disconnected, or its host is drained"

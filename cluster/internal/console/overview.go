@@ -69,7 +69,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 	b := overviewPage{
 		Waits: describe(queuesOf(p.table), topWaits, func(q *queue) waitRow {
 			r := waitRow{Lock: q.name, Waiters: len(q.waits), Next: p.waiter(q.waits[0]), Holders: describe(q.holds, topHolders, p.holder), Blocked: p.blocked(q.name)}
-			r.Longest, holders = between(q.since, p.table.Now), append(holders, r.Holders.Rows...)
+			r.Longest, holders = span(p.table.Age(q.since)), append(holders, r.Holders.Rows...)
 			return r
 		}),
 		Orders: describe(p.state.orders, fsm.MaxOpenOrders, p.order).Rows,

@@ -232,6 +232,20 @@ func TestGraphFindsCycleAmongManyWaiters(t *testing.T) {
 	s.check("/console/graph", "", "deadlock", "And 72 more")
 }
 
+func TestGraphShowsADeadlockOfNestedJobs(t *testing.T) {
+	s := serve(t)
+	s.Take("<alice>", "h", 1, "a")
+	s.Take("bob", "h", 2, "b")
+	for i := range 200 {
+		s.Take(fmt.Sprint("u", i), "h", 1, fmt.Sprint("l", i/2))
+	}
+	s.Apply(fsm.Acquire{Owner: "inner", Locks: []string{"b"}, Block: true, Extras: fsm.Extras{Inside: []fsm.Outer{{Fence: 1}}}})
+	s.check("/console/graph", "", "!deadlock", "!arrow cycle")
+	s.Apply(fsm.Acquire{Owner: "urgent", Locks: []string{"a", "b"}, Choice: fsm.All, Block: true, Extras: fsm.Extras{Priority: 5}})
+	s.Apply(fsm.FindDeadlocks{})
+	s.check("/console/graph", "", "A deadlock", "&lt;alice&gt;&#34; holds", "arrow cycle", ">urgent<", ">inner<")
+}
+
 func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
 	s := serve(t)
 	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"a"}, Extras: fsm.Extras{Notice: fsm.MaxNotice}})

@@ -30,7 +30,7 @@ const (
 var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
-	"upgrade", "backup", "freeze", "wait", "settle", "pause",
+	"upgrade", "backup", "freeze", "wait", "deadlock", "settle", "pause",
 	"silent-host", "unwatched",
 }
 
@@ -80,12 +80,18 @@ type Table struct {
 	Orders  []*fsm.Order
 	Pauses  fsm.Pauses
 	Settled fsm.Millis
+
+	Clock     fsm.Clock
+	Deadlocks int
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
 func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 	open, _ := m.Orders()
-	return Table{Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled()}
+	return Table{
+		Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled(),
+		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()),
+	}
 }
 
 // LongestWait returns how long the oldest waiter has waited.
@@ -97,7 +103,7 @@ func (t Table) LongestWait() time.Duration {
 }
 
 func (t Table) since(then fsm.Millis) time.Duration {
-	return time.Duration(t.Now-then) * time.Millisecond
+	return time.Duration(t.Clock.Between(then, t.Now)) * time.Millisecond
 }
 
 // Ready returns nil if the node can serve clients, and otherwise the first reason why not.
@@ -272,6 +278,10 @@ func (f *Facts) checkTable(p *findings) {
 	if f.LongWait > 0 && t.LongestWait() >= f.LongWait {
 		p.add(api.Warning, "wait", "see lockctl locks; if such waits are usual here, raise --long-wait of lockerd",
 			"a request has waited for %v", t.LongestWait().Round(time.Second))
+	}
+	if t.Deadlocks > 0 {
+		p.add(api.Warning, "deadlock", "lockctl locks marks them, and lockctl why LOCK shows the cycle; end one of its jobs",
+			"some requests wait in a deadlock (cycles: %d)", t.Deadlocks)
 	}
 	if t.Settled != 0 {
 		left := time.Duration(max(t.Settled, t.Now)-t.Now) * time.Millisecond

@@ -94,6 +94,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.1.0 on n2", func(f *Facts) { f.Members[1].Version = "1.1.0" }},
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
 		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},
+		{"deadlock", api.Warning, "deadlock (cycles: 2)", func(f *Facts) { f.Table.Deadlocks = 2 }},
 		{"wait", api.Warning, "waited for 1h0m0s", func(f *Facts) { f.Table.Oldest.Since-- }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},

@@ -43,7 +43,7 @@ func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, as
 			origins = append(origins, slices.DeleteFunc(h.Origins(), func(o fsm.Origin) bool { return !h.isHost(name) && !fsm.MeansHost(name, o.Host) })...)
 		}
 		w.View(func(m *fsm.Machine) {
-			ended = fsm.Table{Now: m.Now(), Format: m.Format(), Hosts: m.Hosts()}
+			ended = fsm.Table{Now: m.Now(), Clock: m.Clock(), Format: m.Format(), Hosts: m.Hosts()}
 			ended.Holds, ended.Waits = m.From(origins)
 		})
 		ended.Holds = slices.DeleteFunc(ended.Holds, func(h *fsm.Hold) bool { return h.Fence > fence })

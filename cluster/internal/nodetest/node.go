@@ -107,7 +107,7 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 		switch e.Kind {
 		case fsm.EventQueued, fsm.EventRenewed, fsm.EventLate:
 			continue
-		case fsm.EventEnding, fsm.EventRollCall:
+		case fsm.EventEnding, fsm.EventRollCall, fsm.EventDeadlock:
 		case fsm.EventGranted:
 			if !e.Waited {
 				continue

@@ -168,7 +168,7 @@ func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	switch e := c.earlyEvents[len(c.earlyEvents)-1]; {
 	case e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner:
 		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks}, false
-	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted, e.Kind == fsm.EventEnding:
+	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted, e.Kind == fsm.EventEnding, e.Kind == fsm.EventDeadlock:
 		return res, true
 	default:
 		return fsm.Result{Code: fsm.Queued, Ticket: e.Ticket}, false
@@ -183,7 +183,7 @@ func (c *Claim) endingEvent(fence fsm.Fence, locks []string, e *fsm.Ending) fsm.
 // keepEvent stores an event that came before the answer.
 func (c *Claim) keepEvent(e fsm.Event) {
 	switch e.Kind {
-	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventEnding:
+	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventEnding, fsm.EventDeadlock:
 		c.earlyEvents = append(c.earlyEvents, e)
 	}
 }
@@ -254,6 +254,8 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		}
 		c.fence = e.Fence
 		return true
+	case fsm.EventDeadlock:
+		return c.fence == 0
 	case fsm.EventRollCall:
 		tell := c.fence == 0 && e.At > c.called
 		c.called = max(c.called, e.At)

@@ -48,13 +48,14 @@ type ClaimState struct {
 	Heir    bool        // a later request with the same Owner and ID has taken over the hold or the place in the queue
 	OnDisk  bool        // the hold is suspended: the lock is kept for a job that is on disk
 	Ending  *fsm.Ending `json:",omitempty"`
+	Warned  bool        `json:",omitempty"` // the table has told the waiter of a deadlock
 }
 
 func (c *Claim) state() ClaimState {
 	return ClaimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
 }
 
-// ReadFrom sets Waiting, Heir and OnDisk from the table, and for a hold also Fence, Locks and Ending.
+// ReadFrom sets Waiting, Warned, Heir and OnDisk from the table, and for a hold also Fence, Locks and Ending.
 func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	hold, wait := m.Claim(s.Ask)
 	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
@@ -65,6 +66,7 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 		s.Fence, s.Locks, s.Ending = hold.Fence, hold.Locks, hold.Ending
 	}
 	s.Waiting = wait != nil
+	s.Warned = s.Waiting && m.Warned(wait.Ticket)
 }
 
 // end returns the event that ended a request which is no longer in the table. The second result is
@@ -103,6 +105,9 @@ func (p *Requests) Reconcile(table []ClaimState) {
 		if s.Fence != 0 && c.fence == 0 {
 			c.fence = s.Fence
 			tell(c, fsm.EventGranted, s)
+		}
+		if s.Warned {
+			tell(c, fsm.EventDeadlock, s)
 		}
 		if s.Ending != nil {
 			if e := c.endingEvent(s.Fence, s.Locks, s.Ending); p.applyEvent(c, e) {
@@ -158,13 +163,16 @@ func (c *Claim) resumeCall() *Call {
 			},
 		}
 	}
-	// Do not fail on a deadlock now. This request was queued before, so a later request caused any deadlock.
+	// The client has had its answer, so it learns of a deadlock from an event.
 	c.request.NoDeadlock = false
 	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
 			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence})
 		case fsm.Queued:
+			if res.Reason != "" {
+				c.notify(fsm.Event{Kind: fsm.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &fsm.Cycle{Text: res.Reason, Locks: res.Locks}})
+			}
 		case fsm.Skipped:
 			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
 		case fsm.Superseded:

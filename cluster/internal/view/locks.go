@@ -16,6 +16,7 @@ type View struct {
 	table   fsm.Table
 	waiters []int // for each hold, how many requests wait for it
 	places  []int // for each waiter, its place in the queue
+	cycles  map[fsm.Ticket]*fsm.Cycle
 }
 
 // Locks describes the holds and the waiters of a table. If lock is not "", it describes only
@@ -73,7 +74,7 @@ func (v *View) Hold(i int) api.Hold {
 	d := api.Hold{
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
 		Fence: uint64(h.Fence), Mode: h.Mode.String(), Slots: h.Slots,
-		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(now - h.Granted), Lease: int64(h.Lease),
+		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
 	}
@@ -88,7 +89,7 @@ func (v *View) Hold(i int) api.Hold {
 		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.EndingTime())-int64(now-e.At))}
 	}
 	if s := h.Suspended; s != nil {
-		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(now - s.At), Context: s.Context, Ending: !s.Ended}
+		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(v.table.Age(s.At)), Context: s.Context, Ending: !s.Ended}
 	}
 	return d
 }
@@ -101,9 +102,9 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 	return api.Waiter{
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
-		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority,
+		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.Mode.String(), Choice: choice,
-		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Now - w.Since),
+		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)),
 	}
 }
 
@@ -111,7 +112,7 @@ func (v *View) Waiter(i int) api.Waiter {
 // A hold of several locks takes extra work: the pass visits that hold for each waiter that wants one
 // of its locks.
 func Of(t fsm.Table) *View {
-	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits))}
+	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits)), cycles: cyclesOf(t)}
 	queued := make(map[string]int)
 	several := make(map[string][]int) // for each lock, the holds that have this lock and others
 	for i, h := range t.Holds {
@@ -148,6 +149,17 @@ func Of(t fsm.Table) *View {
 	return v
 }
 
+// cyclesOf returns a cycle for each waiter that is part of a known deadlock.
+func cyclesOf(t fsm.Table) map[fsm.Ticket]*fsm.Cycle {
+	cycles := make(map[fsm.Ticket]*fsm.Cycle)
+	for _, c := range t.Deadlocks {
+		for _, l := range c.Links {
+			cycles[l.Ticket] = c
+		}
+	}
+	return cycles
+}
+
 // Pauses describes the pauses of a table.
 func Pauses(t fsm.Table) api.Pauses {
 	all := api.Pauses{Pauses: make([]api.Pause, len(t.Pauses))}
@@ -157,7 +169,7 @@ func Pauses(t fsm.Table) api.Pauses {
 	for i, p := range t.Pauses {
 		all.Pauses[i] = api.Pause{
 			Scope: p.Scope.String(), Name: transport.ToUTF8(p.Name), By: transport.ToUTF8(p.By),
-			Reason: transport.ToUTF8(p.Reason), Ago: int64(t.Now - p.Since),
+			Reason: transport.ToUTF8(p.Reason), Ago: int64(t.Age(p.Since)),
 		}
 	}
 	if len(t.Pauses) == 0 {

@@ -25,6 +25,7 @@ type Lock struct {
 	places       []int
 	holds, queue int
 	runs         []*fsm.Run
+	cycle        *fsm.Cycle
 }
 
 // LockOf copies the state of one lock from the table. The parameter now is the table's present
@@ -39,7 +40,10 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
 		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[fsm.Ticket]bool{}, Pauses: m.Pauses(), Hosts: m.Hosts(), Settled: m.Settled(),
 	}}
+	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
+	cycles := cyclesOf(l.table)
 	for w := range m.Queue(name) {
+		l.cycle = cmp.Or(l.cycle, cycles[w.Ticket])
 		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
 			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
 			l.table.Away[w.Ticket] = m.PassedOver(w)
@@ -71,6 +75,9 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	}
 	for _, r := range slices.Backward(l.runs) {
 		why.Runs = append(why.Runs, describeRun(r))
+	}
+	if c := l.cycle; c != nil {
+		why.Deadlock = &api.Deadlock{Text: c.Text, Locks: transport.ListToUTF8(c.Locks)}
 	}
 	if p := list.Paused; p != nil {
 		p.Pauses = slices.DeleteFunc(p.Pauses, func(p api.Pause) bool { return p.Scope == api.ScopeHost && p.Waiters == 0 })
@@ -111,6 +118,13 @@ func usual(runs []*fsm.Run) *int64 {
 func HideArguments(why api.Why) {
 	for i := range why.Holders {
 		why.Holders[i].Command = Program(why.Holders[i].Command)
+	}
+}
+
+// HideDeadlock removes the names from a deadlock, unless the caller may learn of all its locks.
+func HideDeadlock(why api.Why, mayLearn func(locks []string) bool) {
+	if d := why.Deadlock; d != nil && !mayLearn(transport.ListFromUTF8(d.Locks)) {
+		*d = api.Deadlock{Text: "the cycle has locks that the lock rules hide"}
 	}
 }
 
