@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/net/netutil"
 
@@ -104,6 +105,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 		return exitOK
 	}
 
+	tuneCollector(!o.agent, getenv, memlimit.FromCgroup, log)
 	ports, err := o.listen(ctx, log)
 	if err != nil {
 		return printError(stderr, err)

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"errors"
+	"math"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/hashicorp/go-hclog"
+)
+
+// By default, Go collects garbage when the heap has doubled. That is too often for a small table, and
+// wastes memory with a large one. So a server's heap may grow by minGrowth percent, or by minHeadroom bytes
+// if that is more.
+const (
+	minGrowth   = 25
+	minHeadroom = 24 << 20
+
+	// Go treats a smaller heap as if it had this size: see defaultHeapMinimum in runtime/mgcpacer.go.
+	smallestHeap = 4 << 20
+)
+
+// tuneCollector sets up the garbage collector of this process. GOMEMLIMIT and GOGC have precedence.
+func tuneCollector(server bool, getenv func(string) string, cgroupLimit memlimit.Provider, log hclog.Logger) {
+	if getenv("GOMEMLIMIT") == "" {
+		switch limit, err := cgroupLimit(); {
+		case err == nil:
+			// The cgroup also pays for the program's code, its sockets and its files.
+			debug.SetMemoryLimit(int64(min(limit, math.MaxInt64) / 10 * 8))
+		case !errors.Is(err, memlimit.ErrNoLimit):
+			log.Debug("cannot read the memory limit of this cgroup; set GOMEMLIMIT if it has one", "error", err)
+		}
+	}
+	if server && getenv("GOGC") == "" {
+		paceCollector(0)
+	}
+}
+
+// paceCollector adapts the percentage of GOGC to the heap, now and after every collection.
+func paceCollector(was int) {
+	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
+	metrics.Read(sizes)
+	live := max(sizes[0].Value.Uint64()+sizes[1].Value.Uint64(), smallestHeap)
+	percent := max(int(100*minHeadroom/live), minGrowth)
+	if percent != was { // a change stops the world
+		debug.SetGCPercent(percent)
+	}
+	runtime.AddCleanup(new(*byte), paceCollector, percent) // the next collection frees this object
+}
