@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -158,7 +157,7 @@ func (c *conn) request(q *transport.Request) error {
 		c.out = q.Append(c.out[:0], false)
 	}
 	if isRepeatable(q) {
-		c.overdue.expect(seek.Stagger)
+		c.overdue.expect(c.at.Patience())
 	}
 	return c.send(c.out)
 }
@@ -259,7 +258,7 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 	if err := c.send([]byte(question)); err != nil {
 		return err
 	}
-	c.overdue.expect(seek.Stagger)
+	c.overdue.expect(c.at.Patience())
 	deadline := time.Now().Add(answerTime)
 	for {
 		r, err := c.next(ctx, deadline)
@@ -289,7 +288,7 @@ func (c *conn) status(ctx context.Context, onOther func(transport.Reply)) (trans
 			return transport.Status{}, err
 		case r.Kind == transport.ReplyStatus && c.unansweredRenewals > 0:
 			c.unansweredRenewals--
-			c.overdue.expect(seek.Stagger)
+			c.overdue.expect(c.at.Patience())
 		case r.Kind == transport.ReplyStatus:
 			return r.Status, nil
 		case onOther != nil:

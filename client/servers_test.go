@@ -26,3 +26,20 @@ func TestMovedToManyServers(t *testing.T) {
 		t.Errorf("%v has an address without a host", got)
 	}
 }
+
+// If all jobs of a farm checked the servers at the first delay, their handshakes would prolong it.
+func TestClientIsPatientWithTheNodeOfItsHost(t *testing.T) {
+	l := newLocker(t, Options{}, newFake(t, 2, nil))
+	for name, patient := range map[string]bool{"localhost:1751": true, "lock1:1751": false} {
+		c, err := dial(t.Context(), l.servers.first(), &l.opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.at.Name, c.overdue.locker = name, l
+		err = c.request((&hold{l: l, Grant: Grant{Locks: []string{"a"}, Fence: 1}}).renewal())
+		if pause := c.overdue.pause; err != nil || pause == 0 || (pause >= pingAnswer) != patient {
+			t.Errorf("%s: got %v, and the first check after %v", name, err, pause)
+		}
+		c.close()
+	}
+}

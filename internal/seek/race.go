@@ -10,6 +10,19 @@ import (
 // Stagger is the head start of a server over the next one.
 const Stagger = 250 * time.Millisecond
 
+// LocalPatience is longer than an election: see [Server.Patience].
+const LocalPatience = 5 * time.Second
+
+// Patience returns how late a server's answer may be before the client asks whether others are faster.
+// The node of the client's own host gets more time. It is late when the whole cluster is, and the TLS
+// handshakes of all jobs of a farm would then keep the servers from recovering.
+func (s Server) Patience() time.Duration {
+	if strings.HasPrefix(s.Name, "localhost:") {
+		return LocalPatience
+	}
+	return Stagger
+}
+
 // lookupTime limits the lookup of a name. It allows for one name server that does not answer.
 const lookupTime = 10 * time.Second
 
