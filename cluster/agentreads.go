@@ -54,14 +54,25 @@ func (a *agent) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snaps
 
 func (a *agent) readClaimStates(ctx context.Context, list []pending.ClaimState) error {
 	for part := range slices.Chunk(list, claimBatch) {
-		got, err := decoded[[]pending.ClaimState](a.router.askServer(ctx, peerwire.AskClaimStates, mustJSON(recoded(part, transport.ListToUTF8))))
+		question := recoded(part, transport.ListToUTF8)
+		for i, s := range question {
+			if s.Known != 0 { // the fence identifies a hold, and a new leader has to decode those of all agents
+				question[i] = pending.ClaimState{Ask: s.Ask, Known: s.Known}
+			}
+		}
+		got, err := decoded[[]pending.ClaimState](a.router.askServer(ctx, peerwire.AskClaimStates, mustJSON(question)))
 		if err != nil {
 			return err
 		}
 		if len(got) != len(part) {
 			return peerwire.ErrGarbage
 		}
-		copy(part, recoded(got, transport.ListFromUTF8))
+		for i, s := range recoded(got, transport.ListFromUTF8) {
+			if s.Owner, s.ID = part[i].Owner, part[i].ID; s.Fence == 0 {
+				s.Locks = part[i].Locks
+			}
+			part[i] = s
+		}
 	}
 	return nil
 }

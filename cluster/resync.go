@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/fsm"
 )
 
 // resync brings a node up to date after it may have missed events of the table.
@@ -81,11 +82,11 @@ func (rs *resync) reloadOwned(ctx context.Context) {
 	}
 }
 
+// owned must not walk the table: after an election, all agents ask at once.
 func (srv *server) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
-	now, snap, err := srv.capture(ctx, false)
-	if err != nil {
-		return nil, err
-	}
-	t := snap.Table(now)
-	return liveness.HeldBy(p, t.Holds, t.Waits), nil
+	var holds []*fsm.Hold
+	var waits []*fsm.Wait
+	watched := func(o fsm.Origin) bool { return p.Has(fsm.Process{Host: o.Host, Boot: o.Boot, PID: 1}) }
+	err := srv.view(ctx, func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(watched)) })
+	return liveness.HeldBy(p, holds, waits), err
 }

@@ -128,6 +128,17 @@ func (m *Machine) Origins() []Tally {
 	return all
 }
 
+// FindOrigins returns the origins that have claims and match, sorted.
+func (m *Machine) FindOrigins(match func(Origin) bool) (found []Origin) {
+	for o := range m.origins {
+		if match(o) {
+			found = append(found, o)
+		}
+	}
+	slices.SortFunc(found, Origin.Compare)
+	return found
+}
+
 func byOrigin(a, b Tally) int { return a.Compare(b.Origin) }
 
 // Origins is like [Machine.Origins], for the claims in t.

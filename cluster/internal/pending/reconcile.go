@@ -38,15 +38,15 @@ func (p *Requests) ClaimStates() []ClaimState {
 // names of the fields must stay.
 type ClaimState struct {
 	Ask   fsm.Ask
-	Known fsm.Fence // Claim.fence when the list was made
-	Owner string
-	ID    fsm.RequestID
-	Locks []string // the locks that are held if Fence is set, or else those that were asked for
+	Known fsm.Fence     // Claim.fence when the list was made
+	Owner string        `json:",omitempty"`
+	ID    fsm.RequestID `json:",omitzero"`
+	Locks []string      `json:",omitempty"` // the locks that are held if Fence is set, or else those that were asked for
 
-	Waiting bool
-	Fence   fsm.Fence
-	Heir    bool        // a later request with the same Owner and ID has taken over the hold or the place in the queue
-	OnDisk  bool        // the hold is suspended: the lock is kept for a job that is on disk
+	Waiting bool        `json:",omitempty"`
+	Fence   fsm.Fence   `json:",omitempty"`
+	Heir    bool        `json:",omitempty"` // a later request with the same Owner and ID has taken over the hold or the place in the queue
+	OnDisk  bool        `json:",omitempty"` // the hold is suspended: the lock is kept for a job that is on disk
 	Ending  *fsm.Ending `json:",omitempty"`
 	Warned  bool        `json:",omitempty"` // the table has told the waiter of a deadlock
 }
