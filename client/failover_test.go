@@ -26,7 +26,7 @@ func TestBadFailoverIsRefused(t *testing.T) {
 	}
 }
 
-func TestFailoverRenewsAfterAQuarterOfItsTime(t *testing.T) {
+func TestFailoverRenewsAtEachQuarterOfItsTimeSinceBoot(t *testing.T) {
 	f := newFake(t, 2, nil)
 	l := newLocker(t, Options{Failover: time.Minute}, f)
 	c, err := dial(t.Context(), l.servers.first(), &l.opts)
@@ -34,9 +34,9 @@ func TestFailoverRenewsAfterAQuarterOfItsTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.close()
-	h := &hold{l: l, conn: c, renewed: bootTime()}
+	h := &hold{l: l, conn: c, renewed: 1504 * time.Second}
 	p := h.startPinger()
-	for renewals, after := range []time.Duration{14 * time.Second, 15 * time.Second} {
+	for renewals, after := range []time.Duration{10 * time.Second, 11 * time.Second} {
 		if err := p.ping(h.renewed + after); err != nil || c.unansweredRenewals != renewals {
 			t.Errorf("after %v: got %d renewals and %v, want %d", after, c.unansweredRenewals, err, renewals)
 		}

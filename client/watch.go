@@ -134,9 +134,13 @@ func (p *pinger) answered() {
 
 // untilRenewal returns when a hold with Options.Failover needs its next renewal. The pings between
 // two renewals cost the cluster no log entry.
+//
+// Renewals are due at multiples of the interval on the host's clock. So all jobs of a host renew in
+// the same moment, and their agent sends the renewals together.
 func (p *pinger) untilRenewal(now time.Duration) time.Duration {
 	if p.h.l.opts.Failover == 0 {
 		return math.MaxInt64
 	}
-	return p.h.renewed + p.h.l.opts.Failover/4 - now
+	interval := p.h.l.opts.Failover / 4
+	return p.h.renewed.Truncate(interval) + interval - now
 }

@@ -108,6 +108,7 @@
 //	internal/peerwire                  their protocol
 //	peers.go                           the nodes that are connected to this server, and their events
 //	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
+//	renewals.go                        renewals that share messages and log entries
 //	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
 //	failover.go                        starting an election as soon as the leader's process has ended
 //	raftnode.go, read*.go              Raft, and linearizable reads

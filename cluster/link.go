@@ -347,8 +347,14 @@ func (l *link) Send(p fsm.Proposal) {
 	l.mu.Lock()
 	out := l.out
 	l.mu.Unlock()
-	if out != nil {
-		out.Send(peerwire.FramePropose, fsm.AppendProposal(nil, p))
+	if out == nil {
+		return
+	}
+	b := fsm.AppendProposal(make([]byte, 0, usualProposal), p)
+	if _, ok := failoverRenewal(p.Command); ok {
+		out.SendRoutine(peerwire.FramePropose, b)
+	} else {
+		out.Send(peerwire.FramePropose, b)
 	}
 }
 

@@ -63,6 +63,9 @@ type proposer struct {
 	refuse  veto
 	commits health.Mean
 
+	routine   func(fsm.Command) bool // see renewals.go; may be nil
+	wakesSoon atomic.Bool
+
 	mu     sync.Mutex
 	queue  []proposal
 	closed bool
@@ -127,7 +130,11 @@ func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm
 	}
 	pr.queue = append(pr.queue, queued)
 	pr.mu.Unlock()
-	signal(pr.wake)
+	if pr.routine != nil && pr.routine(p.Command) {
+		pr.wakeSoon()
+	} else {
+		signal(pr.wake)
+	}
 }
 
 // do proposes a command that the leader itself has made, and waits for its result.

@@ -21,6 +21,9 @@ const (
 	KeepBuffer = 256 << 10
 
 	writeTimeout = 10 * time.Second
+
+	// RoutinePause is the longest delay that SendRoutine adds.
+	RoutinePause = 25 * time.Millisecond
 )
 
 // Outbox sends frames to a peer. Send adds a frame to a buffer, and returns at once. Run writes
@@ -33,6 +36,9 @@ type Outbox struct {
 	spare  []byte // the emptied buffer of the last write, for reuse
 	closed bool
 	wake   chan struct{}
+
+	pauseEnd time.Time // routine frames wait until then
+	timerSet bool      // a timer will call endPause
 }
 
 // New makes the Outbox of a connection.
@@ -42,8 +48,15 @@ func New(conn net.Conn) *Outbox {
 
 // Send adds a frame to the buffer. If the outbox is closed, Send drops the frame. The sender
 // notices that because no answer comes.
-func (o *Outbox) Send(kind byte, payload []byte) {
+func (o *Outbox) Send(kind byte, payload []byte) { o.send(kind, payload, false) }
+
+// SendRoutine is Send for frames that come in bursts, and are not urgent. The first frame of a burst
+// goes at once. The others go together, at most once in RoutinePause. A call of Send ends the burst.
+func (o *Outbox) SendRoutine(kind byte, payload []byte) { o.send(kind, payload, true) }
+
+func (o *Outbox) send(kind byte, payload []byte, routine bool) {
 	o.mu.Lock()
+	waits := o.delay(routine)
 	over := len(o.buf) > maxWaiting
 	if !o.closed && !over {
 		o.buf = transport.AppendFrame(o.buf, kind, payload)
@@ -51,8 +64,39 @@ func (o *Outbox) Send(kind byte, payload []byte) {
 	o.mu.Unlock()
 	if over {
 		_ = o.conn.Close() // the goroutine that reads conn gets an error, and cleans up
-		return
+	} else if !waits {
+		o.wakeWriter()
 	}
+}
+
+// delay reports whether the next frame has to wait for endPause. The caller holds o.mu.
+func (o *Outbox) delay(routine bool) bool {
+	if !routine {
+		o.pauseEnd = time.Time{}
+		return false
+	}
+	now := time.Now()
+	if !now.Before(o.pauseEnd) {
+		o.pauseEnd = now.Add(RoutinePause)
+		return false
+	}
+	if !o.timerSet {
+		o.timerSet = true
+		time.AfterFunc(o.pauseEnd.Sub(now), o.endPause)
+	}
+	return true
+}
+
+func (o *Outbox) endPause() {
+	o.mu.Lock()
+	if o.timerSet = false; !o.pauseEnd.IsZero() {
+		o.pauseEnd = time.Now().Add(RoutinePause)
+	}
+	o.mu.Unlock()
+	o.wakeWriter()
+}
+
+func (o *Outbox) wakeWriter() {
 	select {
 	case o.wake <- struct{}{}:
 	default:
@@ -95,9 +139,6 @@ func (o *Outbox) Close() {
 	defer o.mu.Unlock()
 	if !o.closed {
 		o.closed = true
-		select {
-		case o.wake <- struct{}{}:
-		default:
-		}
+		o.wakeWriter()
 	}
 }
