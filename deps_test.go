@@ -74,8 +74,12 @@ var bans = []ban{
 		"a checker must not share code with the program that it checks",
 	},
 	{
-		"./jepsen/... ./systest/... ./cmd/lockbench", server + " ./freezer/... ./job/...",
-		"they test and measure the programs from outside, as users run them",
+		"./jepsen/... ./systest/...", server + " ./freezer/... ./job/...",
+		"they test the programs from outside, as users run them",
+	},
+	{
+		"./cmd/lockbench", "./freezer/... ./job/...",
+		"it measures the programs from outside; it links a node only for the agents of its simulated hosts",
 	},
 	{
 		"./cmd/... -./cmd/internal/...", "./internal/keys/keystest ./internal/testenv ./internal/testns ./transport/pipenet",

@@ -125,6 +125,10 @@ type Config struct {
 	// with their pid. The node also accepts the name that os.Hostname returns.
 	Host string
 
+	// SimulatedBoot, if set, replaces the kernel's boot id and pid namespace (see [pidprobe.Here]), and
+	// makes Host the only name of this host. One process can then simulate many hosts.
+	SimulatedBoot string
+
 	// Processes opens the watcher for processes of this host. The watcher calls dead() when a
 	// process has ended, and warn() when it may miss the end of a process, or notice it late. If
 	// Processes is nil, this node watches no processes, and holds of this host do not end with

@@ -91,6 +91,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get this host's name: %w", err)
 	}
+	if cfg.SimulatedBoot != "" {
+		host, cfg.machine = cfg.Host, &datadir.Machine{Name: cfg.Host, Boot: fsm.Origin{Boot: cfg.SimulatedBoot}.BootID()}
+	}
 	n := newNode(ctx, cfg, host)
 	if err := n.open(); err != nil {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)

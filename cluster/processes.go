@@ -14,7 +14,7 @@ type Processes = liveness.Processes
 // liveness calls the function Report below.
 func (n *Node) newLiveness() *liveness.Watch {
 	return liveness.New(liveness.Config{
-		Log: n.log, Context: n.life.ctx, Run: n.life.run,
+		Log: n.log, Context: n.life.ctx, Run: n.life.run, Boot: n.cfg.SimulatedBoot,
 		Unanchored: n.unanchored,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {

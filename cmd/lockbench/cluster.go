@@ -58,24 +58,26 @@ func (p *program) start(ctx context.Context, o farm.Options) (_ *cluster, err er
 	return c, nil
 }
 
-// makeKeys writes a new server key and its client key, and loads the client key. It returns the
-// path of the server key.
+// makeKeys writes a new key for each role, and loads the client key. It returns the path of the server key.
 func (c *cluster) makeKeys() (path string, err error) {
-	server := keys.New()
-	client, err := server.For(keys.Client)
-	if err != nil {
-		return "", err
-	}
 	if c.keyDir, err = os.MkdirTemp("", "lockbench-keys-"); err != nil {
 		return "", err
 	}
-	path, clientPath := filepath.Join(c.keyDir, "server.key"), filepath.Join(c.keyDir, "client.key")
-	if err := errors.Join(os.WriteFile(path, []byte(server.Line()), 0o600), os.WriteFile(clientPath, []byte(client.Line()), 0o600)); err != nil {
-		return "", err
+	server := keys.New()
+	for _, role := range []keys.Role{keys.Server, keys.Agent, keys.Client} {
+		key, err := server.For(role)
+		if err == nil {
+			err = os.WriteFile(c.keyFile(role), []byte(key.Line()), 0o600)
+		}
+		if err != nil {
+			return "", err
+		}
 	}
-	c.creds, err = keys.Load(keys.Files{Keys: clientPath}, identity)
-	return path, err
+	c.creds, err = keys.Load(keys.Files{Keys: c.keyFile(keys.Client)}, identity)
+	return c.keyFile(keys.Server), err
 }
+
+func (c *cluster) keyFile(r keys.Role) string { return filepath.Join(c.keyDir, r.String()+".key") }
 
 // Close removes the servers and their keys.
 func (c *cluster) Close() error { return errors.Join(c.Farm.Close(), os.RemoveAll(c.keyDir)) }

@@ -1,6 +1,6 @@
 // Command lockbench measures a lock cluster: requests per second, how long clients get no answer when
-// the leader dies, how soon the lock of a dead process is granted to the next waiter, and whether the
-// cluster keeps its leader on a busy machine.
+// the leader dies, how soon the lock of a dead process is granted to the next waiter, whether the
+// cluster keeps its leader on a busy machine, and what a whole farm costs its servers.
 //
 // Unless --connect names running servers, it starts its own, as real processes with data on disk,
 // and removes them afterwards. It speaks the line protocol itself and does not use package client.
@@ -117,7 +117,7 @@ IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY and IPCLOCKER_TLS_CA name PEM files.
 
 Exit status:
    0  measured, and all goals are met
-   1  measured, and a goal is missed (failover, deaths, elections)
+   1  measured, and a goal is missed (failover, deaths, elections, farm)
   64  wrong option or argument
   69  could not measure: a server did not start, or a client got no answer
   74  the output cannot be written
@@ -131,6 +131,8 @@ Exit status:
   lockbench deaths --runs 200
   lockbench elections --for 60s
   lockbench command
+  lockbench farm --hosts 100 --jobs 10000
+  lockbench memory
   lockbench pairs --connect node1:1751,node2:1751 --clients 16`,
 		Version:           product.Version,
 		SilenceErrors:     true,
@@ -146,6 +148,7 @@ Exit status:
 	f.StringVar(&p.lockerd, "lockerd", "", "`path` of lockerd (default: beside lockbench)")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
 	root.AddCommand(p.pairsCommand(), p.handoffCommand(), p.failoverCommand(), p.deathsCommand(), p.electionsCommand(), p.commandCommand(),
+		p.farmCommand(), p.memoryCommand(),
 		hidden("spin", "Be a busy loop", func(ctx context.Context) {
 			for ctx.Err() == nil {
 			}

@@ -55,6 +55,9 @@ func TestBadArgumentsAreExplained(t *testing.T) {
 		{"deaths --servers 8", "--servers 8: the value must be from 1 to 7"},
 		{"deaths --connect a:1", "unknown flag: --connect"},
 		{"elections --busy -1", "--busy -1"},
+		{"farm --hosts 0", "--hosts 0"},
+		{"farm --failover 1s", "--failover 1s"},
+		{"memory --holds 0", "--holds 0"},
 		{"command --runs 0", "--runs 0"},
 	} {
 		var out, errs bytes.Buffer
@@ -101,7 +104,7 @@ func TestHelpAndVersion(t *testing.T) {
 	if code := run(t.Context(), []string{"--version"}, &out, &errs); code != 0 || out.String() != "Version: "+product.Version+"\n" {
 		t.Errorf("--version: exit %d, %q", code, out.String())
 	}
-	for _, c := range []string{"", "pairs", "handoff", "failover", "deaths", "elections", "command"} {
+	for _, c := range []string{"", "pairs", "handoff", "failover", "deaths", "elections", "command", "farm", "memory"} {
 		out.Reset()
 		if code := run(t.Context(), append(strings.Fields(c), "--help"), &out, &errs); code != 0 || !strings.Contains(out.String(), "Usage:") {
 			t.Errorf("%s --help: exit %d, %q", c, code, out.String())
@@ -148,6 +151,10 @@ func TestEachMeasurementRuns(t *testing.T) {
 		{"failover --keys --runs 1 --clients 2 --no-goals", []string{"attached.p50_ms", "walking.worst_ms"}},
 		{"deaths --keys --runs 2 --no-goals", []string{"death.worst_ms"}},
 		{"elections --for 300ms --no-goals", []string{"pairs", "worst_pair_ms"}},
+		{"farm --hosts 3 --jobs 30 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
+			"start.grant.count", "start.leader_cores", "steady.peak_resident_bytes", "burst.grant.p50_ms", "election.entries_per_second",
+		}},
+		{"memory --holds 500", []string{"peak_resident_bytes", "processor_seconds"}},
 		{"command --runs 2", []string{"lockersh.p50_ms"}},
 	} {
 		t.Run(c.args, func(t *testing.T) {

@@ -3,6 +3,7 @@
 package liveness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,6 +80,7 @@ type Config struct {
 	Log     hclog.Logger
 	Context context.Context // reports are retried until it ends
 	Run     func(func())    // starts a goroutine, which ends soon after Context
+	Boot    string          // replaces Place.Boot, if it is not empty
 
 	// Unanchored returns those of the fences that have no anchor at any node of this host.
 	Unanchored func(context.Context, []fsm.Fence) ([]fsm.Fence, error)
@@ -91,9 +93,11 @@ type Config struct {
 
 // New makes a Watch that watches nothing yet: see [Watch.Start]. hosts are the names of this host.
 func New(c Config, hosts ...string) *Watch {
+	place := ThisPlace(hosts...)
+	place.Boot = cmp.Or(c.Boot, place.Boot)
 	return &Watch{
 		Config:  c,
-		place:   ThisPlace(hosts...),
+		place:   place,
 		watched: make(map[pidprobe.Process]*watchedProcess),
 		dead:    make(map[*watchedProcess]struct{}),
 		fences:  make(map[fsm.Fence]*watchedProcess),

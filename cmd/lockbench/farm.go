@@ -1,0 +1,247 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/cmd/lockbench/internal/simhost"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+const (
+	goalCores = 1.0 / 3 // for the leader, in the steady phase
+
+	maxHosts = 19_000 // a server accepts 20,000 nodes
+	maxHolds = 5_000_000
+
+	burstLength = 2 * time.Second
+	scrapeEvery = 15 * time.Second
+)
+
+// noPidstat keeps the leader from looking up the names of simulated hosts. lockctl init sets it too.
+var noPidstat = []string{"--pidstat-port", "0"}
+
+// farmLoad measures the servers under the load of a batch farm.
+type farmLoad struct {
+	hosts, jobs, servers    int
+	time, failover, jobTime time.Duration
+}
+
+func (p *program) farmCommand() *cobra.Command {
+	var m farmLoad
+	c := &cobra.Command{
+		Use:   "farm",
+		Short: "Simulate the hosts and jobs of a farm, and measure the servers",
+		Long: fmt.Sprintf(`Each simulated host has a real agent, which runs inside lockbench and connects to
+the servers with a key. Each job has a lock of its own. It locks, renews and unlocks
+through its agent, like lockersh --failover. The servers' metrics are read every %v.
+
+Left out: gossip with the agents, queues, killed jobs, and delays of the network.
+A job also stays with its agent, while lockersh turns to the servers if an answer
+takes %v.
+
+The phases:
+  start     all jobs start within a quarter of --failover
+  steady    a new job replaces each one that ends, here and in all other phases
+  burst     a tenth as many further jobs start within a second, and run for %v
+  election  the leader is killed; the phase lasts until every job has renewed
+
+Processor time is shown in percent of a core, for the leader and the busiest
+follower. Memory is the highest peak of a server so far. Disk writes are those of
+the busiest server.
+
+Goals: no job pauses, no grant or renewal takes %[2]v, and the steady phase needs
+under a third of a core on the leader.`, scrapeEvery, seek.LocalPatience, burstLength),
+	}
+	f := c.Flags()
+	f.IntVar(&m.hosts, "hosts", 1000, "simulate this `many` hosts")
+	f.IntVar(&m.jobs, "jobs", 100_000, "keep this `many` jobs running")
+	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
+	f.DurationVar(&m.time, "for", 30*time.Second, "stay in the steady phase for this `long`")
+	f.DurationVar(&m.failover, "failover", time.Minute, "the jobs' failover `time`")
+	f.DurationVar(&m.jobTime, "job-time", 30*time.Minute, "the mean `time` for which a job runs")
+	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
+	return p.bind(c, &m)
+}
+
+func (m *farmLoad) validate() error {
+	return errors.Join(inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds),
+		inRange("servers", m.servers, 3, maxServers), inRange("for", m.time, time.Millisecond, maxTime),
+		inRange("failover", m.failover, 2*time.Second, maxTime), inRange("job-time", m.jobTime, time.Second, 1000*time.Hour))
+}
+
+type farmResult struct {
+	Servers  int   `json:"servers"`
+	Hosts    int   `json:"hosts"`
+	Jobs     int   `json:"jobs"`
+	Start    phase `json:"start"`
+	Steady   phase `json:"steady"`
+	Burst    phase `json:"burst"`
+	Election phase `json:"election"`
+}
+
+type phase struct {
+	Seconds  float64        `json:"seconds"`
+	Leader   float64        `json:"leader_cores"`
+	Follower float64        `json:"follower_cores"`
+	Memory   int64          `json:"peak_resident_bytes"`
+	Disk     float64        `json:"disk_bytes_per_second"`
+	Entries  float64        `json:"entries_per_second"`
+	Grant    loadgen.Spread `json:"grant"`
+	Renewal  loadgen.Spread `json:"renewal"`
+	Paused   int            `json:"paused"`
+}
+
+func (r *farmResult) table() [][]any {
+	tenths := func(f float64) string { return fmt.Sprintf("%.1f", f) }
+	row := func(name string, p phase) []any {
+		return []any{
+			name, tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), p.Memory / megabyte,
+			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused,
+		}
+	}
+	return [][]any{
+		{"phase", "s", "leader %", "follower %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused"},
+		row("start", r.Start), row("steady", r.Steady), row("burst", r.Burst), row("election", r.Election),
+	}
+}
+
+func (r *farmResult) missed() (missed []string) {
+	paused, worst := 0, loadgen.Millis(0)
+	for _, p := range []phase{r.Start, r.Steady, r.Burst, r.Election} {
+		paused, worst = paused+p.Paused, max(worst, p.Grant.Worst, p.Renewal.Worst)
+	}
+	missed = tooSlow("the slowest answer", worst, seek.LocalPatience)
+	if paused > 0 {
+		missed = append(missed, fmt.Sprintf("%d jobs had to pause, the goal is none", paused))
+	}
+	if r.Steady.Leader >= goalCores {
+		missed = append(missed, fmt.Sprintf("the leader needed %.2f cores, the goal is under a third", r.Steady.Leader))
+	}
+	return missed
+}
+
+func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
+	if err := allowFiles(m.hosts * m.servers); err != nil {
+		return nil, err
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a collection here delays all hosts at once
+	p.keys = true
+	c, err := p.start(ctx, farm.Options{Servers: m.servers, Args: noPidstat})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	var scraping sync.WaitGroup
+	defer scraping.Wait()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	cfg := simhost.Config{AgentKey: c.keyFile(keys.Agent), Hosts: m.hosts, Failover: m.failover, Fail: fail}
+	for _, n := range c.Nodes {
+		s, err := n.API().Status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Servers = append(cfg.Servers, simhost.Server{ID: s.ID, Addr: n.Peer()})
+	}
+	hosts, err := simhost.Boot(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer hosts.Close()
+	scraping.Go(func() { scrape(ctx, c.Nodes) })
+
+	r := &farmResult{Servers: m.servers, Hosts: m.hosts, Jobs: m.jobs}
+	for _, step := range []struct {
+		into *phase
+		do   func(lead *farm.Node) error
+	}{
+		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.failover/4, m.jobTime) }},
+		{&r.Steady, func(*farm.Node) error { return pause(ctx, m.time) }},
+		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
+		{&r.Election, func(lead *farm.Node) (err error) {
+			lead.Kill()
+			for killed := time.Now(); err == nil && hosts.Unconfirmed(killed) > 0; {
+				err = pause(ctx, 250*time.Millisecond)
+			}
+			return err
+		}},
+	} {
+		if *step.into, err = c.measure(ctx, hosts, step.do); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// scrape reads the servers' metrics as Prometheus would, until ctx ends.
+func scrape(ctx context.Context, servers []*farm.Node) {
+	for pause(ctx, scrapeEvery) == nil {
+		for _, n := range servers {
+			_, _ = n.API().Metrics(ctx) // the server may have been killed
+		}
+	}
+}
+
+// reading is the state of the servers at one moment.
+type reading struct {
+	at     time.Time
+	lead   *farm.Node
+	commit uint64
+	used   map[*farm.Node]usage
+}
+
+func (c *cluster) read(ctx context.Context) (r reading, err error) {
+	ctx, cancel := context.WithTimeout(ctx, loadgen.ReplyTime)
+	defer cancel()
+	if r.lead, err = c.AwaitLeader(ctx); err != nil {
+		return r, err
+	}
+	s, err := r.lead.API().Status(ctx)
+	r.at, r.commit, r.used = time.Now(), s.Commit, make(map[*farm.Node]usage)
+	for _, n := range c.Running() {
+		if err == nil {
+			r.used[n], err = usageOf(n)
+		}
+	}
+	return r, err
+}
+
+// measure describes the time in which do runs. The server that leads at its end counts as the leader.
+func (c *cluster) measure(ctx context.Context, hosts *simhost.Farm, do func(lead *farm.Node) error) (phase, error) {
+	from, err := c.read(ctx)
+	if err == nil {
+		err = do(from.lead)
+	}
+	if err != nil {
+		return phase{}, err
+	}
+	to, err := c.read(ctx)
+	if err != nil {
+		return phase{}, err
+	}
+	span, seen := to.at.Sub(from.at), hosts.TakeTally()
+	p := phase{
+		Seconds: span.Seconds(), Entries: loadgen.Rate(int(to.commit-from.commit), span),
+		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused,
+	}
+	for n, u := range to.used {
+		p.Memory, p.Disk = max(p.Memory, u.peak), max(p.Disk, loadgen.Rate(int(u.written-from.used[n].written), span))
+		if cores := float64(u.processor-from.used[n].processor) / float64(span); n == to.lead {
+			p.Leader = cores
+		} else {
+			p.Follower = max(p.Follower, cores)
+		}
+	}
+	return p, nil
+}

@@ -1,0 +1,143 @@
+// Package simhost simulates the hosts of a farm in one process, for lockbench farm.
+//
+// Each host has a real agent, with its own name, boot id and connections to the servers. A job is only a
+// timer. It hands its agent the commands into which the client port turns the requests of
+// lockersh --failover. The job's connection to the agent, its pings and its anchor are left out, because
+// no server sees them. Gossip is left out too: each agent would keep a list of all others.
+package simhost
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+const (
+	// firstPID is above the kernel's PID_MAX_LIMIT, so no job is taken for a real process.
+	firstPID = 1<<22 + 1
+	// parallelBoots is how many agents start at a time.
+	parallelBoots = 8
+)
+
+// Server is a server's id, with the address of its peer port.
+type Server = cluster.Server
+
+// Config describes a farm.
+type Config struct {
+	Servers  []Server
+	AgentKey string // the path of the agents' key file
+	Hosts    int
+	Failover time.Duration
+	Fail     func(error) // is called when a job gets no lock, or loses it
+}
+
+// Farm is a set of hosts. Any goroutine may use it.
+type Farm struct {
+	Config
+	ctx   context.Context
+	stop  context.CancelFunc
+	hosts []*host
+	jobs  atomic.Int64 // how many jobs were made
+	steps sync.RWMutex // each step of a job holds it for reading, so that Close can wait
+
+	mu      sync.Mutex
+	tally   Tally
+	running map[*job]time.Time // when each job sent its latest confirmed request
+}
+
+// Tally is what the jobs have seen.
+type Tally struct {
+	Grants, Renewals loadgen.Samples // the times from the requests to the answers
+	Paused           int             // jobs that lockersh would have paused
+}
+
+type host struct {
+	name, boot string
+	booted     time.Time
+	agent      *cluster.Node
+}
+
+// Boot starts the hosts, and waits until each agent has joined the cluster. The caller must call Close.
+func Boot(ctx context.Context, c Config) (*Farm, error) {
+	f := &Farm{Config: c, hosts: make([]*host, c.Hosts), running: make(map[*job]time.Time)}
+	f.ctx, f.stop = context.WithCancel(ctx)
+	if err := loadgen.Each(ctx, c.Hosts, parallelBoots, f.boot); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("start an agent: %w", err)
+	}
+	return f, nil
+}
+
+// Name returns the name of host number i.
+func Name(i int) string { return fmt.Sprintf("node%04d.farm.test", i) }
+
+func (f *Farm) boot(ctx context.Context, i int) (err error) {
+	h := &host{
+		name:   Name(i),
+		boot:   fmt.Sprintf("%08x-0000-4000-8000-%012x/4026531836", rand.Uint32(), i),
+		booted: time.Now().Add(-rand.N(24 * time.Hour)),
+	}
+	cfg := cluster.Config{
+		Name: h.name, Host: h.name, SimulatedBoot: h.boot, Agent: true, Version: product.Version,
+		Servers: f.Servers, Access: cluster.Access{KeyFile: f.AgentKey}, Logger: hclog.NewNullLogger(),
+		NoLeaderGrace: loadgen.ReplyTime, // lockersh would retry
+		Processes:     func(func(pidprobe.Process), func(error)) (cluster.Processes, error) { return immortal{}, nil },
+	}
+	if h.agent, err = cluster.Open(f.ctx, cfg); err != nil {
+		return err
+	}
+	f.hosts[i] = h
+	_, err = h.agent.Submit(ctx, fsm.Tick{})
+	return err
+}
+
+// Close stops the jobs and the agents. It releases no locks.
+func (f *Farm) Close() {
+	f.stop()
+	f.steps.Lock()
+	defer f.steps.Unlock()
+	for _, h := range f.hosts {
+		if h != nil {
+			_ = h.agent.Close(context.Background()) // an agent has no data to lose
+		}
+	}
+}
+
+// TakeTally returns what the jobs have seen since the last call.
+func (f *Farm) TakeTally() (t Tally) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	t, f.tally = f.tally, Tally{}
+	return t
+}
+
+// Unconfirmed counts the jobs whose lock no request after the given time has granted or renewed.
+func (f *Farm) Unconfirmed(since time.Time) (n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, sent := range f.running {
+		if sent.Before(since) {
+			n++
+		}
+	}
+	return n
+}
+
+// immortal watches processes that never die.
+type immortal struct{}
+
+func (immortal) Identify(p pidprobe.Process) (pidprobe.Process, error) { return p, nil }
+func (immortal) Watch(pidprobe.Process) error                          { return nil }
+func (immortal) Unwatch(pidprobe.Process)                              {}
+func (immortal) Close() error                                          { return nil }

@@ -1,0 +1,177 @@
+package simhost
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/loadgen"
+)
+
+const (
+	// notice is what lockersh asks for by default.
+	notice = fsm.Millis(20_000)
+	// wakeSpread stands for the time that a host needs to wake all its jobs.
+	wakeSpread = 20 * time.Millisecond
+)
+
+// job is one run of lockersh, with a lock of its own. It takes one step at a time.
+type job struct {
+	*Farm
+	host    *host
+	request fsm.Acquire
+	length  time.Duration
+	began   func()
+	ended   func()
+
+	fence     fsm.Fence
+	end       time.Time
+	confirmed time.Time // when it sent its latest confirmed request
+	paused    bool
+}
+
+// Keep starts n jobs within the time ramp, and returns when all run. Their lengths are random, with the
+// given mean. A new job replaces each one that ends.
+func (f *Farm) Keep(n int, ramp, mean time.Duration) error {
+	var start func(i int, delay time.Duration, began func())
+	start = func(i int, delay time.Duration, began func()) {
+		j := f.newJob(i, time.Duration(rand.ExpFloat64()*float64(mean)))
+		j.began, j.ended = began, func() { start(i, 0, func() {}) }
+		j.after(delay, j.lock)
+	}
+	return f.await(n, func(i int, done func()) { start(i, rand.N(ramp), done) })
+}
+
+// Fire starts n jobs of one length within a second, and returns when all have ended.
+func (f *Farm) Fire(n int, length time.Duration) error {
+	return f.await(n, func(i int, done func()) {
+		j := f.newJob(i, length)
+		j.began, j.ended = func() {}, done
+		j.after(rand.N(time.Second), j.lock)
+	})
+}
+
+// await calls start n times, and waits for n calls of done. n must be positive.
+func (f *Farm) await(n int, start func(i int, done func())) error {
+	var count atomic.Int64
+	all := make(chan struct{})
+	for i := range n {
+		start(i, func() {
+			if count.Add(1) == int64(n) {
+				close(all)
+			}
+		})
+	}
+	select {
+	case <-all:
+		return nil
+	case <-f.ctx.Done():
+		return context.Cause(f.ctx)
+	}
+}
+
+func (f *Farm) newJob(place int, length time.Duration) *job {
+	n, h := f.jobs.Add(1), f.hosts[place%len(f.hosts)]
+	p := fsm.Process{Host: h.name, Boot: h.boot, PID: int32(firstPID + n), Start: uint64(time.Since(h.booted).Milliseconds() / 10)}
+	j := &job{Farm: f, host: h, length: length, request: fsm.Acquire{
+		Owner: fmt.Sprintf("%s_%d_batch", p.Host, p.PID), Locks: []string{fmt.Sprintf("farm/job-%07d", n)},
+		Turn: 1, Block: true, Autounlock: true, Process: p,
+		Extras: fsm.Extras{
+			Record: true, Notice: notice, Failover: fsm.Millis(f.Failover.Milliseconds()),
+			Command: fmt.Sprintf("/opt/farm/bin/simulate --seed %d", n),
+		},
+	}}
+	binary.BigEndian.PutUint64(j.request.ID[:], uint64(n))
+	return j
+}
+
+// after takes a step later, unless the farm is closed by then.
+func (j *job) after(delay time.Duration, step func(context.Context) error) {
+	time.AfterFunc(delay, func() {
+		j.steps.RLock()
+		defer j.steps.RUnlock()
+		if j.ctx.Err() != nil {
+			return
+		}
+		if err := step(j.ctx); err != nil && j.ctx.Err() == nil {
+			j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
+		}
+	})
+}
+
+func expect(want fsm.Code, res fsm.Result, err error) error {
+	if err == nil && res.Code != want {
+		err = fmt.Errorf("the answer is %v instead of %v %s", res.Code, want, res.Reason)
+	}
+	return err
+}
+
+func (j *job) lock(ctx context.Context) error {
+	sent := time.Now()
+	_, res, err := j.host.agent.Acquire(ctx, j.request, func(fsm.Event) {}) // the next request finds a loss
+	if err := expect(fsm.Granted, res, err); err != nil {
+		return err
+	}
+	j.fence, j.end, j.confirmed = res.Fence, time.Now().Add(j.length), sent
+	j.confirm(sent, &j.tally.Grants)
+	j.began()
+	j.goOn()
+	return nil
+}
+
+func (j *job) renew(ctx context.Context) error {
+	sent := time.Now()
+	pin := fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds())}
+	res, err := j.host.agent.Submit(ctx, fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: pin})
+	if err := expect(fsm.Done, res, err); err != nil {
+		return err
+	}
+	j.confirm(sent, &j.tally.Renewals)
+	j.goOn()
+	return nil
+}
+
+func (j *job) unlock(ctx context.Context) error {
+	q := &j.request
+	res, err := j.host.agent.Submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(0)})
+	if err := expect(fsm.Done, res, err); err != nil {
+		return err
+	}
+	j.mu.Lock()
+	delete(j.running, j)
+	j.mu.Unlock()
+	j.ended()
+	return nil
+}
+
+// confirm records an answer that has just come. lockersh pauses its job when a quarter of the
+// failover time is left.
+func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
+	now := time.Now()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(*samples) < loadgen.MaxSamples {
+		*samples = append(*samples, now.Sub(sent))
+	}
+	if !j.paused && now.Sub(j.confirmed) > j.Failover*3/4 {
+		j.paused = true
+		j.tally.Paused++
+	}
+	j.confirmed, j.running[j] = sent, sent
+}
+
+// goOn schedules the job's end, or its next renewal. Like package client, it renews when the time
+// since its host's boot is a multiple of a quarter of the failover time.
+func (j *job) goOn() {
+	booted, every := j.host.booted, j.Failover/4
+	next := booted.Add(j.confirmed.Sub(booted).Truncate(every) + every + rand.N(wakeSpread))
+	if next.Before(j.end) {
+		j.after(time.Until(next), j.renew)
+	} else {
+		j.after(time.Until(j.end), j.unlock)
+	}
+}
