@@ -43,9 +43,40 @@ func Shared() Option {
 	return Option{func(o *Options) error { o.Shared = true; return nil }}
 }
 
-// Slots lets at most n holders have the lock at the same time. All of them must give the same n.
+// Slots says that the lock has n slots, and takes one: see Options.Slots.
 func Slots(n uint32) Option {
 	return Option{func(o *Options) error { o.Slots = n; return positive("Slots", n) }}
+}
+
+// Take takes n slots in one step. It needs [Slots], or a count that lockctl slots has stored.
+func Take(n uint32) Option {
+	return Option{func(o *Options) error { o.Take = n; return positive("Take", n) }}
+}
+
+// Newest drops the older waiters that gave Newest or Replace. They get [ErrReplaced].
+func Newest() Option {
+	return Option{func(o *Options) error { o.Newest = true; return nil }}
+}
+
+// Replace is like [Newest], and also ends the context of a holder that gave Replace. If this hold is
+// replaced or broken, the next holder waits for its release, but at most for notice.
+func Replace(notice time.Duration) Option {
+	return Option{func(o *Options) error { o.Replace, o.Notice = true, notice; return positive("Replace", notice) }}
+}
+
+// Reason tells the people who wait what the lock is needed for.
+func Reason(text string) Option {
+	return Option{func(o *Options) error { o.Reason = text; return nil }}
+}
+
+// Ticket works under a reservation, or returns [ErrStale]. The reservation keeps the lock until this
+// hold has ended. See [Client.Reserve].
+func Ticket(ticket string) Option {
+	return Option{func(o *Options) error {
+		o.Ticket = ticket
+		_, err := transport.ParseTicket(ticket)
+		return err
+	}}
 }
 
 // Try returns [ErrBusy] instead of waiting for the lock. Without [Once], it also waits only 5 s
@@ -183,7 +214,8 @@ func (c *Client) terms(name string, options []Option) (Options, error) {
 	if o.Try && o.Once == 0 {
 		o.ConnectPatience = tryPatience
 	}
-	return o, o.validate()
+	err := o.validate()
+	return o, err
 }
 
 // admit counts a new request, unless the Client is closed.

@@ -49,6 +49,12 @@ var (
 	// doing it.
 	ErrSkipped = errors.New("skipped")
 
+	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.
+	ErrReplaced = errors.New("replaced")
+
+	// ErrStale is returned for a ticket whose reservation has ended, or is for another lock.
+	ErrStale = errors.New("the ticket is not valid")
+
 	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text lists the cycle.
 	// [Client.Lock] returns it to a caller that would wait for its own hold.
 	ErrDeadlock = errors.New("deadlock")
@@ -90,6 +96,10 @@ func fromFault(f *transport.Fault) error {
 		return ErrSuperseded
 	case transport.WordSkipped:
 		return fmt.Errorf("%w: %s", ErrSkipped, shown)
+	case transport.WordReplaced:
+		return fmt.Errorf("%w: %s", ErrReplaced, shown)
+	case transport.WordStale:
+		return fmt.Errorf("%w: %s", ErrStale, shown)
 	case transport.WordDeadlock:
 		return fmt.Errorf("%w: %s", ErrDeadlock, shown)
 	case transport.WordUnsupported:

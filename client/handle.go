@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,12 +20,14 @@ type Hold struct {
 	client *Client
 	locker *Locker
 	fence  uint64
+	slots  []uint32
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
 	lost     func() error // says why the hold is lost; call it only after the loss
 	released sync.Once
-	err      error // the result of the release
+	over     chan struct{} // closed after the release
+	err      error         // the result of the release
 }
 
 // holdKey finds a Hold in its context.
@@ -35,7 +38,7 @@ type holdKey struct {
 
 func (c *Client) newHold(parent context.Context, l *Locker) *Hold {
 	grant := l.current.Load()
-	h := &Hold{client: c, locker: l, fence: grant.Fence}
+	h := &Hold{client: c, locker: l, fence: grant.Fence, slots: grant.Slots, over: make(chan struct{})}
 	h.lost = sync.OnceValue(func() error { return fmt.Errorf("%w: %v", ErrLost, grant.loss.Load()) })
 	h.ctx, h.cancel = context.WithCancelCause(context.WithValue(parent, holdKey{c, h.Name()}, h))
 	return h
@@ -47,13 +50,29 @@ func (h *Hold) watch(losses <-chan Loss, closed func()) {
 	select {
 	case _, lost := <-losses:
 		if lost {
-			h.cancel(h.lost())
+			if h.cancel(h.lost()); h.locker.opts.Notice > 0 {
+				h.awaitRelease(closed)
+				return
+			}
 			_ = h.Unlock() // frees the connection; the user's own Unlock gets the error
 		}
 	case <-h.client.open.Done():
 		closed()
 	}
 }
+
+// awaitRelease goes on watching the Client after a loss with notice. Only the user knows when the
+// work has ended, and the next holder waits for that.
+func (h *Hold) awaitRelease(closed func()) {
+	select {
+	case <-h.over:
+	case <-h.client.open.Done():
+		closed()
+	}
+}
+
+// Slots returns the numbers of the hold's slots, from 0. No other holder has the same number.
+func (h *Hold) Slots() []uint32 { return slices.Clone(h.slots) }
 
 // Name returns the name of the lock.
 func (h *Hold) Name() string { return h.locker.opts.Locks[0] }
@@ -73,6 +92,7 @@ func (h *Hold) Unlock() error { return h.release(transport.Exit{}) }
 func (h *Hold) release(exit transport.Exit) error {
 	h.released.Do(func() {
 		defer h.client.active.done()
+		defer close(h.over)
 		h.cancel(nil)
 		if h.locker.opts.Once == 0 {
 			exit = transport.Exit{} // the hold is not a run
@@ -90,6 +110,6 @@ func (h *Hold) release(exit transport.Exit) error {
 // excludes reports whether a request with the options o has to wait for the end of h.
 func (h *Hold) excludes(o *Options) bool {
 	own := &h.locker.opts
-	compatible := own.Shared && o.Shared || own.Slots > 1 && o.Slots > 1
+	compatible := own.Shared && o.Shared || o.Ticket != "" || (own.Slots > 1 || own.Slots == 0 && h.slots != nil) && (o.Slots > 1 || o.Take > 0)
 	return h.locker.Locked() && !compatible
 }

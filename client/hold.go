@@ -37,12 +37,15 @@ const (
 	CauseSuspended = "suspended" // the job was saved to disk, and the cluster keeps the lock for it
 	CauseOwner     = "owner"     // another request of the same owner released the lock
 	CauseUnknown   = "unknown"   // the servers say that the hold has ended, but not why
+
+	CauseReplaced   = "replaced"   // a newer request with Options.Replace has come
+	CauseUnreserved = "unreserved" // the reservation of Options.Ticket was ended
 )
 
 // Loss says how a hold ended without Unlock.
 type Loss struct {
 	Cause string
-	By    string // with CauseBroken and CauseSuspended: the user who did it, if the server knows
+	By    string // the user who caused it, if the server knows
 }
 
 func (l Loss) String() string {

@@ -44,7 +44,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 	l.waitedFor.Store(nil)
 	l.inQueue.Store(false)
 	a := &attempt{Locker: l, retries: l.retries()}
-	if l.opts.Once > 0 {
+	if l.opts.ages() {
 		a.began = bootTime()
 	}
 	if a.id = l.opts.Request; a.id == [16]byte{} {
@@ -81,7 +81,7 @@ type attempt struct {
 	id      [16]byte
 	ownID   bool           // id is random, and not Options.Request, so no other process uses it
 	turn    uint64         // with ownID: how often the request has been sent; otherwise 0
-	began   time.Duration  // with Options.Once: when Lock was called, on CLOCK_BOOTTIME
+	began   time.Duration  // with Options.ages: when Lock was called, on CLOCK_BOOTTIME
 	until   time.Time      // end of the wait; zero if there is no limit
 	queued  bool           // our request is, or may be, queued at the current server
 	waited  bool           // Hooks.Waiting has been called
@@ -261,7 +261,9 @@ func (a *attempt) request() *transport.Request {
 	q.Extras = transport.Extras{Priority: o.Priority, Record: o.Record, Once: o.Once, Retry: o.Retry, Inside: o.Inside, NoDeadlock: o.FailOnDeadlock}
 	q.Failover = o.Failover
 	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 || o.Failover > 0)
-	if o.Once > 0 {
+	q.Take, q.Newest, q.Replace, q.Ticket = o.Take, o.Newest, o.Replace, o.ticket
+	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
+	if o.ages() {
 		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
 	}
 	if a.opts.All {
@@ -303,7 +305,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		a.noteUnanswered(c)
 		return err
 	}
-	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
+	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
 	if lease := a.opts.term(); lease > 0 && (a.queued || bootTime()-asked > lease/2) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
@@ -342,14 +344,16 @@ func (h *hold) renew(ctx context.Context) error {
 func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 	ok := st.Owner == a.opts.User && len(st.Locks) > 0 && (c.proto == 1 || st.Fence != 0)
 	for _, name := range st.Locks {
-		ok = ok && slices.Contains(a.opts.Locks, name)
+		ok = ok && (slices.Contains(a.opts.Locks, name) || a.opts.Ticket != "")
 	}
-	if a.opts.All {
+	if a.opts.All || a.opts.Ticket != "" {
 		for _, name := range a.opts.Locks {
 			ok = ok && slices.Contains(st.Locks, name)
 		}
+	} else if take := int(max(1, a.opts.Take)); len(st.Slots) == 0 {
+		ok = ok && len(st.Locks) == take
 	} else {
-		ok = ok && len(st.Locks) == 1
+		ok = ok && len(st.Locks) == 1 && len(st.Slots) == take
 	}
 	if !ok {
 		return fmt.Errorf("%w: %v sent a wrong grant: locks %q, owner %q, fence %d; the request was for %q and %q",

@@ -140,6 +140,10 @@ func (l *Locker) LockName() string {
 // Unlock or Close, it returns nil.
 func (l *Locker) LockNames() []string { return slices.Clone(l.Grant().Locks) }
 
+// Slots returns the numbers of the hold's slots, from 0. No other holder has the same number. A hold of
+// several locks has the same amount for each, in the order of LockNames. Older clusters give no numbers.
+func (l *Locker) Slots() []uint32 { return slices.Clone(l.Grant().Slots) }
+
 // Fence returns the hold's fencing token, even if the hold was lost. Before Lock, and after
 // Unlock or Close, it returns 0.
 func (l *Locker) Fence() uint64 { return l.Grant().Fence }

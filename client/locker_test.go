@@ -600,6 +600,9 @@ func TestOldServerDoesNotSupportNewOptions(t *testing.T) {
 	for name, o := range map[string]Options{
 		"shared": {Shared: true},
 		"slots":  {Slots: 2},
+		"take":   {Take: 2},
+		"newest": {Newest: true},
+		"reason": {Reason: "x"},
 		"all":    {Locks: []string{"a", "b"}, All: true},
 		"lease":  {Lease: time.Minute},
 		"fence":  {NeedFence: true},

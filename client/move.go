@@ -64,16 +64,22 @@ func (l *Locker) KeptBy(ctx context.Context, text string) error {
 		return err
 	}
 	q := l.newRequest(transport.VerbKeptBy)
-	q.Processes = strings.Map(func(r rune) rune {
+	q.Processes = oneLine(text, '?', transport.MaxProcesses)
+	return h.amend(ctx, q)
+}
+
+// oneLine replaces the control characters of a text, and cuts the text to so many bytes.
+func oneLine(text string, control rune, most int) string {
+	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
-			return '?'
+			return control
 		}
 		return r
 	}, text)
-	if len(q.Processes) > transport.MaxProcesses {
-		q.Processes = strings.ToValidUTF8(q.Processes[:transport.MaxProcesses-len("...")], "") + "..."
+	if len(text) > most {
+		text = strings.ToValidUTF8(text[:most-len("...")], "") + "..."
 	}
-	return h.amend(ctx, q)
+	return text
 }
 
 // liveHold returns the current hold, unless it is known to have ended. The parameter lack ends the

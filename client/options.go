@@ -81,10 +81,24 @@ type Options struct {
 	Locks []string
 	All   bool
 	// With Shared, any number of Shared holders can have the lock at the same time. If Slots
-	// is not 0, at most Slots holders can have the lock at the same time, and all of them must
-	// give the same number. With neither, only one holder can have the lock.
+	// is not 0, the lock has that many slots, and the holder gets one. A count that lockctl slots has
+	// stored overrules Slots. Otherwise the smallest among the holders and the request applies.
+	// With neither, only one holder can have the lock.
 	Shared bool
 	Slots  uint32
+	// Take is the number of slots to take: see [Locker.Slots]. With a stored count, Slots may be 0. If
+	// several Locks have no count at all, Take is the number of these locks.
+	Take uint32
+	// With Newest, the request drops the older waiters that have Newest too. Their Lock returns
+	// ErrReplaced. Replace implies Newest, needs a Notice, and also ends a hold that has Replace.
+	Newest, Replace bool
+	// Reason is for the people who wait, and Command names the program for the history. Each becomes
+	// one line, and is cut to 256 and 128 bytes.
+	Reason, Command string
+	// With the Ticket of a reservation that has Locks, Lock gets the reservation's locks and slots at
+	// once, beside other holds with that ticket. The reservation keeps its locks until these holds have
+	// ended. If it ends first, Lost fires only with a Notice. See [Locker.Reserve].
+	Ticket string
 
 	// User is the owner's name. Lists show it, and the servers recognise a repeated request by
 	// User and Request. If User is empty, it is host_pid_USER, as in IPC::Locker.
@@ -159,7 +173,8 @@ type Options struct {
 	// Broke and Retry of Hooks: a hook that is set replaces its line.
 	Verbose io.Writer
 
-	creds *keys.Credentials // nil without a key or a certificate
+	creds  *keys.Credentials // nil without a key or a certificate
+	ticket transport.Ticket  // Ticket, or the secret of a new reservation
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and
@@ -240,8 +255,24 @@ func (o *Options) validate() error {
 	case o.Lease > 0 && o.Lease < minLease:
 		return fmt.Errorf("a lease of %v is too short, because an election may take longer: use at least %v", o.Lease, minLease)
 	}
-	return nil
+	return o.validatePools()
 }
+
+// validatePools also parses the ticket.
+func (o *Options) validatePools() (err error) {
+	switch {
+	case o.Take > transport.MaxTake:
+		return fmt.Errorf("%d slots are too many: one request can take at most %d", o.Take, transport.MaxTake)
+	case (o.Newest || o.Replace) && o.Try:
+		return errors.New("the options Newest and Replace exclude Try: the newest request must wait")
+	case o.Ticket != "":
+		o.ticket, err = transport.ParseTicket(o.Ticket)
+	}
+	return err
+}
+
+// ages reports whether the cluster needs to know when Lock was called.
+func (o *Options) ages() bool { return o.Once > 0 || o.Newest || o.Replace }
 
 // checkWord returns an error if s is not exactly one word of the line protocol. A blank in s
 // would begin another name, and a newline would begin another line.
@@ -274,6 +305,9 @@ func (o *Options) features() (list []string) {
 	}
 	if o.Failover > 0 {
 		list = append(list, transport.FeatureFailover)
+	}
+	if o.Take > 0 || o.Newest || o.Replace || o.Reason != "" || o.ticket != (transport.Ticket{}) {
+		list = append(list, transport.FeaturePools)
 	}
 	if o.FailOnDeadlock && len(o.Inside) > 0 {
 		list = append(list, transport.FeatureDeadlock)

@@ -15,6 +15,7 @@ type Grant struct {
 	// Since is the time, on [Clock], from which Options.HoldLimit counts. Lease and Failover count
 	// from it too, until the first renewal.
 	Since time.Duration
+	Slots []uint32 // see [Locker.Slots]
 }
 
 // Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after

@@ -116,7 +116,7 @@ func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm
 		return
 	}
 	queued := proposal{encoded: encoded, done: done}
-	if a, ok := p.Command.(fsm.Acquire); ok && a.Once != 0 {
+	if a, ok := p.Command.(fsm.Acquire); ok && a.Ages() {
 		since, ask, floor, c := pr.now(), p.Ask, p.Floor, p.Command
 		queued.aged = func() []byte {
 			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, pr.now()-since)})

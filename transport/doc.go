@@ -38,6 +38,7 @@
 //	ANCHOR   "anchored FENCE": see below
 //	FEATURES "features WORD ...": the server's optional features; older servers do not answer
 //	WHY      "why JSON": the holders, the queue and the last runs of the first lock
+//	RESERVE, UNRESERVE   confirm or end the reservation that "ticket" names
 //
 // The settings of [Extras] apply to the next verb only. docs/protocol.md lists them.
 //
@@ -81,7 +82,7 @@
 // If an UNLOCK names the fence of a hold that has already ended, a "lost" line also precedes its answer.
 //
 // The error words are no_leader, too_long, too_many, bad_request, no_user, refused, timeout,
-// cancelled, lost, superseded, stopping, elsewhere, skipped and deadlock. After no_leader and
+// cancelled, lost, superseded, stopping, elsewhere, skipped, deadlock, replaced and stale. After no_leader and
 // stopping, another server may be able to carry out the request.
 //
 // # Bounds and faults

@@ -16,6 +16,7 @@ const (
 	FeatureWhy      = "why"
 	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
 	FeatureFailover = "failover" // the settings failover, pinned and stand_in
+	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 )
 
 // Limits of Extras.
@@ -25,6 +26,9 @@ const (
 	MaxNotice    = time.Hour
 	MaxFailover  = 7 * 24 * time.Hour
 	MaxProcesses = 512 // bytes
+	MaxReason    = 256 // bytes
+	MaxCommand   = 128 // bytes
+	MaxTake      = 4096
 )
 
 // Extras are the settings of proto 2 that apply to the next verb only.
@@ -38,7 +42,7 @@ type Extras struct {
 	// waits.
 	Once  time.Duration
 	Retry bool          // with Once: only a run that has succeeded counts
-	Age   time.Duration // with Once: time since the client's first attempt
+	Age   time.Duration // with Once or Newest: time since the client's first attempt
 
 	Inside     []Outer // the holds under which the client runs
 	NoDeadlock bool    // fail if waiting would cause a deadlock
@@ -54,6 +58,13 @@ type Extras struct {
 	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
 	Pin      Pin           // for a RENEW of such a hold
 	StandIn  bool          // for a RENEW: the hold's notices stay with their connection
+
+	Take    uint32 // for a LOCK: the number of slots, or of names
+	Newest  bool   // for a LOCK: drop the older waiters with Newest
+	Replace bool   // like Newest, and also end a holder with Replace
+	Reason  string // for a LOCK: one line of text for waiters
+	Command string // for a LOCK: one line that names the job's program
+	Ticket  Ticket // without a Fence, a LOCK asks for a reservation with this Secret
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -146,11 +157,36 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.StandIn {
 		dst = appendBool(dst, "stand_in", true)
 	}
+	dst = x.appendPools(dst)
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
 	case x.Exit.NotRun:
 		dst = appendLine(dst, "exit", "none")
+	}
+	return dst
+}
+
+func (x *Extras) appendPools(dst []byte) []byte {
+	if x.Take != 0 {
+		dst = appendLine(dst, "take", strconv.Itoa(int(x.Take)))
+	}
+	if x.Newest {
+		dst = appendBool(dst, "newest", true)
+	}
+	if x.Replace {
+		dst = appendBool(dst, "replace", true)
+	}
+	if x.Reason != "" {
+		dst = appendLine(dst, "reason", x.Reason)
+	}
+	if x.Command != "" {
+		dst = appendLine(dst, "command", x.Command)
+	}
+	if x.Ticket.Fence != 0 {
+		dst = appendLine(dst, "ticket", x.Ticket.Text())
+	} else if x.Ticket != (Ticket{}) {
+		dst = appendLine(dst, "reserve", hex.EncodeToString(x.Ticket.Secret[:]))
 	}
 	return dst
 }
@@ -201,7 +237,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 	case "now":
 		x.Now = isTrue(rest)
 	case "processes":
-		x.Processes, fault = processes(rest)
+		x.Processes, fault = freeText("processes", rest, MaxProcesses)
 	case "instance":
 		x.Instance, fault = name("node's instance", firstWord(rest))
 	case "exit":
@@ -211,17 +247,50 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 			return Faultf(WordBadRequest, "exit must be a status from 0 to 255, or none, not %s", quote(v))
 		}
 		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil}
+	default:
+		return x.takePools(key, rest)
 	}
 	return fault
 }
 
-func processes(rest []byte) (string, *Fault) {
+func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
+	switch key {
+	case "take":
+		n, err := strconv.Atoi(firstWord(rest))
+		if err != nil || n < 1 || n > MaxTake {
+			return Faultf(WordBadRequest, "take must be a whole number from 1 to %d, not %s", MaxTake, quote(firstWord(rest)))
+		}
+		x.Take = uint32(n)
+	case "newest":
+		x.Newest = isTrue(rest)
+	case "replace":
+		x.Replace = isTrue(rest)
+	case "reason":
+		x.Reason, fault = freeText("reason", rest, MaxReason)
+	case "command":
+		x.Command, fault = freeText("command", rest, MaxCommand)
+	case "reserve":
+		secret, ok := parseSecret(firstWord(rest))
+		if !ok {
+			return Faultf(WordBadRequest, "reserve needs 32 random hexadecimal digits")
+		}
+		x.Ticket = Ticket{Secret: secret}
+	case "ticket":
+		var err error
+		if x.Ticket, err = ParseTicket(firstWord(rest)); err != nil {
+			return Faultf(WordBadRequest, "%v", err)
+		}
+	}
+	return fault
+}
+
+func freeText(what string, rest []byte, most int) (string, *Fault) {
 	text := strings.TrimRight(string(rest), " \t\r")
 	switch {
-	case len(text) > MaxProcesses:
-		return "", Faultf(WordTooLong, "processes can have at most %d bytes, not %d", MaxProcesses, len(text))
+	case len(text) > most:
+		return "", Faultf(WordTooLong, "%s can have at most %d bytes, not %d", what, most, len(text))
 	case !printable(strings.ReplaceAll(text, " ", "")):
-		return "", Faultf(WordBadRequest, "processes cannot contain control characters: %s", quote(text))
+		return "", Faultf(WordBadRequest, "%s cannot contain control characters: %s", what, quote(text))
 	}
 	return text, nil
 }

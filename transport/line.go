@@ -34,6 +34,8 @@ const (
 	WordSkipped     = "skipped"
 	WordDeadlock    = "deadlock"
 	WordUnsupported = "unsupported"
+	WordReplaced    = "replaced"
+	WordStale       = "stale"
 )
 
 // SuspendedText is the start of the text after WordLost if the hold is suspended: its job was saved

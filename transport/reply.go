@@ -15,6 +15,7 @@ type Status struct {
 	Locks    []string // if Locked: the locks that the user holds
 	Fence    uint64   // if Locked: the hold's fence; sent only in proto 2
 	Fault    *Fault
+	Slots    []uint32 // like Fence: the hold's slot numbers, the same amount for each of Locks
 }
 
 // Append writes the block for a client that speaks version proto of the protocol. An IPC::Locker
@@ -35,6 +36,9 @@ func (s Status) Append(dst []byte, proto int) []byte {
 		}
 		if proto >= 2 {
 			dst = appendLine(dst, "fence", strconv.FormatUint(s.Fence, 10))
+		}
+		if proto >= 2 && len(s.Slots) > 0 {
+			dst = appendLine(dst, "slots", JoinSlots(s.Slots, len(s.Locks)))
 		}
 	}
 	if s.Fault != nil {
@@ -66,7 +70,7 @@ func AppendDeadlock(dst []byte, cycle string) []byte {
 
 // AppendFeatures answers FEATURES.
 func AppendFeatures(dst []byte) []byte {
-	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy, FeatureJobs, FeatureFailover)
+	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy, FeatureJobs, FeatureFailover, FeaturePools)
 }
 
 // AppendWhy answers WHY. The parameter json must not contain a newline.

@@ -130,6 +130,8 @@ func (r *ReplyReader) take(line []byte) (reply Reply, err error) {
 		r.block.Locks = append(r.block.Locks, firstWord(rest))
 	case "fence":
 		r.block.Fence, err = replyNumber(rest, 64)
+	case "slots":
+		r.block.Slots, err = parseSlots(firstWord(rest))
 	case "error":
 		w, text := word(rest)
 		r.block.Fault = &Fault{Word: string(w), Text: string(text)}

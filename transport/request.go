@@ -33,30 +33,34 @@ const (
 	VerbMove
 	VerbKeptBy
 	VerbHere
+	VerbReserve
+	VerbUnreserve
 )
 
 var verbNames = [...]string{
-	VerbNone:     "",
-	VerbLock:     "LOCK",
-	VerbUnlock:   "UNLOCK",
-	VerbBreak:    "BREAK_LOCK",
-	VerbStatus:   "STATUS",
-	VerbList:     "LOCK_LIST",
-	VerbDeadPID:  "DEAD_PID",
-	VerbVersion:  "VERSION",
-	VerbRestart:  "RESTART",
-	VerbEOF:      "EOF",
-	VerbProto:    "proto",
-	VerbRenew:    "RENEW",
-	VerbPing:     "PING",
-	VerbCancel:   "CANCEL",
-	VerbHolds:    "HOLDS",
-	VerbAnchor:   "ANCHOR",
-	VerbFeatures: "FEATURES",
-	VerbWhy:      "WHY",
-	VerbMove:     "MOVE",
-	VerbKeptBy:   "KEPT_BY",
-	VerbHere:     "HERE",
+	VerbNone:      "",
+	VerbLock:      "LOCK",
+	VerbUnlock:    "UNLOCK",
+	VerbBreak:     "BREAK_LOCK",
+	VerbStatus:    "STATUS",
+	VerbList:      "LOCK_LIST",
+	VerbDeadPID:   "DEAD_PID",
+	VerbVersion:   "VERSION",
+	VerbRestart:   "RESTART",
+	VerbEOF:       "EOF",
+	VerbProto:     "proto",
+	VerbRenew:     "RENEW",
+	VerbPing:      "PING",
+	VerbCancel:    "CANCEL",
+	VerbHolds:     "HOLDS",
+	VerbAnchor:    "ANCHOR",
+	VerbFeatures:  "FEATURES",
+	VerbWhy:       "WHY",
+	VerbMove:      "MOVE",
+	VerbKeptBy:    "KEPT_BY",
+	VerbHere:      "HERE",
+	VerbReserve:   "RESERVE",
+	VerbUnreserve: "UNRESERVE",
 }
 
 // String returns the verb as clients send it.

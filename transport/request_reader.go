@@ -159,7 +159,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere:
+		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -268,6 +268,9 @@ var settingsOf = [...][]int{
 	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},
 	VerbKeptBy:  {setUser, setFence, setExtras},
 	VerbWhy:     {setUser, setLocks},
+
+	VerbReserve:   {setUser, setExtras},
+	VerbUnreserve: {setUser, setLocks, setExtras},
 }
 
 var processSettings = []int{setHost, setPID, setStart, setBoot}
@@ -291,6 +294,8 @@ func (r *Reader) request(verb Verb) Request {
 		if q.Fault == nil && q.PID == 0 {
 			q.Fault = Faultf(WordBadRequest, "autounlock needs the pid of a process")
 		}
+	case (verb == VerbReserve || verb == VerbUnreserve) && q.Ticket.Fence == 0:
+		q.Fault = Faultf(WordBadRequest, "%v needs a ticket", verb)
 	case verb == VerbKeptBy && (q.Fence == 0 || q.User == ""):
 		q.Fault = Faultf(WordBadRequest, "KEPT_BY needs the fence and the user of a hold")
 	case (verb == VerbAnchor || verb == VerbMove) && (q.Fence == 0 || q.PID == 0 || q.Host == ""):

@@ -297,6 +297,7 @@ func TestAppendWritesTheBytesOfIPCLocker(t *testing.T) {
 
 func FuzzReader(f *testing.F) {
 	f.Add([]byte("user U\nlocks A B\nblock 1\ntimeout 600\nautounlock 1\npid 42\nhostname h\nLOCK\n\nEOF\n\n"))
+	f.Add([]byte("proto 2\nuser u\ntake 3\nreplace 1\nreason a b\nreserve " + someTicket[3:] + "\nLOCK\nticket " + someTicket + "\nUNRESERVE\n"))
 	f.Add([]byte("proto 2\nrequest 0a0000000000000000000000000000ff\nchoice all\nmode slots 3\nlease 1.5\nfence 9\nLOCK\nCANCEL\n"))
 	f.Add([]byte("proto 2\nuser U\nfence 3\npid 9\nhostname h\nstart 5\nboot b/1\nANCHOR\n\n"))
 	f.Add([]byte("\r\npost / http/1.1\r\nHost: a\r\n\r\nuser U\nlocks a\nBREAK_LOCK\n"))

@@ -133,6 +133,16 @@ func (c *Client) Snapshot(ctx context.Context, stale bool) (io.ReadCloser, error
 	return d, nil
 }
 
+// Slots lists the locks that have a stored count, or holders in slots mode.
+func (c *Client) Slots(ctx context.Context) ([]api.Pool, error) {
+	return call[[]api.Pool](ctx, c, get("/v1/slots"))
+}
+
+// SetSlots stores or deletes the count of a lock's slots. It is for administrators.
+func (c *Client) SetSlots(ctx context.Context, r api.SlotsRequest) (api.SlotsAnswer, error) {
+	return call[api.SlotsAnswer](ctx, c, post("/v1/slots", r))
+}
+
 // Pauses lists the paused locks and the drained hosts.
 func (c *Client) Pauses(ctx context.Context) (api.Pauses, error) {
 	return call[api.Pauses](ctx, c, get("/v1/pauses"))

@@ -23,6 +23,7 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
+import copy
 import errno
 import functools
 import itertools
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     import ssl
     from types import FrameType
 
-__all__ = ["Busy", "Choice", "Deadlock", "Error", "Lock", "Lost", "Unavailable", "all_of", "any_of"]
+__all__ = ["Busy", "Choice", "Deadlock", "Error", "Lock", "Lost", "Replaced", "Stale", "Unavailable", "all_of", "any_of"]
 __version__ = "1.0.0"
 
 # Times in seconds.
@@ -57,12 +58,15 @@ _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a
 _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _TICK = 1  # the longest sleep of any thread
 _MIN_LEASE = 2  # leaves time for an election between two renewals
+_RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
 _MAX_LINE = 1 << 16
 _MAX_NAMES = 64
 _MAX_INSIDE = 16
+_MAX_TAKE = 4096
+_MAX_REASON = 256
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
-_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long")
+_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "stale")
 
 _SYSTEM_CONFIG = "/etc/lockerd/client.toml"
 _MAX_CONFIG = 1 << 16
@@ -103,6 +107,14 @@ class Deadlock(Error):
 
 class Lost(Error):
     """The hold ended before release() was called."""
+
+
+class Replaced(Error):
+    """A newer request with newest or replace has come."""
+
+
+class Stale(Error):
+    """The reservation of the ticket has ended, or is for another lock."""
 
 
 class Unavailable(Error):
@@ -167,7 +179,13 @@ class Lock:
     on_lost: a function that a background thread calls with the cause when the hold is lost.
     user: the owner that others see. The default is HOST_PID_USER.
     shared: any number of shared holders may have the lock together.
-    slots: at most this many holders may have the lock together.
+    slots: the lock has so many slots, unless the cluster has stored a count. The holder gets one.
+    take: take so many slots, or so many names of any_of.
+    newest: drop the older waiters that gave newest or replace.
+    replace: like newest, and a holder that gave replace loses the lock. After such a loss, the next
+        holder waits for the release, but at most for so many seconds.
+    reason: a text for the people who wait.
+    ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
     reentrant: if the thread or task already holds the lock, use that hold.
@@ -187,6 +205,11 @@ class Lock:
         priority: int = 0,
         reentrant: bool = False,
         servers: str | Sequence[str] | None = None,
+        take: int | None = None,
+        newest: bool = False,
+        replace: float | None = None,
+        reason: str = "",
+        ticket: str | None = None,
     ) -> None:
         _check_timeout(timeout)
         if shared and slots is not None:
@@ -196,7 +219,19 @@ class Lock:
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
         self._choice = _choice(*name) if isinstance(name, Choice) else None
         self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
-        self._terms = _Terms(mode, float(lease or 0), _whole("priority", priority, -10000, 10000), user)
+        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= 3600):
+            raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
+        self._terms = _Terms(
+            mode,
+            float(lease or 0),
+            _whole("priority", priority, -10000, 10000),
+            user,
+            take=0 if take is None else _whole("take", take, 1, _MAX_TAKE),
+            newest=newest or replace is not None,
+            replace=float(replace or 0),
+            reason=_encode(re.sub("[\x00-\x1f\x7f]", " ", reason))[:_MAX_REASON].decode("utf-8", "ignore"),
+            ticket="" if ticket is None else _ticket(ticket),
+        )
         self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
         self._cluster = _Background(lambda: _find_cluster(servers)).result()
         self._turns = _Turns()
@@ -232,7 +267,13 @@ class Lock:
             return ()
         choice = self._wish()
         names = [name for name in choice.names if name in request.granted]
-        return tuple(names if choice.kind == "all" else names[:1])
+        return tuple(names[: self._terms.names(choice, bool(request.slots))])
+
+    @property
+    def slots(self) -> tuple[int, ...]:
+        """The numbers of the granted slots, from 0. With all_of, each name of granted has the same amount."""
+        request = self._turns.grant()
+        return tuple(n for name in self.granted for n in request.slots.get(name, ())) if request else ()
 
     @property
     def lost(self) -> threading.Event:
@@ -281,6 +322,32 @@ class Lock:
         if use := self._turns.to_release():
             use.ended = True
             await use.run_async(use.releasing())
+
+    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> None:
+        """Waits like acquire, and takes the lock without a process, until unreserve or for limit seconds.
+
+        keep must store the ticket that it gets, or pass it on. Only then does the reservation become
+        independent of this process. After any exception, the reservation is ended.
+        """
+        if self._terms.ticket or self._terms.lease:
+            raise ValueError("a reservation can have neither a ticket nor a lease")
+        if limit is not None and not 0 < limit <= 1e9:
+            raise ValueError(f"the limit must be None, or above 0 and at most 1e9 seconds, not {limit!r}")
+        taker = copy.copy(self)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=float(limit or 0), lease=_RESERVE_LEASE)
+        taker._on_lost, taker._reentrant = None, False
+        with taker:
+            request = cast(_Request, taker._turns.grant())
+            keep(request.ticket())
+            _Background(lambda: request.use_ticket("RESERVE", _PATIENCE)).result()
+            request.reserved = True
+
+    def unreserve(self) -> None:
+        """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
+        if not self._terms.ticket:
+            raise ValueError("unreserve needs a Lock with a ticket")
+        request = _Request(_Use(self, None, blocks_thread=True), [])
+        _Background(lambda: request.use_ticket("UNRESERVE", _PATIENCE)).result()
 
     def fileno(self) -> int:
         """Returns a descriptor for the pass_fds of a subprocess, which then keeps the lock as a forked child does."""
@@ -372,6 +439,30 @@ class _Terms(NamedTuple):
     lease: float
     priority: int
     user: str | None
+    take: int = 0
+    newest: bool = False
+    replace: float = 0
+    reason: str = ""
+    ticket: str = ""
+    secret: str = ""  # of a new reservation
+    limit: float = 0
+
+    def pools(self) -> str:
+        """Returns the settings that need the feature "pools"."""
+        settings = {
+            "take": self.take,
+            "newest": int(self.newest),
+            "replace": int(self.replace > 0),
+            "notice": self.replace,
+            "reason": self.reason,
+            "ticket": self.ticket,
+            "reserve": self.secret,
+        }
+        return "".join(f"{key} {value}\n" for key, value in settings.items() if value)
+
+    def names(self, choice: Choice, pooled: bool) -> int:
+        """Returns how many names of a choice the request needs. pooled says that the locks have slots."""
+        return len(choice.names) if choice.kind == "all" else 1 if pooled else self.take or 1
 
 
 def _caller() -> object:
@@ -489,6 +580,7 @@ class _Use:
         self.deadline = time.monotonic() + (math.inf if self.timeout is None else self.timeout)
         self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
         self.serial = next(_serials)
+        self.began = _lease_clock()
         self.block: _Block | None = None
         self.request: _Request | None = None
         self.fence = 0  # set when acquire succeeds
@@ -573,7 +665,7 @@ class _Use:
         self._turns.unconfirmed = None if settled else self
         if not settled:
             raise Unavailable(f"no server has confirmed the release of {name}; still trying. The last was {request.problem}")
-        if request.cause:
+        if request.cause and not request.reserved:
             raise Lost(f"the lock {name} was lost before its release: {request.cause}")
 
     def _notify(self) -> None:
@@ -607,16 +699,30 @@ class _Use:
         return [(use, r) for r in requests for use in r.uses if use.fence and use.is_open()]
 
     def _reenter(self) -> bool:
-        enough = all if self.choice.kind == "all" else any
         for outer, request in self._holds():
-            fits = request.terms.mode in ("exclusive", self.lock._terms.mode)
-            if outer.caller is self.caller and fits and enough([name in request.granted for name in self.choice.names]):
+            if outer.caller is self.caller and self._fits_into(request):
                 request.uses = [*filter(_Use.is_open, request.uses), self]
                 self.request = request
                 if not outer.is_open():
                     self._fail(Error(f"another thread has released {self.lock.name} during a reentrant acquire()"))
                 return True
         return False
+
+    def _fits_into(self, outer: _Request) -> bool:
+        terms = self.lock._terms
+        held = [name for name in self.choice.names if name in outer.granted]
+        if len(held) < terms.names(self.choice, bool(outer.slots)) or terms.ticket:
+            return False
+        if outer.slots:
+            return self._shares_with(outer) and len(outer.slots[held[0]]) >= terms.take
+        return outer.terms.mode in ("exclusive", terms.mode)
+
+    def _shares_with(self, outer: _Request) -> bool:
+        """Reports whether this call may get a lock beside the outer hold. Only the cluster knows if there is room."""
+        terms = self.lock._terms
+        if terms.ticket or (outer.slots and (terms.take or terms.mode.startswith("slots"))):
+            return True
+        return outer.terms.mode == terms.mode != "exclusive"
 
     def _outer_holds(self) -> list[_Request]:
         """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
@@ -628,8 +734,7 @@ class _Use:
             return []
         enough = any if self.choice.kind == "all" else all
         for outer, request in self._holds():
-            compatible = request.terms.mode == self.lock._terms.mode != "exclusive"
-            in_the_way = not compatible and enough([n in request.granted for n in self.choice.names])
+            in_the_way = not self._shares_with(request) and enough([n in request.granted for n in self.choice.names])
             if self._stalls(outer):
                 if in_the_way:
                     self._fail(
@@ -720,6 +825,8 @@ class _Request:
         self.id = os.urandom(16).hex()
         self.fence = 0
         self.granted: list[str] = []
+        self.slots: dict[str, list[int]] = {}  # by lock
+        self.reserved = False  # the hold has become a reservation, and must stay
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
@@ -774,7 +881,7 @@ class _Request:
                 self.error = e
                 self._wake()
         self._switch(None)
-        if self._in_cluster:
+        if self._in_cluster and not self.reserved:
             self.give_back(math.inf)
         _requests.discard(self)
         with self._anchoring:
@@ -796,11 +903,31 @@ class _Request:
         if old:
             old.close()
 
+    def _user(self, host: str) -> str:
+        return _word("user", self.terms.user or f"{host}_{self._first.pid}_{_user_name()}")
+
+    def ticket(self) -> str:
+        return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
+
+    def use_ticket(self, verb: str, patience: float) -> None:
+        """Sends RESERVE or UNRESERVE."""
+
+        def text(conn: _Connection) -> str:
+            conn.require("pools")
+            names = " ".join(self.granted or self._first.choice.names)
+            return f"user {self._user(_hostname())}\nlocks {names}\nticket {self.ticket()}\n{verb}\n"
+
+        search = _Search(self, text, final=_FINAL_ERRORS, is_lock=True)
+        conn, reply = search.run(patience)
+        conn.close()
+        ended_by_us = verb == "UNRESERVE" and reply.error == "stale" and search.sent > 1
+        if reply.error and not ended_by_us:
+            raise reply.refusal(self._first.lock.name)
+
     def _obtain(self) -> None:
         use, name = self._first, self._first.lock.name
         host = _hostname()
-        user = _word("user", self.terms.user or f"{host}_{use.pid}_{_user_name()}")
-        self._settings = f"user {user}\nlocks {' '.join(use.choice.names)}\n"
+        self._settings = f"user {self._user(host)}\nlocks {' '.join(use.choice.names)}\n"
         self._process = f"pid {use.pid}\nhostname {host}\n{_process()}"
         patience = _SHORT_PATIENCE if use.timeout == 0 else _PATIENCE
         # Even the shortest timeout gets a free lock.
@@ -824,15 +951,16 @@ class _Request:
             break
         if reply.error:
             self._in_cluster = self._turn > 1
-            raise Error(f"the server refuses the lock {name}: {reply.text}")
+            raise reply.refusal(name)
         if not reply.locked:
             self._in_cluster = False
             raise Busy(f"{name} is held by {reply.owner or 'another owner'}")
-        if not reply.fence or not reply.names or not set(reply.names) <= set(use.choice.names):
+        if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(use.choice.names)):
             raise Error(f"the server sent no fence for {name}; is it a server of IPC::Locker?")
         self._renewed = conn.asked
         if self._lease_left() <= 0:
             raise Unavailable(f"the grant of {name} took most of its lease; use a longer lease")
+        self.slots = dict(zip(reply.names, reply.slots))
         self.granted, self.fence = reply.names, reply.fence
 
     def _timed_out(self, conn: _Connection) -> Busy:
@@ -841,7 +969,12 @@ class _Request:
 
     def _lock_text(self, conn: _Connection) -> str:
         use, terms = self._first, self.terms
-        text = f"choice {use.choice.kind}\nmode {terms.mode}\nblock {use.timeout != 0:d}\ntimeout 0\nautounlock 1\n"
+        text = f"choice {use.choice.kind}\nmode {terms.mode}\nblock {use.timeout != 0:d}\ntimeout {terms.limit}\nautounlock 1\n"
+        if pools := terms.pools():
+            conn.require("pools")
+            text += pools
+        if terms.newest:
+            text += f"age {_lease_clock() - use.began:.3f}\n"
         if terms.lease:
             text += f"lease {math.ceil(terms.lease * 1000) / 1000:.3f}\n"
         if terms.priority:
@@ -960,6 +1093,8 @@ class _Request:
                     heard, pending = _lease_clock(), False
                 if conn.cause:
                     return conn.cause
+                if conn.ending:
+                    self._report(conn.ending)
                 now, renew = _lease_clock(), self._renewed + interval
                 due = conn.asked + min(self._tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
                 if now < due:
@@ -975,9 +1110,18 @@ class _Request:
             return conn.cause
 
     def _lose(self, cause: str) -> None:
+        self._report(cause)
+        while self.terms.secret and self.is_wanted():  # a reservation cannot be renewed, so it looks lost
+            time.sleep(0.01)
+        self._in_cluster = bool(self.terms.secret)
+
+    def _report(self, cause: str) -> None:
+        """Tells the program of a loss. An ending hold stays in the cluster until the release."""
         self._check()
+        if self.cause:
+            return
         uses = {id(use.lock): use for use in self.uses if use.is_open()}
-        self.cause, self._in_cluster = cause, False
+        self.cause = cause
         self.lost.set()
         for use in uses.values():
             threading.Thread(target=self._report_loss, args=(use,), name="lockerd", daemon=True).start()
@@ -990,6 +1134,10 @@ class _Request:
 
     def give_back(self, patience: float) -> None:
         """Sends UNLOCK. Without a fence, it ends a waiter or a hold, and makes the cluster refuse a late LOCK."""
+        if self.fence and self.terms.secret:
+            with contextlib.suppress(Error):  # usually the reservation has ended already
+                self.use_ticket("UNRESERVE", patience)
+            return
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         conn, reply = _Search(self, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
@@ -1253,6 +1401,11 @@ class _Reply:
         self.fence = 0
         self.names: list[str] = []
         self.watchers: dict[_Address, str] = {}  # ports of nodes on this host, with each node's instance
+        self.slots: list[list[int]] = []  # for each of names
+
+    def refusal(self, name: str) -> Error:
+        kind = {"replaced": Replaced, "stale": Stale}.get(self.error, Error)
+        return kind(f"the server refuses the lock {name}: {self.text}")
 
 
 class _Connection:
@@ -1266,6 +1419,7 @@ class _Connection:
         self.features: list[str] = []
         self.waits_for = ""  # the holder, once this server has queued our request
         self.cause = ""  # from the line "lost"
+        self.ending = ""  # the cause in the line "ending"
         self.asked = 0.0  # the time of the last request, by _lease_clock
         self.events = selectors.EVENT_WRITE
         self._tls = None if isinstance(address, str) or not cluster.tls else cluster.tls.context()
@@ -1291,6 +1445,10 @@ class _Connection:
             except OSError as e:
                 if e.errno is None:  # it comes from a signal handler
                     raise
+
+    def require(self, feature: str) -> None:
+        if feature not in self.features:
+            raise _Refusal(f'it lacks the feature "{feature}"; upgrade it')
 
     def is_alive(self) -> bool:
         """Reports whether the connection is still open. It discards the replies."""
@@ -1346,6 +1504,10 @@ class _Connection:
             return _Reply(word)
         elif word == "lost":
             self.cause = _printable("".join(text.split()[1:2])) or "unknown"
+        elif word == "ending":
+            self.ending = _printable("".join(text.split()[1:2])) or "unknown"
+        elif word == "slots" and re.fullmatch("[0-9]{1,10}([,:][0-9]{1,10})*", text):
+            status.slots = [[int(n) for n in part.split(",")] for part in text.split(":")]
         elif word == "owner":
             status.owner = _printable(text)
         elif word == "locked":
@@ -1475,6 +1637,13 @@ def _word(what: str, text: object) -> str:
         raise TypeError(f"a {what} must be a str, not {type(text).__name__}")
     if not 1 <= len(_encode(text)) <= 1024 or re.search("[\x00-\x20\x7f]", text):
         raise ValueError(f"a {what} needs 1 to 1024 bytes without blanks or control characters: {text[:80]!r}")
+    return text
+
+
+def _ticket(text: str) -> str:
+    text = text.strip(" \t\r\n\"'\xa0\ufeff")
+    if not re.fullmatch("[0-9]{1,20}-[0-9a-fA-F]{32}", text):
+        raise ValueError("a ticket is a number, a dash and 32 hexadecimal digits")
     return text
 
 

@@ -14,8 +14,8 @@ type Hold struct {
 	Locks      []string    `json:"locks"`
 	Owner      string      `json:"owner"`
 	Fence      uint64      `json:"fence"`
-	Mode       string      `json:"mode"` // exclusive, shared or slots
-	Slots      uint32      `json:"slots,omitempty"`
+	Mode       string      `json:"mode"`            // exclusive, shared or slots
+	Slots      uint32      `json:"slots,omitempty"` // the count of Lock: see Pool
 	Host       string      `json:"host,omitempty"`
 	PID        int32       `json:"pid,omitempty"`
 	GrantedAgo int64       `json:"granted_ms_ago"`
@@ -31,13 +31,19 @@ type Hold struct {
 	Failover int64 `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
 	Overdue  bool  `json:"overdue,omitempty"`     // its host has been silent for longer than that
 	Pinned   bool  `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over
+
+	Used     uint32   `json:"used,omitempty"`    // how many slots of Lock all holders have together
+	Numbers  []uint32 `json:"numbers,omitempty"` // this hold's slots, from 0: the same amount for each of Locks
+	Reason   string   `json:"reason,omitempty"`
+	Reserved bool     `json:"reserved,omitempty"` // the hold is a reservation
+	Under    uint64   `json:"under,omitempty"`    // the fence of the reservation whose ticket and slots this hold uses
 }
 
 // Ending says why a holder has been told to end its job.
 type Ending struct {
-	Cause string `json:"cause"`        // broken or limit
-	By    string `json:"by,omitempty"` // the user who broke the hold
-	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on
+	Cause string `json:"cause"`        // broken, limit, replaced or unreserved
+	By    string `json:"by,omitempty"` // the user who caused it
+	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on; 0 for a reservation, which waits for its commands
 }
 
 // Suspension says who suspended a hold, when, and where the job's checkpoint is.
@@ -61,8 +67,11 @@ type Waiter struct {
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`
 
-	Priority   int32 `json:"priority,omitempty"`
-	Deadlocked bool  `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
+	Priority   int32  `json:"priority,omitempty"`
+	Deadlocked bool   `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
+	Take       uint32 `json:"take,omitempty"`       // the number of slots, or in other modes of locks
+	Newest     bool   `json:"newest,omitempty"`
+	Reason     string `json:"reason,omitempty"`
 }
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.
@@ -82,6 +91,7 @@ type Event struct {
 	Cause   string   `json:"cause,omitempty"`   // why a hold or a wait ended
 	By      string   `json:"by,omitempty"`      // the user who broke, suspended or resumed the hold, or who asked for the order
 	Context string   `json:"context,omitempty"` // path of the checkpoint file of a suspended hold's job
+	Numbers []uint32 `json:"numbers,omitempty"` // as in Hold
 
 	Order      uint64   `json:"order,omitempty"`
 	Action     string   `json:"action,omitempty"`

@@ -10,6 +10,9 @@ type Why struct {
 	Waiters []Waiter `json:"waiters"` // the first 20 waiters, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 finished runs, the latest first
 
+	Used  uint32 `json:"used,omitempty"`  // the slots that are held
+	Slots uint32 `json:"slots,omitempty"` // their count: see Pool
+
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count.
 	Usual *int64 `json:"usual_ms,omitempty"`

@@ -134,7 +134,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 			}
 			maps.DeleteFunc(notices, hasTime)
 			for _, h := range holds {
-				if h.Ending != nil {
+				if h.Ending != nil && !h.Reserved {
 					notices[h.Fence] = notice{h.Owner, asked.Add(time.Duration(h.Ending.Left) * time.Millisecond)}
 				}
 			}

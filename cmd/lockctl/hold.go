@@ -82,6 +82,11 @@ func (p *program) lockServers(ctx context.Context) ([]string, error) {
 	if o, err := p.options(); err != nil || len(o.Hosts) > 0 && p.addr == "" && p.socket == "" && os.Getenv("LOCKERD_HTTP") == "" {
 		return nil, err // client.toml has chosen the cluster
 	}
+	return p.clientPort(ctx)
+}
+
+// clientPort returns the client port of the node that lockctl asks, or nil if it reports none.
+func (p *program) clientPort(ctx context.Context) ([]string, error) {
 	self, err := ask(ctx, p, (*admin.Client).Status)
 	if err != nil {
 		return nil, err

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -120,10 +120,14 @@ func (p *program) printTable(t api.Locks, vacant string) {
 		}
 	}
 	w := p.columns()
-	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE")
+	head := "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE"
+	if slices.ContainsFunc(t.Holds, func(h api.Hold) bool { return h.Reason != "" }) || slices.ContainsFunc(t.Waiters, func(v api.Waiter) bool { return v.Reason != "" }) {
+		head += "\tREASON"
+	}
+	fmt.Fprintln(w, head)
 	for i, h := range t.Holds {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d\n",
-			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters)
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d%s\n",
+			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters, reasonCell(h.Reason))
 		for _, v := range after[i] {
 			printWaiter(w, v)
 		}
@@ -139,11 +143,16 @@ func (p *program) printTable(t api.Locks, vacant string) {
 	p.printSuspended(t.Holds)
 }
 
-func holdMode(h api.Hold) string {
-	mode := h.Mode
-	if h.Mode == "slots" {
-		mode += " " + strconv.Itoa(int(h.Slots))
+// reasonCell returns an optional last cell of a row.
+func reasonCell(reason string) string {
+	if reason == "" {
+		return ""
 	}
+	return "\t" + plain(reason)
+}
+
+func holdMode(h api.Hold) string {
+	mode := explain.Mode(h)
 	if h.Doubt != nil {
 		mode += ", " + h.Doubt.State
 	}
@@ -170,7 +179,7 @@ func printWaiter(w io.Writer, v api.Waiter) {
 	if v.Deadlocked {
 		what += " (deadlock)"
 	}
-	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d\n", what, plain(v.Owner), plain(v.Mode), process(v.Host, v.PID), duration(v.Waited), v.Place)
+	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d%s\n", what, plain(v.Owner), explain.Wish(v), process(v.Host, v.PID), duration(v.Waited), v.Place, reasonCell(v.Reason))
 }
 
 func (p *program) printSuspended(holds []api.Hold) {

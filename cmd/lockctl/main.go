@@ -31,6 +31,7 @@ const (
 	exitOK       = 0
 	exitRefused  = 1
 	exitNoAnswer = 69
+	exitBusy     = 75
 	exitThawed   = 76
 )
 
@@ -147,6 +148,7 @@ signal n ended the command. Otherwise:
   64  wrong option or argument
   69  no answer: the node cannot be reached, or the cluster has no leader
   74  the output cannot be written; a freeze whose number cannot be printed is undone
+  75  reserve gave up on a busy lock
   76  a freeze ended, or may have ended, before its command or before lockctl thaw or fsthaw;
       lockctl has ended the command if it still ran
  126  the command cannot be executed
@@ -212,6 +214,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
+	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.unreserveCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
 	getopt.Decimal(root)

@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/spf13/cobra"
 )
 
@@ -67,7 +68,9 @@ func (p *program) printEvent(e api.Event, line []byte) error {
 	if e.Fence != 0 {
 		text += fmt.Sprintf("  fence %d", e.Fence)
 	}
-	if e.Mode != "exclusive" && e.Mode != "" {
+	if len(e.Numbers) > 0 {
+		text += "  " + explain.Slots(e.Numbers, len(e.Locks))
+	} else if e.Mode != "exclusive" && e.Mode != "" {
 		text += "  " + plain(e.Mode)
 	}
 	if e.Kind == "suspended" {

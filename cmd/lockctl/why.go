@@ -66,7 +66,7 @@ func (p *program) printQueue(why api.Why) {
 		if v.Away {
 			note = "\tpassed over"
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s%s\n", v.Place, plain(v.Owner), plain(v.Mode), v.Priority, duration(v.Waited), note)
+		fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s%s\n", v.Place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
 	}
 	w.Flush()
 	if more := why.Queue - len(why.Waiters); more > 0 {

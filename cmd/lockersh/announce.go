@@ -62,7 +62,7 @@ func summary(why api.Why, owner string) string {
 	switch {
 	case len(why.Holders) > 0:
 		h := why.Holders[0]
-		line += fmt.Sprintf(" is held by %s (for %s)", explain.Name(h.Owner), explain.Duration(h.GrantedAgo))
+		line += fmt.Sprintf(" is %s by %s (for %s)", explain.Held(h.Hold), explain.Name(h.Owner), explain.Duration(h.GrantedAgo))
 		if why.Holds > 1 {
 			line += fmt.Sprintf(" and %d more", why.Holds-1)
 		}
@@ -71,6 +71,7 @@ func summary(why api.Why, owner string) string {
 	default:
 		line += " is kept for an earlier request"
 	}
+	line += explain.Obstacle(why)
 	for _, w := range why.Waiters {
 		if transport.FromUTF8(w.Owner) == owner {
 			line += fmt.Sprintf("; your place is %d of %d", w.Place, why.Queue)

@@ -29,6 +29,7 @@ Usage: lockersh --lock NAME [OPTION]... COMMAND...
        lockersh --lock NAME [OPTION]... -c COMMAND
        lockersh --lock NAME [OPTION]... --for PID
        lockersh --lock NAME --release [--for PID]
+       lockersh --ticket TICKET [OPTION]... COMMAND...
        lockersh --locklist [--json]
 
 lockersh waits for the lock, runs the command, and releases the lock when the
@@ -46,6 +47,8 @@ Examples:
   lockersh --lock lic1:lic2:lic3 --timeout 600 simulate   any one of 3 locks
   lockersh --lock db --all --lock disk --shared backup    both locks, shared
   lockersh --lock build --slots 4 make                    at most 4 holders
+  lockersh --lock gpu --slots 8 --take 3 train            3 of 8 slots
+  lockersh --lock deploy --newest -- ./deploy             drop older waiters
   lockersh --lock job1 --checkpoint /shared/ckpt -- ./job >>log 2>&1
                                                           resumable on any host
   lockersh --lock db -w 5 -c 'cd /data && make'           options of flock
@@ -69,6 +72,7 @@ short for --wait-all, and -E for --exec.
 The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
+  LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
   LOCKER_ID       a mark that is different for each hold
   LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
 
@@ -119,10 +123,11 @@ Exit status: that of the command, 128+n if signal n ended it, or
    75  gave up waiting (--timeout), or the lock is busy (--try); or the
        command's checkpoint cannot be restored now
    76  the lock was lost, and lockersh ended the command; or --release found
-       that the process does not hold the lock
+       that the process does not hold the lock; or the ticket is stale
    77  deadlock: lockersh runs inside a hold that it would wait for forever;
        or --for would wait for a hold of its own process
    79  the command was saved to disk, and the cluster keeps its lock for it
+   80  a newer request with --newest or --replace has come; nothing was run
   126  the command cannot be executed
   127  the command does not exist
   169  the command was saved and ended, by signal 41 or at its own request
@@ -162,6 +167,8 @@ type settings struct {
 	busyStatus int
 	onLostRun  string
 	reentrant  bool
+	printEnv   bool
+	ticket     string      // the value of --ticket
 	outer      []outerHold // the holds that this lockersh runs under
 
 	// The hooks of the client send to these channels.
@@ -202,7 +209,10 @@ type raw struct {
 	failover               failoverTime
 	timeout, hold, lease   getopt.Seconds
 	grace, connectDelay    getopt.Seconds
-	slots                  uint32
+	slots, take            uint32
+	newest, replace        bool
+	reason, ticket         string
+	printEnv               bool
 	fenceFD, connectTries  int
 	onLost                 string
 	try, shared, all       bool
@@ -231,7 +241,12 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if client.toml or IPCLOCKER_HOST names servers")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
 	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
-	fs.Uint32Var(&r.slots, "slots", 0, "share the lock among at most `N` holders; all of them must give the same N")
+	fs.Uint32Var(&r.slots, "slots", 0, "the lock has `N` slots; take one. A count from lockctl slots overrules N, and otherwise the smallest N among the holders applies")
+	fs.Uint32Var(&r.take, "take", 0, "take `N` slots in one step; of several locks without slots, take any N")
+	fs.StringVar(&r.ticket, "ticket", "", "run under the reservation with this `TICKET` from lockctl reserve; @FILE reads it from a file")
+	fs.StringVar(&r.reason, "reason", "", "`TEXT` that waiters see")
+	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
+	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "wait no longer than this for the lock, and then end with status 75; 0 means no limit")
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
@@ -261,6 +276,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.killRest, "kill-rest", false, "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace")
 	fs.BoolVar(&r.exec, "exec", false, "run the command in the process of lockersh, as IPC::Locker does")
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
+	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
 	fs.BoolVar(&r.release, "release", false, "release a lock that --for took. Its holder is the process of --for, or else the process that calls lockersh")
 	fs.IntVar(&r.fenceFD, "fence-fd", -1, "write the fencing token and a newline to the inherited descriptor `N`; it stays open for the command")
 	fs.Lookup("fence-fd").DefValue = "0" // so that the help shows no default
@@ -276,7 +292,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)
-	getopt.Later(fs, "failover")
+	getopt.Later(fs, "failover", "take", "ticket", "reason", "newest", "replace", "print-env")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -317,7 +333,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, err
 	}
 	// Later checks refuse an empty --for or --on-lost-run, with messages of their own.
-	except := []string{"for", "on-lost-run"}
+	except := []string{"for", "on-lost-run", "reason"}
 	if r.hosts != "" || r.path != "" { // if --dhost or --path names the server, the other server options may be empty
 		except = append(except, "dhost", "port", "path")
 	}
@@ -359,7 +375,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return s, nil
 	}
 	s.locker.Locks, s.suspect = r.locks.list, r.locks.suspect
-	if len(s.locker.Locks) == 0 {
+	if len(s.locker.Locks) == 0 && (r.ticket == "" || r.release || r.locks.empty) {
 		return nil, errors.New("--lock not specified; see --help")
 	}
 	s.warnOfNames(&r)
@@ -367,6 +383,9 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, err
 	}
 	if err := s.readFailover(&r, fs.Changed("for")); err != nil {
+		return nil, err
+	}
+	if err := s.readPool(&r, fs); err != nil {
 		return nil, err
 	}
 	if err := s.readTerms(&r, fs, at); err != nil {
@@ -393,6 +412,10 @@ func (at site) parse(args []string) (*settings, error) {
 func (s *settings) readCommand(r *raw, words []string, literal bool) (err error) {
 	if len(words) == 0 || words[0] == "" {
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
+	}
+	s.locker.Command = programName(words, literal)
+	if r.command != "" {
+		s.locker.Command = programName([]string{r.command}, false)
 	}
 	if s.job.Argv = words; !literal {
 		s.job.Argv = s.shellCommand(words)

@@ -175,8 +175,10 @@ func exitStatus(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, client.ErrLost):
+	case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrStale):
 		return exitLost
+	case errors.Is(err, client.ErrReplaced):
+		return exitReplaced
 	case errors.Is(err, client.ErrDeadlock):
 		return exitDeadlock
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
@@ -190,19 +192,22 @@ func exitStatus(err error) int {
 // environment returns the variables that describe the lock to the command, as changes to our own
 // environment. The parameter pid is the process of the hold.
 func (s *settings) environment(l *client.Locker, id string, pid int) []string {
-	changes := append(lockVariables(l.LockNames(), l.Fence()), holdsVariable+"="+s.holdsValue(l, pid), job.Mark(id))
+	changes := append(s.grantVariables(l.Grant()), holdsVariable+"="+s.holdsValue(l, pid), job.Mark(id))
 	if s.batch.restores() {
 		changes = append(changes, fencefile.Variable+"="+fencefile.Path(s.batch.Lock))
 	}
 	return changes
 }
 
-// lockVariables returns LOCKER_LOCK and LOCKER_FENCE as changes to the environment. If there is
+// lockVariables returns LOCKER_LOCK, LOCKER_FENCE and any slots as changes to the environment. If there is
 // no fence, the second change is the name without "=". Such a change unsets the variable.
-func lockVariables(locks []string, fence uint64) []string {
-	changes := []string{"LOCKER_LOCK=" + strings.Join(locks, ":"), "LOCKER_FENCE"}
-	if fence != 0 {
-		changes[1] += "=" + strconv.FormatUint(fence, 10)
+func lockVariables(g client.Grant) []string {
+	changes := []string{"LOCKER_LOCK=" + strings.Join(g.Locks, ":"), "LOCKER_FENCE"}
+	if g.Fence != 0 {
+		changes[1] += "=" + strconv.FormatUint(g.Fence, 10)
+	}
+	if len(g.Slots) > 0 {
+		changes = append(changes, slotsVariable+"="+transport.JoinSlots(g.Slots, len(g.Locks)))
 	}
 	return changes
 }

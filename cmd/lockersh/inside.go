@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -42,7 +43,7 @@ func outerHolds(value string) (list []outerHold) {
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
 func (s *settings) holdsValue(l *client.Locker, pid int) string {
-	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(), l.User()}
+	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0), l.User()}
 	var words []string
 	for _, h := range append(slices.Clone(s.outer), own) {
 		if h.Fence != 0 { // a server of IPC::Locker gives no fences
@@ -54,18 +55,70 @@ func (s *settings) holdsValue(l *client.Locker, pid int) string {
 
 const exclusive = "exclusive"
 
-func (s *settings) mode() string {
+// mode returns the mode of a hold for holdsVariable. numbered says that the hold has slot numbers.
+func (s *settings) mode(numbered bool) string {
 	switch {
 	case s.locker.Shared:
 		return "shared"
-	case s.locker.Slots > 0:
+	case s.locker.Slots > 0 || numbered:
 		return fmt.Sprint("slots", s.locker.Slots)
 	}
 	return exclusive
 }
 
 // fitsInto reports whether the outer hold h is exclusive, or has the requested mode.
-func (s *settings) fitsInto(h outerHold) bool { return h.mode == exclusive || h.mode == s.mode() }
+func (s *settings) fitsInto(h outerHold) bool {
+	return h.mode == exclusive || h.mode == s.mode(false) || h.inSlots() && s.takesSlots(true)
+}
+
+func (h outerHold) inSlots() bool { return strings.HasPrefix(h.mode, "slots") }
+
+// shareOf returns the part of the outer hold h that covers the request, or nil.
+func (s *settings) shareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
+	held, err := s.locksHeldBy(ctx, h)
+	n := s.wantedNames(h.inSlots())
+	if err != nil || len(held) < n {
+		return nil, err
+	}
+	g := &client.Grant{Locks: held[:n], Fence: h.Fence}
+	if !s.takesSlots(h.inSlots()) {
+		return g, nil
+	}
+	take := max(1, s.locker.Take)
+	for _, name := range g.Locks {
+		switch numbers, err := s.slotsHeldBy(ctx, h, name); {
+		case err != nil:
+			return nil, err
+		case len(numbers) >= int(take):
+			g.Slots = append(g.Slots, numbers[:take]...)
+		case s.locker.Take > 0: // without --take, a slot of an older cluster needs no number
+			return nil, nil
+		}
+	}
+	return g, nil
+}
+
+// slotsHeldBy returns the slots that the outer hold h has in one lock. An exclusive hold has them all.
+func (s *settings) slotsHeldBy(ctx context.Context, h outerHold, name string) (numbers []uint32, err error) {
+	l, err := client.New(s.locker)
+	if err != nil {
+		return nil, misuse{err}
+	}
+	if !h.inSlots() {
+		why, _ := l.Why(ctx, name) // an older server has no stored count
+		for n := range min(cmp.Or(why.Slots, s.locker.Slots), transport.MaxTake) {
+			numbers = append(numbers, n)
+		}
+		return numbers, nil
+	}
+	holds, err := holders(ctx, l, []string{name})
+	for _, o := range holds {
+		if o.Fence == h.Fence {
+			numbers = transport.SlotsOf(o.Numbers, o.Locks, name)
+		}
+	}
+	return numbers, err
+}
 
 // locksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
 func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
@@ -97,19 +150,17 @@ func reenter(s *settings) (code int, err error) {
 		if !s.fitsInto(h) {
 			continue
 		}
-		held, err := s.locksHeldBy(ctx, h)
+		g, err := s.shareOf(ctx, h)
 		switch {
 		case err != nil:
 			return exitStatus(err), err
-		case len(held) == 0 || s.locker.All && len(held) < len(s.locker.Locks):
+		case g == nil:
 			continue
-		case !s.locker.All:
-			held = held[:1]
 		}
 		if err := writeFence(s.fenceFD, h.Fence); err != nil {
 			return exitInternal, err
 		}
-		err = job.Replace(s.job.Argv, lockVariables(held, h.Fence), nil)
+		err = job.Replace(s.job.Argv, s.grantVariables(*g), nil)
 		return job.StartCode(err), err
 	}
 	return 0, nil
@@ -134,14 +185,14 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 	var held []string
 	i := slices.IndexFunc(s.outer, func(h outerHold) bool {
 		held, _ = s.locksHeldBy(ctx, h) // if this fails, the hold counts as having none of the locks
-		return len(held) == len(s.locker.Locks) || len(held) > 0 && s.locker.All
+		return len(s.locker.Locks)-len(held) < s.wantedNames(h.inSlots())
 	})
 	if i < 0 {
 		fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
 	remedy := "take the lock in one call only"
-	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && s.locker.Once == 0 && s.process == 0 && s.batch == nil {
+	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && !s.reentrant && s.locker.Once == 0 && s.process == 0 && s.batch == nil {
 		remedy = "use --reentrant"
 	}
 	for last, warned := "", false; ; {

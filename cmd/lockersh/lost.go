@@ -18,7 +18,7 @@ type lostHook struct {
 // lostVariables returns the environment variables that describe a loss to the hook of
 // --on-lost-run. pid is the pid of the command that has lost the lock, not of the hook.
 func lostVariables(l *client.Locker, cause string, pid int) []string {
-	return append(lockVariables(l.LockNames(), l.Fence()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
+	return append(lockVariables(l.Grant()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }
 
 // start starts the command, unless it has been started before.

@@ -33,6 +33,7 @@ const (
 	exitLost        = 76
 	exitDeadlock    = 77
 	exitSuspended   = 79
+	exitReplaced    = 80
 	exitInternal    = 70
 )
 
@@ -69,6 +70,11 @@ func run(args []string) int {
 	}
 	for _, line := range s.warnings {
 		fmt.Fprintln(os.Stderr, "lockersh:", line)
+	}
+	if s.ticket != "" && !s.release {
+		if err := s.findReservation(); err != nil {
+			return s.ended(exitStatus(err), err)
+		}
 	}
 	if s.reentrant {
 		if code, err := reenter(s); err != nil {

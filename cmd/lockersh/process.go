@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -95,15 +97,32 @@ func lockForProcess(s *settings) (code int, err error) {
 	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
 		return exitInternal, err
 	}
+	if s.printEnv {
+		if err := printVariables(s.grantVariables(l.Grant())); err != nil {
+			return getopt.ExitOutput, err
+		}
+	}
 	switch got := l.Grant().Locks; {
 	case !slices.Contains(earlier, l.Fence()):
-		if len(got) < len(s.locker.Locks) {
-			s.notice("process %d holds %s, which is one of %s", s.process, showNames(got), s.shownNames())
-		}
+		s.reportChoice(l.Grant())
 	case s.locker.HoldLimit == client.NoLimit || os.Getppid() != int(s.shells.caller()) || l.User() != s.shells.owner(): // otherwise the holder renews its limit
 		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.process, showNames(got))
 	}
 	return 0, nil
+}
+
+// reportChoice tells the caller of --for what the cluster has chosen.
+func (s *settings) reportChoice(g client.Grant) {
+	switch {
+	case s.printEnv:
+	case s.locker.Take > 0 && len(g.Slots) > 0:
+		s.notice("process %d holds %s of %s", s.process, explain.Slots(g.Slots, len(g.Locks)), showNames(g.Locks))
+	case len(g.Locks) >= len(s.locker.Locks):
+	case len(g.Locks) == 1:
+		s.notice("process %d holds %s, which is one of %s", s.process, showNames(g.Locks), s.shownNames())
+	default:
+		s.notice("process %d holds %s, which are %d of %s", s.process, showNames(g.Locks), len(g.Locks), s.shownNames())
+	}
 }
 
 // unwatched returns the error for a process that no node watches.
@@ -153,7 +172,7 @@ func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 			covered = append(covered, h.Locks...)
 		}
 	}
-	if len(covered) > 1 && len(without(s.locker.Locks, covered)) == 0 {
+	if len(covered) > 1 && s.locker.Take == 0 && len(without(s.locker.Locks, covered)) == 0 {
 		s.locker.All = true
 	}
 	return earlier, err
@@ -202,7 +221,7 @@ func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier 
 		// A new hold of our own owner is the grant that we wait for.
 		holds = slices.DeleteFunc(holds, func(h shellHold) bool { return h.Owner == l.User() && !slices.Contains(earlier, h.Fence) })
 		switch blocked := s.blockedBy(holds); {
-		case len(blocked) == 0 || !s.locker.All && len(blocked) < len(s.locker.Locks):
+		case len(blocked) == 0 || len(s.locker.Locks)-len(blocked) >= s.wantedNames(holds[0].Mode == "slots"):
 		case holds[0].shell == s.shells.caller():
 			return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.process, showNames(blocked))
 		default:
@@ -222,7 +241,8 @@ func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
 			if !slices.Contains(h.Locks, name) {
 				continue
 			}
-			if taken++; h.Slots != s.locker.Slots || taken >= h.Slots {
+			taken += uint32(max(1, len(h.Numbers)/len(h.Locks)))
+			if !s.takesSlots(true) || taken+max(1, s.locker.Take) > h.Slots {
 				blocked = append(blocked, name)
 				break
 			}

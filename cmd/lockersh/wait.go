@@ -24,6 +24,8 @@ func (s *settings) setHooks() {
 	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
 	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
 	switch {
+	case s.verbose && s.printEnv:
+		s.locker.Verbose = os.Stderr // a shell executes standard output
 	case s.verbose:
 		s.locker.Verbose = os.Stdout
 	case !s.quiet && !s.local:
@@ -127,12 +129,12 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			s.reportStuck(ctx, l)
 		case errors.Is(err, client.ErrTimeout) && l.InQueue():
 			s.reportStuck(ctx, l)
-			return s.busyStatus, busy{namingHolder(l, err)}
+			return s.busyStatus, s.gaveUp(l, namingHolder(l, err))
 		case errors.Is(err, client.ErrTimeout):
 			err = fmt.Errorf("%w: no lock server has answered", err)
 		}
 		if errors.Is(err, client.ErrBusy) {
-			return s.busyStatus, busy{err}
+			return s.busyStatus, s.gaveUp(l, err)
 		}
 		return exitStatus(err), err
 	case sig := <-signals:
@@ -162,6 +164,18 @@ func awaitWithdrawal(err error) {
 
 // ownerTime is the timeout for asking who holds the lock, after lockersh has given up waiting.
 const ownerTime = 500 * time.Millisecond
+
+// gaveUp returns the error for a busy lock, with the slots in use and the holder's reason.
+func (s *settings) gaveUp(l *client.Locker, err error) busy {
+	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
+	defer cancel()
+	for i := 0; i < len(s.locker.Locks) && !s.quiet; i++ {
+		if why, failed := l.Why(ctx, s.locker.Locks[i]); failed != nil || why.Holds > 0 {
+			return busy{fmt.Errorf("%w%s", err, explain.Obstacle(why))}
+		}
+	}
+	return busy{err}
+}
 
 // namingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
 // server for the current owner, because the lock may have changed hands during the wait.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ import (
 func (s *settings) shellCommand(words []string) []string {
 	last := len(words) - 1
 	if needsQuotes(words) {
-		return job.Shell(append(words[:last:last], "'"+strings.ReplaceAll(words[last], "'", `'\''`)+"'"))
+		return job.Shell(append(words[:last:last], quoted(words[last])))
 	}
 	locks := func(word string) bool { return isLockersh(word) || filepath.Base(word) == "flock" }
 	if inner := slices.IndexFunc(words, locks); inner >= 0 {
@@ -28,6 +29,27 @@ func (s *settings) shellCommand(words []string) []string {
 		}
 	}
 	return job.Shell(words)
+}
+
+// quoted returns a text as one word for the shell.
+func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+// programName names a command for the history, which everybody may read. Arguments may be secrets, so
+// it adds only a first argument that is a file, as in "python3 train.py".
+func programName(words []string, literal bool) string {
+	if !literal {
+		words = strings.Fields(strings.Join(words, " "))
+	}
+	if len(words) == 0 || strings.ContainsAny(words[0], "=@<>") {
+		return ""
+	}
+	name := filepath.Base(words[0])
+	if len(words) > 1 {
+		if info, err := os.Stat(words[1]); err == nil && info.Mode().IsRegular() {
+			name += " " + filepath.Base(words[1])
+		}
+	}
+	return name
 }
 
 func isLockersh(word string) bool { return filepath.Base(word) == "lockersh" }

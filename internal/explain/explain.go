@@ -30,8 +30,12 @@ func Time(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateT
 func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	lock := Name(why.Lock)
+	if why.Slots > 0 && (why.Used > 0 || why.Holds == 0) {
+		say("%s has %d of %d slots in use", lock, why.Used, why.Slots)
+	}
 	for _, h := range why.Holders {
-		say("%s is held by %s since %s (%s ago)", lock, Name(h.Owner), Time(h.Began), Duration(h.GrantedAgo))
+		say("%s is %s by %s since %s (%s ago)", lock, Held(h.Hold), Name(h.Owner), Time(h.Began), Duration(h.GrantedAgo))
+		lines = append(lines, holdDetails(h.Hold)...)
 		switch {
 		case h.Suspended != nil:
 			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
@@ -56,7 +60,11 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 			if e.Cause != "limit" {
 				reason = Name(e.Cause) + " by " + Name(e.By)
 			}
-			say("  the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
+			if h.Reserved {
+				say("  the reservation is ending (%s): it lasts until its commands have ended", reason)
+			} else {
+				say("  the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
+			}
 		}
 	}
 	if why.Holds == 0 {

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from support import PATIENCE, Case, in_thread, wait_for
 
-from lockerd import Busy, Deadlock, Error, Lock, Lost, all_of, any_of
+from lockerd import Busy, Deadlock, Error, Lock, Lost, Replaced, Stale, all_of, any_of
 
 
 class Options(Case):
@@ -18,7 +18,38 @@ class Options(Case):
         with Lock(self.name, slots=2), Lock(self.name, slots=2):
             self.assertRaises(Busy, Lock(self.name, 0, slots=2).acquire)
             self.assertRaises(Deadlock, Lock(self.name, slots=2).acquire)
-            self.assertRaisesRegex(Error, "same number", Lock(self.name, 0, slots=3).acquire)
+            self.assertRaises(Busy, Lock(self.name, 0, slots=3).acquire)
+        self.await_table()
+
+    def test_take_gives_slots_or_names(self):
+        with Lock(self.name, slots=4, take=3, reason="a\nb") as first, Lock(self.name, slots=5) as second:
+            self.assertEqual((first.slots, second.slots), ((0, 1, 2), (3,)))
+        self.assertRaisesRegex(Error, "has only 4", Lock(self.name, slots=4, take=5).acquire)
+        a, b, c = (self.name + letter for letter in "abc")
+        with Lock(b), Lock(any_of(a, b, c), take=2) as lock:
+            self.assertEqual((lock.granted, lock.slots), ((a, c), ()))
+
+    def test_replaced_holder_keeps_the_lock_until_its_release(self):
+        first, second, third = (Lock(self.name, replace=600) for _ in range(3))
+        first.acquire()
+        dropped = in_thread(second.acquire)
+        self.assertTrue(first.lost.wait(PATIENCE))
+        newest = in_thread(third.acquire)
+        self.assertRaises(Replaced, dropped.result, PATIENCE)
+        self.await_table("hold", "waiter")
+        self.assertRaisesRegex(Lost, "replaced", first.release)
+        newest.result(PATIENCE)
+        third.release()
+
+    def test_reservation(self):
+        self.assertRaises(ZeroDivisionError, Lock(self.name).reserve, lambda _: 1 / 0)
+        self.assertEqual(self.table(), [])
+        ticket = self.program("lockerd.Lock(name, slots=3, take=2).reserve(print)").communicate(timeout=PATIENCE)[0]
+        with Lock(self.name, ticket=ticket) as lock:
+            self.assertEqual(lock.slots, (0, 1))
+            lock.unreserve()
+            self.assertRaises(Busy, Lock(self.name, 0).acquire)
+        self.assertRaises(Stale, lock.acquire)
         self.await_table()
 
     def test_any_of_and_all_of(self):

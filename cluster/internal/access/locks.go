@@ -121,12 +121,13 @@ func (a *Control) Sees(c Caller, locks []string) bool {
 	return !slices.ContainsFunc(locks, func(lock string) bool { return !r.allow(c, list, lock) })
 }
 
-// Visible returns the table without the holds, waiters and pauses that the caller may not list.
+// Visible returns the table without the holds, waiters, counts and pauses that the caller may not list.
 func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
 	if a.HidesLocks() {
 		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !a.Sees(c, h.Locks) })
 		t.Deadlocks = slices.DeleteFunc(slices.Clone(t.Deadlocks), func(d *fsm.Cycle) bool { return !a.Sees(c, d.Locks) })
 		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *fsm.Wait) bool { return !a.Sees(c, w.Request.Locks) })
+		t.Pools = slices.DeleteFunc(slices.Clone(t.Pools), func(p *fsm.SetSlots) bool { return !a.Sees(c, []string{p.Lock}) })
 		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p fsm.Paused) bool { return p.Scope != fsm.ScopeHost && !a.Sees(c, []string{p.Name}) })
 	}
 	return t

@@ -136,6 +136,8 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/remove", p.remove)
 	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)
 	m.HandleFunc("GET /v1/snapshot", p.snapshot)
+	m.HandleFunc("GET /v1/slots", p.pools)
+	m.HandleFunc("POST /v1/slots", p.setSlots)
 	m.HandleFunc("GET /v1/pauses", p.pauses)
 	m.HandleFunc("POST /v1/pause", p.pause)
 	m.HandleFunc("POST /v1/resume", p.pause)

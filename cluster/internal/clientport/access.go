@@ -32,7 +32,11 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 	var err error
 	switch q.Verb {
 	case transport.VerbLock:
-		err = s.cfg.Access.MayTake(s.caller(q), q.Locks)
+		if err = s.cfg.Access.MayTake(s.caller(q), q.Locks); err == nil && q.Ticket.Fence != 0 {
+			err = s.checkTicket(q)
+		}
+	case transport.VerbReserve, transport.VerbUnreserve:
+		err = s.checkTicket(q)
 	case transport.VerbStatus, transport.VerbWhy:
 		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)
 	case transport.VerbUnlock, transport.VerbRenew, transport.VerbAnchor, transport.VerbMove, transport.VerbKeptBy:

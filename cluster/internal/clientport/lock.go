@@ -73,7 +73,7 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 	}
 	switch res.Code {
 	case fsm.Granted:
-		return s.answerGranted(h, res.Fence, res.Locks, false)
+		return s.answerGranted(h, res.Fence, res.Locks, res.Slots, false)
 	case fsm.Queued:
 		place := 0
 		if q.Proto >= 2 {
@@ -99,6 +99,10 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 		return s.refuse(errSuperseded)
 	case fsm.Skipped:
 		return s.refuse(skippedFault(res.Owner))
+	case fsm.Replaced:
+		return s.refuse(replacedFault(res.Owner))
+	case fsm.NotHeld:
+		return s.refuse(staleFault(res.Reason))
 	case fsm.Deadlocked:
 		return s.answer(transport.Status{Owner: res.Owner, Fault: transport.Faultf(transport.WordDeadlock, "%s", s.cycle(q, res.Reason, res.Locks))})
 	}
@@ -309,6 +313,9 @@ func endedFault(h *sessionHold, notices []notice) *transport.Fault {
 		}
 		switch n.event.Kind {
 		case fsm.EventReleased, fsm.EventEnding:
+			if n.event.Cause == fsm.CauseReplaced {
+				return replacedFault(n.event.By)
+			}
 			return transport.Faultf(transport.WordLost, "the lock was granted, but the hold has already ended: %s", causeWord(n.event.Cause))
 		case fsm.EventSuspended:
 			return transport.Faultf(transport.WordLost, "%sthe lock was granted, but the hold is already suspended", transport.SuspendedText)
@@ -339,7 +346,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		if h.request.Probe {
 			return s.probe(h, n.event)
 		}
-		return s.answerGranted(h, n.event.Fence, n.event.Locks, true)
+		return s.answerGranted(h, n.event.Fence, n.event.Locks, n.event.Slots, true)
 	}
 	if n.event.Kind == fsm.EventDeadlock {
 		s.withdraw(h.claim)
@@ -354,8 +361,10 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		return s.answer(transport.Status{Owner: s.holder(h.request), Fault: f})
 	}
 	switch n.event.Cause {
-	case fsm.CauseNone:
+	case fsm.CauseNone, fsm.CauseUnfit:
 		return s.refuse(transport.Faultf(transport.WordRefused, "%s", n.event.By))
+	case fsm.CauseReplaced:
+		return s.refuse(replacedFault(n.event.By))
 	case fsm.CauseSkipped:
 		return s.refuse(skippedFault(n.event.By))
 	}
@@ -378,13 +387,13 @@ func (s *session) holder(q transport.Request) string {
 
 // answerGranted tells the client which locks it holds. If the answer cannot be written, the
 // grant is undone.
-func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, waited bool) bool {
+func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots []uint32, waited bool) bool {
 	q := h.request
 	h.fence, h.locks = fence, locks
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
 	}
-	ok := s.answer(transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence)})
+	ok := s.answer(transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence), Slots: slots})
 	switch {
 	case !ok:
 		h.claim.Cancel()
@@ -442,10 +451,13 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 		Autounlock: q.Autounlock,
 		Extras: fsm.Extras{
 			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,
-			Notice: millis(q.Notice), Failover: millis(q.Failover),
+			Notice: millis(q.Notice), Failover: millis(q.Failover), Command: q.Command,
 		},
 	}
-	if q.Once > 0 {
+	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: passOf(q.Ticket)}); t != (fsm.Terms{}) {
+		a.Terms = new(t)
+	}
+	if a.Ages() {
 		a.Age = millis(q.Age)
 	}
 	for _, o := range q.Inside {
@@ -478,6 +490,10 @@ func millis(d time.Duration) fsm.Millis {
 
 func skippedFault(owner string) *transport.Fault {
 	return transport.Faultf(transport.WordSkipped, "%s has already started this job", owner)
+}
+
+func replacedFault(owner string) *transport.Fault {
+	return transport.Faultf(transport.WordReplaced, "%s has made a newer request", owner)
 }
 
 func refusedFault(res fsm.Result) *transport.Fault {

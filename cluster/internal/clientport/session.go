@@ -453,6 +453,10 @@ func causeWord(c fsm.Cause) string {
 		return "process"
 	case fsm.CauseUndelivered:
 		return "undelivered"
+	case fsm.CauseReplaced:
+		return "replaced"
+	case fsm.CauseUnreserved:
+		return "unreserved"
 	case fsm.CauseResumed:
 		return wordSuspended // the old owner lost the hold when it was suspended
 	}

@@ -82,6 +82,10 @@ func (s *session) execute(q transport.Request) bool {
 		return s.amend(q, fsm.Move{Owner: q.User, Fence: fsm.Fence(q.Fence), Process: processOf(q)})
 	case transport.VerbKeptBy:
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
+	case transport.VerbReserve:
+		return s.useTicket(q, fsm.Reserve{Pass: passOf(q.Ticket)})
+	case transport.VerbUnreserve:
+		return s.useTicket(q, fsm.Unreserve{Pass: passOf(q.Ticket), Locks: q.Locks, By: q.User})
 	case transport.VerbAnchor:
 		return s.anchor(q)
 	}
@@ -262,7 +266,7 @@ func (s *session) status(q transport.Request) bool {
 		return s.refuse(fault(err))
 	case res.Code == fsm.Granted:
 		s.in.Narrow(q.LocksGen, res.Locks)
-		return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: uint64(res.Fence)})
+		return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: uint64(res.Fence), Slots: res.Slots})
 	}
 	return s.answer(transport.Status{Owner: res.Owner})
 }
@@ -317,7 +321,7 @@ func (s *session) renew(q transport.Request) bool {
 		h.locks = res.Locks
 	}
 	s.addHold(h)
-	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence})
+	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots})
 }
 
 // amend answers MOVE and KEPT_BY. Unlike RENEW, they leave the hold's notices with their connection.

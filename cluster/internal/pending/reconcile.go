@@ -49,13 +49,14 @@ type ClaimState struct {
 	OnDisk  bool        `json:",omitempty"` // the hold is suspended: the lock is kept for a job that is on disk
 	Ending  *fsm.Ending `json:",omitempty"`
 	Warned  bool        `json:",omitempty"` // the table has told the waiter of a deadlock
+	Slots   []uint32    `json:",omitempty"`
 }
 
 func (c *Claim) state() ClaimState {
 	return ClaimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
 }
 
-// ReadFrom sets Waiting, Warned, Heir and OnDisk from the table, and for a hold also Fence, Locks and Ending.
+// ReadFrom sets Waiting, Warned, Heir and OnDisk from the table, and for a hold also Fence, Locks, Slots and Ending.
 func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	hold, wait := m.Claim(s.Ask)
 	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
@@ -63,7 +64,7 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	h := m.Hold(s.Known)
 	s.OnDisk = h != nil && h.Suspended != nil
 	if hold != nil {
-		s.Fence, s.Locks, s.Ending = hold.Fence, hold.Locks, hold.Ending
+		s.Fence, s.Locks, s.Ending, s.Slots = hold.Fence, hold.Locks, hold.Ending, hold.Details().Numbers
 	}
 	s.Waiting = wait != nil
 	s.Warned = s.Waiting && m.Warned(wait.Ticket)
@@ -90,7 +91,7 @@ func (p *Requests) Reconcile(table []ClaimState) {
 	defer p.notifyMu.Unlock()
 	var calls []func()
 	tell := func(c *Claim, kind fsm.EventKind, s ClaimState) {
-		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence}
+		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence, Slots: s.Slots}
 		calls = append(calls, func() { c.notify(e) })
 	}
 	p.mu.Lock()
@@ -168,13 +169,15 @@ func (c *Claim) resumeCall() *Call {
 	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
-			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence})
+			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence, Slots: res.Slots})
 		case fsm.Queued:
 			if res.Reason != "" {
 				c.notify(fsm.Event{Kind: fsm.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &fsm.Cycle{Text: res.Reason, Locks: res.Locks}})
 			}
 		case fsm.Skipped:
 			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
+		case fsm.Replaced:
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseReplaced, By: res.Owner})
 		case fsm.Superseded:
 			c.notify(fsm.Event{Kind: fsm.EventSuperseded, Ask: ask, Owner: c.request.Owner})
 		default:

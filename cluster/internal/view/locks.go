@@ -17,6 +17,7 @@ type View struct {
 	waiters []int // for each hold, how many requests wait for it
 	places  []int // for each waiter, its place in the queue
 	cycles  map[fsm.Ticket]*fsm.Cycle
+	pools   map[string]api.Pool
 }
 
 // Locks describes the holds and the waiters of a table. If lock is not "", it describes only
@@ -73,11 +74,14 @@ func (v *View) Hold(i int) api.Hold {
 	h, now := v.table.Holds[i], v.table.Now
 	d := api.Hold{
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
-		Fence: uint64(h.Fence), Mode: h.Mode.String(), Slots: h.Slots,
+		Fence: uint64(h.Fence), Mode: h.Mode.String(),
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
 	}
+	detail, pool := h.Details(), v.pools[h.Locks[0]]
+	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
+	d.Reason, d.Reserved, d.Under = transport.ToUTF8(detail.Reason), detail.Pass.Reserves(), uint64(h.Under())
 	if h.Limit > 0 {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
 		d.Left = &left
@@ -100,7 +104,9 @@ func (v *View) Waiter(i int) api.Waiter {
 	if w.Request.Choice == fsm.All {
 		choice = "all"
 	}
+	terms := w.Request.Wants()
 	return api.Waiter{
+		Take: terms.Take, Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.Mode.String(), Choice: choice,
@@ -113,6 +119,7 @@ func (v *View) Waiter(i int) api.Waiter {
 // of its locks.
 func Of(t fsm.Table) *View {
 	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits)), cycles: cyclesOf(t)}
+	v.pools = heldPools(t)
 	queued := make(map[string]int)
 	several := make(map[string][]int) // for each lock, the holds that have this lock and others
 	for i, h := range t.Holds {

@@ -24,6 +24,7 @@ type Lock struct {
 	table        fsm.Table // with the listed holds and waiters only
 	places       []int
 	holds, queue int
+	used, slots  uint32
 	runs         []*fsm.Run
 	cycle        *fsm.Cycle
 }
@@ -42,6 +43,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	}}
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)
+	l.used, l.slots = m.Slots(name)
 	for w := range m.Queue(name) {
 		l.cycle = cmp.Or(l.cycle, cycles[w.Ticket])
 		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
@@ -56,12 +58,16 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
+	why.Used, why.Slots = l.used, l.slots
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)
 	}
 	for i, command := range commands(processes) {
-		h := api.Holder{Hold: list.Holds[i], Command: command}
+		h := api.Holder{Hold: list.Holds[i], Command: hideTickets(command)}
+		if h.Used > 0 {
+			h.Used, h.Slots, h.Numbers = l.used, l.slots, transport.SlotsOf(h.Numbers, h.Locks, name)
+		}
 		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
 		if run := l.table.Holds[i].Run; run != nil {
 			h.GrantedAgo, h.Once = int64(run.At.Until(fsm.Moment{Table: l.table.Now, Unix: fsm.Millis(now.UnixMilli())})), run.Once
@@ -127,6 +133,11 @@ func HideDeadlock(why api.Why, mayLearn func(locks []string) bool) {
 		*d = api.Deadlock{Text: "the cycle has locks that the lock rules hide"}
 	}
 }
+
+var ticketSecret = regexp.MustCompile(`(\d-)[[:xdigit:]]{24,}`)
+
+// hideTickets removes the secrets of reservations from a command line.
+func hideTickets(line string) string { return ticketSecret.ReplaceAllString(line, "${1}...") }
 
 var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)`)
 

@@ -1,0 +1,23 @@
+package api
+
+// Pool is a lock that has a stored count, or holders in slots mode. GET /v1/slots lists the pools.
+type Pool struct {
+	Lock    string `json:"lock"`
+	Used    uint32 `json:"used"`   // the slots that are held; after the count was lowered, this may exceed it
+	Count   uint32 `json:"count"`  // the stored count, or else the smallest among the holders, or else 0
+	Stored  bool   `json:"stored"` // Count is stored in the cluster
+	Waiters int    `json:"waiters"`
+}
+
+// SlotsRequest is the body of POST /v1/slots. It has either Count or Clear.
+type SlotsRequest struct {
+	Lock  string `json:"lock"`
+	Count uint32 `json:"count,omitempty"`
+	Clear bool   `json:"clear,omitempty"` // delete the stored count
+}
+
+// SlotsAnswer describes a pool after its count has changed.
+type SlotsAnswer struct {
+	Pool
+	Refused []string `json:"refused,omitempty"` // the owners of the waiters that can no longer fit, and have left the queue
+}

@@ -1,0 +1,77 @@
+package adminhttp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// pools answers GET /v1/slots.
+func (p *webPort) pools(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.viewer(w, r)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
+	answer(w, http.StatusOK, view.Pools(p.access.Visible(who, t)))
+}
+
+// setSlots answers POST /v1/slots.
+func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
+	var req api.SlotsRequest
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
+		return
+	}
+	c := fsm.SetSlots{Lock: transport.FromUTF8(req.Lock), Count: req.Count, By: orderedBy(who)}
+	err := fsm.Validate(c)
+	if req.Clear == (req.Count != 0) {
+		err = errors.New(`give either a "count" of 1 or more, or "clear"`)
+	}
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	got, err := p.storeCount(ctx, c)
+	p.log.Info("slots", "lock", transport.Excerpt(c.Lock), "count", c.Count, "who", who.String(), "from", who.From, "error", err)
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	answer(w, http.StatusOK, got)
+}
+
+func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots) (a api.SlotsAnswer, err error) {
+	res, err := p.node.Submit(ctx, c)
+	switch {
+	case err != nil:
+		return a, fmt.Errorf("the count may or may not have changed: %w", err)
+	case res.Code == fsm.Refused:
+		return a, Refusal(res.Reason)
+	}
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		return a, fmt.Errorf("the count has changed, but the pool cannot be read now: %w", err)
+	}
+	a.Lock, a.Refused = transport.ToUTF8(c.Lock), transport.ListToUTF8(res.Broken)
+	for _, pool := range view.Pools(t) {
+		if pool.Lock == a.Lock {
+			a.Pool = pool
+		}
+	}
+	return a, nil
+}

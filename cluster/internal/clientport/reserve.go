@@ -1,0 +1,48 @@
+package clientport
+
+import (
+	"crypto/sha256"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// passOf hashes a ticket's secret, so that no log, snapshot or backup has a usable ticket.
+func passOf(t transport.Ticket) (p fsm.Pass) {
+	if t != (transport.Ticket{}) {
+		sum := sha256.Sum256(t.Secret[:])
+		p = fsm.Pass{Fence: fsm.Fence(t.Fence), Seal: fsm.Seal(sum[:])}
+	}
+	return p
+}
+
+// checkTicket applies the lock rules to all locks of the ticket's reservation.
+func (s *session) checkTicket(q transport.Request) error {
+	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Ticket.Fence))
+	if err == nil && !exists {
+		return staleFault(fsm.ReasonStale)
+	}
+	return err
+}
+
+// useTicket answers RESERVE and UNRESERVE. The answer is "locked" if the reservation still holds its locks.
+func (s *session) useTicket(q transport.Request, c fsm.Command) bool {
+	if s.flush() != nil {
+		return false
+	}
+	res, err := s.node.Submit(s.ctx, c)
+	switch {
+	case err != nil:
+		return s.refuse(fault(err))
+	case res.Code == fsm.NotHeld:
+		return s.refuse(staleFault(res.Reason))
+	case res.Code == fsm.Refused:
+		return s.refuse(refusedFault(res))
+	}
+	held := q.Verb == transport.VerbReserve || res.Ending != nil
+	return s.answer(transport.Status{Locked: held, Locks: res.Locks, Fence: q.Ticket.Fence, Slots: res.Slots})
+}
+
+func staleFault(reason string) *transport.Fault {
+	return &transport.Fault{Word: transport.WordStale, Text: reason}
+}

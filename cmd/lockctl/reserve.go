@@ -1,0 +1,170 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/ticket"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// obstacleTime limits the question why a reservation has to wait. It is below the time to answer a probe.
+const obstacleTime = time.Second
+
+func (p *program) reserveCommand() *cobra.Command {
+	var o client.Options
+	c := &cobra.Command{
+		Use:   "reserve NAME... --reason TEXT",
+		Short: "Hold a lock without a process, and print its ticket",
+		Long: `reserve queues like a job, and then holds the lock without a process: across CI steps and reboots,
+or for a person. It prints only a ticket. lockersh --ticket runs a command under the reservation,
+and lockctl unreserve ends it. Of several names, reserve takes any one.`,
+		Example: `  T=$(lockctl reserve board7 --reason "flashing 4.2" --for 2h)
+  lockersh --ticket "$T" -- ./flash
+  lockctl unreserve board7 --ticket "$T"`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			for _, name := range []string{"for", "slots", "take"} {
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "0" {
+					return fmt.Errorf("--%s must be more than 0", name)
+				}
+			}
+			if strings.TrimSpace(o.Reason) == "" {
+				return errors.New("reserve needs --reason: a reservation has no process, so the reason is all that waiters can see")
+			}
+			if i := slices.IndexFunc(args, func(name string) bool { return strings.Contains(name, ":") }); i >= 0 {
+				fmt.Fprintf(p.errs, "lockctl: %s is one name, as with lockersh --name; for several locks, give several arguments\n", plain(args[i]))
+			}
+			o.Locks, o.HoldLimit = args, cmp.Or(o.HoldLimit, client.NoLimit)
+			return p.reserve(cmd.Context(), o)
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&o.Reason, "reason", "", "`text` that waiters see")
+	f.Var((*getopt.Seconds)(&o.HoldLimit), "for", "end the reservation this `time` after its grant")
+	f.Var((*getopt.Seconds)(&o.WaitLimit), "timeout", "longest `time` to wait for the lock; 0 means no limit")
+	f.BoolVar(&o.Try, "try", false, "do not wait for the lock")
+	f.BoolVar(&o.All, "all", false, "take all the named locks")
+	f.Uint32Var(&o.Slots, "slots", 0, "the lock has `N` slots, unless a count is stored")
+	f.Uint32Var(&o.Take, "take", 0, "take `N` slots, or any N of the names")
+	f.Int32Var(&o.Priority, "priority", 0, "queue as if the request had come `N` minutes earlier")
+	return c
+}
+
+func (p *program) reserve(ctx context.Context, o client.Options) (err error) {
+	var l *client.Locker
+	o.Hooks.Waiting = func(owner string) {
+		fmt.Fprintf(p.errs, "lockctl: waiting for %s%s\n", plain(owner), obstacle(ctx, l))
+	}
+	if l, err = p.locker(ctx, o); err != nil {
+		return err
+	}
+	switch err = l.Reserve(ctx, func(r client.Reservation) error { return p.printTicket(r, len(o.Locks)) }); {
+	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout) && l.InQueue():
+		fmt.Fprintf(p.errs, "lockctl: %v%s\n", err, obstacle(ctx, l))
+		return exitStatus(exitBusy)
+	default:
+		return fromLocker(err)
+	}
+}
+
+// obstacle returns [explain.Obstacle] for the first wanted lock.
+func obstacle(ctx context.Context, l *client.Locker) string {
+	ctx, cancel := context.WithTimeout(ctx, obstacleTime)
+	defer cancel()
+	why, _ := l.Why(ctx, l.LockName()) // the wait reports errors
+	return explain.Obstacle(why)
+}
+
+func (p *program) printTicket(r client.Reservation, named int) error {
+	locks := transport.ListToUTF8(r.Locks)
+	switch {
+	case p.json:
+		return p.printJSON(map[string]any{"ticket": r.Ticket, "locks": locks, "numbers": append([]uint32{}, r.Slots...), "fence": r.Fence})
+	case len(r.Slots) > 0:
+		fmt.Fprintf(p.errs, "lockctl: reserved %s of %s\n", explain.Slots(r.Slots, len(locks)), names(locks))
+	case len(locks) < named:
+		fmt.Fprintf(p.errs, "lockctl: reserved %s\n", names(locks))
+	}
+	fmt.Fprintln(p.out, r.Ticket)
+	return p.out.Err
+}
+
+func (p *program) unreserveCommand() *cobra.Command {
+	var value string
+	c := &cobra.Command{
+		Use:   "unreserve [NAME...] --ticket TICKET",
+		Short: "End a reservation",
+		Long: `unreserve ends the reservation of a ticket. Commands that still run under the ticket are ended as
+after a break, and the next job waits for their end. Without the ticket, use lockctl break.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if value == "" {
+				return errors.New("unreserve needs --ticket; if the ticket is lost, use lockctl break")
+			}
+			text, err := ticket.Read(value)
+			if err != nil {
+				return err
+			}
+			l, err := p.locker(cmd.Context(), client.Options{Locks: args, Ticket: text, ConnectPatience: p.timeout})
+			if err != nil {
+				return err
+			}
+			switch ending, err := l.Unreserve(cmd.Context(), args...); {
+			case err != nil:
+				return fromLocker(err)
+			case p.json:
+				return p.printJSON(map[string]bool{"ending": ending})
+			case ending:
+				fmt.Fprintln(p.errs, "lockctl: the lock is free when the commands under this ticket have ended")
+			}
+			return nil
+		},
+	}
+	c.Flags().StringVar(&value, "ticket", "", "the `ticket` from lockctl reserve, or @FILE")
+	return c
+}
+
+// locker returns a client of the servers that lockersh uses, unless the user has named a node.
+func (p *program) locker(ctx context.Context, o client.Options) (_ *client.Locker, err error) {
+	switch {
+	case p.local && p.socket != "":
+		o.Dial = local.Dial
+	case p.addr != "" || p.socket != "":
+		o.Hosts, err = p.clientPort(ctx)
+	case os.Getenv("LOCKERD_HTTP") != "" && os.Getenv("IPCLOCKER_PORT") == "":
+		o.Hosts, err = p.lockServers(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if o.KeyFile = p.keyFile; o.Try {
+		o.ConnectTries, o.ConnectDelay = connectTries, connectDelay
+	}
+	o.Hooks.Retry = func(_ time.Duration, err error) {
+		fmt.Fprintf(p.errs, "lockctl: no lock server yet: %v; trying again\n", err)
+	}
+	return client.New(o)
+}
+
+// fromLocker gives an error of package client its exit status.
+func fromLocker(err error) error {
+	switch {
+	case err == nil, errors.Is(err, getopt.ErrOutput):
+		return err
+	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrTimeout):
+		return fmt.Errorf("%w: %w", errNoAnswer, err)
+	}
+	return fmt.Errorf("%w: %w", errRefused, err)
+}

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+func (p *program) slotsCommand() *cobra.Command {
+	var req api.SlotsRequest
+	c := &cobra.Command{
+		Use:   "slots [NAME [COUNT]]",
+		Short: "Show how many slots are in use, or store the count of a lock",
+		Long: `slots NAME COUNT stores the count in the cluster. Jobs then need only lockersh --take, and the stored
+count overrules their --slots. Lowering it ends no running job, but refuses the waiters that take
+more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all locks with slots.`,
+		Example: `  lockctl slots licence 20
+  lockctl slots
+  lockctl slots licence --clear`,
+		Args: cobra.MaximumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case slices.Contains(args, ""):
+				return errors.New("an argument is empty; is a variable not set?")
+			case req.Clear && len(args) != 1:
+				return errors.New("--clear takes the name of one lock, and no count")
+			case !req.Clear && len(args) < 2:
+				return p.listPools(cmd, append(args, "*")[0])
+			case strings.HasSuffix(args[0], "*"):
+				return errors.New("a count belongs to one lock, so the name cannot end in *")
+			case !req.Clear:
+				n, err := strconv.ParseUint(strings.TrimSpace(args[1]), 10, 32)
+				if err != nil || n < 1 || n > fsm.MaxSlots {
+					return fmt.Errorf("the count must be a whole number from 1 to %d, not %q; to stop all grants, use lockctl pause", fsm.MaxSlots, args[1])
+				}
+				req.Count = uint32(n)
+			}
+			req.Lock = transport.ToUTF8(args[0])
+			p.findAdminSocket(cmd, sameCluster)
+			_, err := show(cmd, p, with((*admin.Client).SetSlots, req), p.printCount)
+			return err
+		},
+	}
+	c.Flags().BoolVar(&req.Clear, "clear", false, "delete the stored count, so that the jobs' --slots decide again")
+	return c
+}
+
+func (p *program) printCount(a api.SlotsAnswer) {
+	if a.Stored {
+		fmt.Fprintf(p.out, "%s: %d of %d slots are in use. Waiting: %d.\n", plain(a.Lock), a.Used, a.Count, a.Waiters)
+	} else {
+		fmt.Fprintf(p.out, "%s has no stored count.\n", plain(a.Lock))
+	}
+	if len(a.Refused) > 0 {
+		fmt.Fprintf(p.out, "These waiters can no longer fit, and were refused: %s\n", names(a.Refused))
+	}
+}
+
+func (p *program) listPools(cmd *cobra.Command, pattern string) error {
+	p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
+	pools, err := ask(cmd.Context(), p, (*admin.Client).Slots)
+	name, isPrefix := strings.CutSuffix(transport.ToUTF8(pattern), "*")
+	pools = slices.DeleteFunc(pools, func(v api.Pool) bool { return v.Lock != name && !(isPrefix && strings.HasPrefix(v.Lock, name)) })
+	switch {
+	case err != nil:
+		return err
+	case p.json:
+		return p.printJSON(pools)
+	case len(pools) == 0:
+		fmt.Fprintln(p.out, "No count is stored, and no slot is held.")
+		return nil
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "LOCK\tSLOTS\tCOUNT\tWAITING")
+	for _, v := range pools {
+		use, source := fmt.Sprintf("%d of %d", v.Used, v.Count), "from jobs"
+		if v.Stored {
+			source = "stored"
+		} else if v.Count == 0 {
+			use, source = fmt.Sprint(v.Used), "cleared"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", plain(v.Lock), use, source, v.Waiters)
+	}
+	w.Flush()
+	return nil
+}
