@@ -58,13 +58,14 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if owner, skip := m.ranFor(&a, asked); skip {
 		return Result{Code: Skipped, Owner: owner}
 	}
+	next := Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: asked}
 	if a.Wants().Newest {
 		if owner, found := m.successor(&a); found {
 			return Result{Code: Replaced, Owner: owner}
 		}
-		m.replaceOlder(&a)
+		m.replaceOlder(&next)
 	}
-	if locks := m.grantable(&a, ContactForfeit); locks != nil {
+	if locks := m.grantable(&next, ContactForfeit); locks != nil {
 		checks := m.checks(a, locks[0])
 		m.makeRoom(&a, locks)
 		h := m.grant(ask, a, locks, nil, nil)
@@ -74,8 +75,8 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
 	m.want(&a)
 	if a.Block {
-		m.enqueue(ask, a, asked, &r)
-	} else if len(m.unrenewed) > 0 && m.grantable(&a, ContactWanted) != nil {
+		m.enqueue(&next, &r)
+	} else if len(m.unrenewed) > 0 && m.grantable(&next, ContactWanted) != nil {
 		r.Reason = ReasonHeadStart
 	}
 	return r
@@ -185,10 +186,11 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle.Text, Locks: cycle.Locks}
 }
 
-// enqueue adds a waiter for a, and turns the Busy result r into Queued or Deadlocked.
-func (m *Machine) enqueue(ask Ask, a Acquire, asked Moment, r *Result) {
+// enqueue adds a waiter like next, and turns the Busy result r into Queued or Deadlocked.
+func (m *Machine) enqueue(next *Wait, r *Result) {
 	m.ticket++
-	w := &Wait{Ticket: m.ticket, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: asked}
+	w := &Wait{Ticket: m.ticket, Ask: next.Ask, Since: next.Since, Missed: next.Missed, Request: next.Request, Asked: next.Asked}
+	a := &w.Request
 	c := m.addWait(w)
 	cycle := m.closedCycle(c)
 	if r.Reason, r.Locks = cycle.Text, cycle.Locks; r.Reason != "" && a.NoDeadlock {
@@ -234,11 +236,12 @@ func (m *Machine) Repeats(a Acquire) bool {
 // grantable returns the locks that can be granted at once, or nil. A new request must also be first
 // in the queue. It overtakes only waiters that are passed over (claim.aside), or that rank behind it
 // because of priorities. Holds whose Contact is from or higher count as ended.
-func (m *Machine) grantable(a *Acquire, from Contact) []string {
+// next is the waiter that the request would become.
+func (m *Machine) grantable(next *Wait, from Contact) []string {
+	a, place := &next.Request, next.rank()
 	if m.drained(a.Process) {
 		return nil
 	}
-	place := (&Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}).rank() // the rank that a would have as a waiter
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return m.chooseLocks(a, from, func(i int) (*lock, bool) {
 		l := m.locks[a.Locks[i]]

@@ -76,8 +76,8 @@
 //
 // # Newest wins
 //
-// A request with Newest ends the waiters of its locks that have Newest too, and joins the end of the
-// queues. With Replace, it also gives notice to a holder that has Replace. The table remembers the
+// A request with Newest ends the waiters of its locks that have Newest too, and inherits their time
+// of arrival. With Replace, it also gives notice to a holder that has Replace. The table remembers the
 // newest such request of 4,096 locks. A request whose Age shows that it is older is answered Replaced.
 //
 // # Reservations

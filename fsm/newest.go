@@ -37,12 +37,15 @@ func (m *Machine) successor(a *Acquire) (owner string, found bool) {
 	return "", false
 }
 
-// replaceOlder ends the claims that give way to a request with Newest.
-func (m *Machine) replaceOlder(a *Acquire) {
+// replaceOlder ends the claims that give way to a request with Newest. The request inherits the
+// earliest arrival among these waiters. Otherwise frequent requests would never reach the head.
+func (m *Machine) replaceOlder(next *Wait) {
+	a := &next.Request
 	m.noteArrival(a)
 	for _, name := range a.Locks {
 		for _, w := range slices.Collect(m.Queue(name)) {
 			if w.Request.Wants().Newest {
+				next.Since, next.Missed = min(next.Since, w.Since), min(next.Missed, w.Missed)
 				m.dismiss(w, CauseReplaced, a.Owner)
 			}
 		}

@@ -73,8 +73,8 @@ func (a *Acquire) validateTerms() error {
 	case t.Pass == Pass{}:
 	case t.Pass.Seal == Seal{}:
 		return errPass
-	case t.Replace || a.Once != 0:
-		return errors.New("a request with a ticket cannot replace a job or run once")
+	case t.Replace || a.Once != 0 || a.Mode == Shared:
+		return errors.New("a request with a ticket cannot be shared, replace a job or run once")
 	case t.Pass.Fence != 0 && (t.Take > 0 || t.Newest || a.Mode != Exclusive):
 		return errors.New("a request under a reservation gets the reservation's mode and slots, and does not queue")
 	case t.Pass.Fence != 0 && a.Failover != 0 && a.Notice == 0:

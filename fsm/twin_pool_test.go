@@ -187,7 +187,7 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 }
 
 // replace applies Newest and Replace, or returns the owner of a newer request.
-func (t *twin) replace(w Wait) (owner string, late bool) {
+func (t *twin) replace(w *Wait) (owner string, late bool) {
 	a := w.Request
 	if !a.Wants().Newest {
 		return "", false
@@ -199,10 +199,13 @@ func (t *twin) replace(w Wait) (owner string, late bool) {
 			}
 		}
 	}
-	t.newest = slices.Insert(t.newest, 0, w)
+	t.newest = slices.Insert(t.newest, 0, *w)
 	for _, name := range a.Locks {
 		for _, o := range t.queue() {
 			if o.Request.Wants().Newest && slices.Contains(o.Request.Locks, name) {
+				if o.Since+o.Missed < w.Since+w.Missed {
+					w.Since, w.Missed = o.Since, o.Missed
+				}
 				t.leave(o, EventWithdrawn, CauseReplaced)
 				t.events[len(t.events)-1].By = a.Owner
 			}

@@ -585,7 +585,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	if owner, skip := t.ran(w); skip {
 		return Result{Code: Skipped, Owner: owner}
 	}
-	if owner, late := t.replace(w); late {
+	if owner, late := t.replace(&w); late {
 		return Result{Code: Replaced, Owner: owner}
 	}
 	if locks := t.ready(w); locks != nil {

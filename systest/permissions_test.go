@@ -170,6 +170,14 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 
 	hiddenCycle(d, f.Nodes[2])
 
+	// A ticket does not bypass the rules, and they hide stored counts.
+	d.expect(0, "", "lockctl slots a/pool 2; "+ann+"lockctl reserve a/r --reason x >ticket")
+	d.expect(0, "No count", "lockctl --key-file client.key slots")
+	d.expect(1, "lock rule", bob+"lockctl reserve a/s --reason x")
+	d.expect(69, "lock rule", bob+"lockersh --ticket @ticket true")
+	d.expect(1, "lock rule", bob+"lockctl unreserve --ticket @ticket")
+	d.expect(0, "^$", ann+"lockersh --ticket @ticket true && "+ann+"lockctl unreserve --ticket @ticket")
+
 	// Only administrators see the arguments of a command.
 	d.expect(0, "(?s)(command is sh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
 
