@@ -205,9 +205,9 @@ func (m *Machine) enqueue(next *Wait, r *Result) {
 		m.passOver(c)
 		m.grantWaiters()
 	}
-	r.Code, r.Ticket, r.Place = Queued, w.Ticket, c.seats[0].place()
-	for i := range c.seats {
-		n := c.seats[i].place()
+	r.Code, r.Ticket, r.Place = Queued, w.Ticket, c.seats()[0].place()
+	for i := range c.seats() {
+		n := c.seats()[i].place()
 		if a.Choice == All {
 			r.Place = max(r.Place, n)
 		} else {

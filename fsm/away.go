@@ -59,8 +59,8 @@ func (m *Machine) passOver(claims ...*claim) {
 // setAside takes a waiter out of its queues. The waiter keeps its ticket, and stays in the
 // table.
 func (c *claim) setAside() {
-	for i := range c.seats {
-		s := &c.seats[i]
+	for i := range c.seats() {
+		s := &c.seats()[i]
 		s.lock.queue.remove(s)
 		s.lock.aside.push(s)
 	}
@@ -73,8 +73,8 @@ func (m *Machine) requeue(claims ...*claim) {
 	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		m.want(&c.wait.Request)
-		for i := range c.seats {
-			s := &c.seats[i]
+		for i := range c.seats() {
+			s := &c.seats()[i]
 			s.lock.aside.remove(s)
 			s.lock.queue.insert(s, near[s.lock])
 			near[s.lock] = s
@@ -88,8 +88,8 @@ func (m *Machine) requeue(claims ...*claim) {
 }
 
 func (m *Machine) markAllDirty(c *claim) {
-	for i := range c.seats {
-		m.markDirty(c.seats[i].lock)
+	for i := range c.seats() {
+		m.markDirty(c.seats()[i].lock)
 	}
 }
 

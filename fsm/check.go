@@ -132,46 +132,33 @@ func (m *Machine) checkClaim(c *claim, indexes bool) error {
 		return nil
 	}
 	names := c.locks()
-	if len(c.seats) != len(names) {
-		return fmt.Errorf("I6: a claim has %d seats for %d locks", len(c.seats), len(names))
+	if len(c.seats()) != len(names) {
+		return fmt.Errorf("I6: a claim has %d seats for %d locks", len(c.seats()), len(names))
 	}
-	for i := range c.seats {
-		if s := &c.seats[i]; s.claim != c || s.lock != m.locks[names[i]] || s.lock.name != names[i] {
+	for i := range c.seats() {
+		if s := &c.seats()[i]; s.claim != c || s.lock != m.locks[names[i]] || s.lock.name != names[i] {
 			return fmt.Errorf("I6: a seat for %s belongs to another claim or lock", brief(names[i]))
 		}
 	}
 	if ask := c.ask(); ask.Node != 0 && m.asks[ask] != c {
 		return errors.New("I8: a claim is not found by its request")
 	}
-	if p, ok := c.process(); ok {
-		if h := m.hosts[p.Host]; h == nil || !c.chained(h.pids[p.PID]) {
-			return errors.New("I8: a claim is not found by its process")
-		}
-	}
 	return nil
-}
-
-// chained reports whether c is linked correctly in the process list that begins with head.
-func (c *claim) chained(head *claim) bool {
-	if c.procNext != nil && c.procNext.procPrev != c {
-		return false
-	}
-	if c.procPrev == nil {
-		return head == c
-	}
-	return c.procPrev.procNext == c
 }
 
 // checkLocks reaches each lock through its first claim, not through the map m.locks, whose order is
 // random. A lock without claims is never reached, so checkLocks also compares the count with
 // len(m.locks).
 func (m *Machine) checkLocks() error {
+	if *m.noCrowd != (crowd{}) {
+		return errors.New("I8: a lock has changed the crowd that locks share")
+	}
 	locks, seats, wanted := 0, 0, 0
 	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {
 		for _, c := range claims {
-			wanted += len(c.seats)
-			for i := range c.seats {
-				l := c.seats[i].lock
+			wanted += len(c.seats())
+			for i := range c.seats() {
+				l := c.seats()[i].lock
 				if l.firstSeated() != c {
 					continue
 				}
@@ -216,7 +203,7 @@ func (l *lock) check(format uint64) error {
 			if err := l.checkSeat(r, prev, s); err != nil {
 				return err
 			}
-			if h := s.claim.hold; h != nil {
+			if h := s.claim.hold; h != nil && h.Contact != ContactFresh {
 				holders[h.Contact]++
 			}
 		}
@@ -261,11 +248,11 @@ func (l *lock) checkIndex() error {
 	}
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
-			head := l.index.owners[s.claim.claimant().owner]
-			switch {
-			case s.ownerNext != nil && s.ownerNext.ownerPrev != s,
-				s.ownerPrev != nil && s.ownerPrev.ownerNext != s,
-				s.ownerPrev == nil && head != s:
+			who := s.claim.claimant()
+			switch e := l.index.claimants[who]; {
+			case e.next != nil && e.next.prev != e,
+				e.prev != nil && e.prev.next != e,
+				e.prev == nil && l.index.owners[who.owner] != e:
 				return fmt.Errorf("I8: the seat index of %s has an inconsistent list of owners", brief(l.name))
 			}
 		}
@@ -370,31 +357,21 @@ func (m *Machine) checkIndexes() error {
 			return errors.New("I8: the index of inherited holds has entries without a waiter")
 		}
 	}
-	asks, processes, waits := m.countIndexed()
+	asks, waits := m.countIndexed()
 	for _, s := range m.sessions {
 		waits -= len(s.waits)
-	}
-	pids := 0
-	for _, h := range m.hosts {
-		pids += len(h.pids)
-		if len(h.pids) == 0 {
-			return errors.New("I9: the table has a host without processes")
-		}
 	}
 	switch {
 	case asks != len(m.asks):
 		return errors.New("I8: the index of requests has entries without a claim")
 	case waits != 0:
 		return errors.New("I8: nodes have waiters that have ended")
-	case pids != processes:
-		return errors.New("I8: the index of processes has entries without a claim")
 	}
 	return nil
 }
 
-// countIndexed returns how many entries the claims need in Machine.asks, in all host.pids, and in
-// all session.waits.
-func (m *Machine) countIndexed() (asks, processes, waits int) {
+// countIndexed returns how many entries the claims need in Machine.asks, and in all session.waits.
+func (m *Machine) countIndexed() (asks, waits int) {
 	for _, claims := range [...][]*claim{m.holds.claims, m.waits.claims} {
 		for _, c := range claims {
 			if c.ask().Node != 0 {
@@ -403,12 +380,9 @@ func (m *Machine) countIndexed() (asks, processes, waits int) {
 					waits++
 				}
 			}
-			if p, ok := c.process(); ok && m.hosts[p.Host].pids[p.PID] == c {
-				processes++ // one for each process: the head of its list
-			}
 		}
 	}
-	return asks, processes, waits
+	return asks, waits
 }
 
 // countInherited returns how many waiters have inherited each hold. It fails if one of these

@@ -18,13 +18,19 @@ type claim struct {
 	timer int  // position in Machine.deadlines, or noTimer
 	aside bool // the waiter is set aside, because its node is disconnected or its host is drained
 
-	seats []seat  // one for each lock, in request order; never reallocated, since lists point into it
-	sole  [1]seat // backing array of seats if there is only one lock
+	sole    [1]seat // its seat, if it has only one lock
+	several *[]seat // otherwise its seats; never reallocated, since lists point into them
 
-	// If this is an autounlock claim: its neighbours in the list of its process's claims.
-	procPrev, procNext *claim
 	// Its neighbours in the list of its origin's claims.
 	originPrev, originNext *claim
+}
+
+// seats returns one seat for each lock, in request order.
+func (c *claim) seats() []seat {
+	if c.several != nil {
+		return *c.several
+	}
+	return c.sole[:]
 }
 
 func (c *claim) claimant() claimant {
@@ -98,9 +104,9 @@ func (m *Machine) addWait(w *Wait) *claim {
 func (m *Machine) replaceHold(c *claim, h *Hold) {
 	m.unindex(c)
 	if was := c.hold.Contact; was != h.Contact {
-		for i := range c.seats {
-			c.seats[i].lock.contacts[was]--
-			c.seats[i].lock.contacts[h.Contact]++
+		for _, s := range c.seats() {
+			s.lock.countContact(was, -1)
+			s.lock.countContact(h.Contact, 1)
 		}
 	}
 	c.hold = h
@@ -125,8 +131,8 @@ func (m *Machine) remove(c *claim) {
 		m.waits.remove(uint64(c.wait.Ticket), c)
 		delete(m.cycles, c.wait.Ticket)
 	}
-	for i := range c.seats {
-		s := &c.seats[i]
+	for i := range c.seats() {
+		s := &c.seats()[i]
 		l := s.lock
 		l.removeSeat(s)
 		if l.empty() {
@@ -139,22 +145,21 @@ func (m *Machine) remove(c *claim) {
 
 // addSeats gives a new claim a seat in each of the named locks.
 func (m *Machine) addSeats(c *claim, names []string) {
-	c.seats = c.sole[:]
 	if len(names) != 1 {
-		c.seats = make([]seat, len(names))
+		c.several = new(make([]seat, len(names)))
 	}
 	for i, name := range names {
 		l := m.locks[name]
 		if l == nil {
-			l = &lock{name: name}
+			l = &lock{name: name, crowd: m.noCrowd}
 			m.locks[name] = l
 		}
-		c.seats[i] = seat{claim: c, lock: l}
-		l.addSeat(&c.seats[i])
+		c.seats()[i] = seat{claim: c, lock: l}
+		l.addSeat(&c.seats()[i])
 	}
 }
 
-// index enters a claim in the indexes by origin, request, node, process, outer hold (Extras.Inside), contact and deadline.
+// index enters a claim in the indexes by origin, request, node, outer hold (Extras.Inside), contact and deadline.
 // These keys can change, so replaceHold and replaceWait unindex the claim and index it again.
 func (m *Machine) index(c *claim) {
 	m.addOrigin(c)
@@ -165,9 +170,6 @@ func (m *Machine) index(c *claim) {
 				s.waits[c.wait.Ticket] = c
 			}
 		}
-	}
-	if p, ok := c.process(); ok {
-		m.addProcess(p, c)
 	}
 	if c.hold != nil && c.hold.Contact != ContactFresh {
 		m.unrenewed[c.hold.Fence] = c
@@ -188,9 +190,6 @@ func (m *Machine) unindex(c *claim) {
 				delete(s.waits, c.wait.Ticket)
 			}
 		}
-	}
-	if p, ok := c.process(); ok {
-		m.removeProcess(p, c)
 	}
 	if c.wait != nil {
 		m.removeInner(c)

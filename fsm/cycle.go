@@ -113,7 +113,7 @@ func (m *Machine) byNeedToKnow(a, b *Wait) int {
 func (m *Machine) suspects() (list []*claim) {
 	wanted := func(s seat) bool { return s.lock.waiting() > 0 }
 	for outer, waiters := range m.inner {
-		if c := m.holds.byKey[uint64(outer.Fence)]; c != nil && slices.ContainsFunc(c.seats, wanted) {
+		if c := m.holds.byKey[uint64(outer.Fence)]; c != nil && slices.ContainsFunc(c.seats(), wanted) {
 			list = append(list, waiters...)
 		}
 	}
@@ -162,7 +162,7 @@ func (m *Machine) checkCycles() error {
 	for _, c := range m.sortedCycles() {
 		for i, l := range c.Links {
 			w := m.waits.byKey[uint64(l.Ticket)]
-			if l.Ticket > m.ticket || l.Outer > m.fence || w == nil && i == 0 || w != nil && l.Lock >= len(w.seats) {
+			if l.Ticket > m.ticket || l.Outer > m.fence || w == nil && i == 0 || w != nil && l.Lock >= len(w.seats()) {
 				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", c.waiter())
 			}
 		}

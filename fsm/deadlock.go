@@ -94,7 +94,7 @@ func (m *Machine) deadlock(c *claim) Cycle {
 // overtaking others. With NoDeadlock, it must then fail, instead of a request that came earlier.
 func (m *Machine) closedCycle(c *claim) Cycle {
 	overtakes := func(s seat) bool { return s.next != nil }
-	if c.wait.Request.NoDeadlock && m.format >= FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats, overtakes) {
+	if c.wait.Request.NoDeadlock && m.format >= FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
 		return m.cycleOf(c)
 	}
 	return m.deadlock(c)
@@ -180,10 +180,10 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 			}
 		}
 	case s.kind == stepClaim:
-		for i := range s.claim.seats {
-			add(stepKey{kind: stepSeat, seat: &s.claim.seats[i]})
+		for i := range s.claim.seats() {
+			add(stepKey{kind: stepSeat, seat: &s.claim.seats()[i]})
 		}
-		return len(s.claim.seats) - s.claim.wait.Request.names() + 1
+		return len(s.claim.seats()) - s.claim.wait.Request.names() + 1
 	case s.kind == stepHolders:
 		return s.lock.blockingHolders(s.demand, add)
 	default: // stepSeat or stepQueue

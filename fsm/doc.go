@@ -322,7 +322,7 @@
 //	     at or before Now. Nothing begins after Now. The gaps of the Clock are in order.
 //	I8   Every index has all the entries that it should have, and no others. Every known
 //	     deadlock belongs to a waiter in the table.
-//	I9   Every lock and every host in the table is in use.
+//	I9   Every lock in the table is in use.
 //	I10  The node of every waiter is in the table. Remembered answers are at or above
 //	     the floor, and in order. Each names the current hold or waiter of its request.
 //	I11  The remembered turns are in the order of their times. None is too old or in

@@ -103,7 +103,7 @@ func (m *Machine) loseContact(c *claim) {
 	switch h := *c.hold; {
 	case h.Contact == ContactFresh:
 		m.markLate(c)
-	case h.Contact == ContactLate && !slices.ContainsFunc(c.seats, hasQueue):
+	case h.Contact == ContactLate && !slices.ContainsFunc(c.seats(), hasQueue):
 		m.setContact(c, ContactUnwanted, 0)
 	default:
 		// The end of this hold would count as a run. Requests that it would skip must not end it.
@@ -119,8 +119,8 @@ func (m *Machine) loseContact(c *claim) {
 // markLate makes a hold late, and calls the roll of its queues. All late holds of a lock share one roll call.
 func (m *Machine) markLate(c *claim) {
 	m.events = append(m.events, m.holdEvent(EventLate, c.hold))
-	for i := range c.seats {
-		if l := c.seats[i].lock; l.contacts[ContactLate] == 0 {
+	for i := range c.seats() {
+		if l := c.seats()[i].lock; l.contacts[ContactLate] == 0 {
 			for s := l.queue.head; s != nil; s = s.next {
 				m.events = append(m.events, m.waitEvent(EventRollCall, s.claim.wait))
 			}
@@ -236,7 +236,7 @@ func (m *Machine) checkFailover() error {
 			return fmt.Errorf("I23: fence %d cannot be %v", h.Fence, h.Contact)
 		case h.Contact >= ContactLate && (!timed || h.Due != 0) && !h.Overdue(max(m.now, h.Due)):
 			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
-		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats, func(s seat) bool { return s.lock.queue.head != nil }):
+		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats(), func(s seat) bool { return s.lock.queue.head != nil }):
 			return fmt.Errorf("I23: fence %d is unwanted, but has waiters", h.Fence)
 		}
 	}

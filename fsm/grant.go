@@ -63,7 +63,7 @@ func (h *Hold) granted(owner string, checks []Check) Result {
 // (Choice All) cannot deadlock.
 func (m *Machine) ready(c *claim) []string {
 	return m.chooseLocks(&c.wait.Request, ContactForfeit, func(i int) (*lock, bool) {
-		s := &c.seats[i]
+		s := &c.seats()[i]
 		return s.lock, s.lock.queue.head == s
 	})
 }

@@ -4,15 +4,35 @@ package fsm
 // waiter.
 type lock struct {
 	name    string
-	holders row        // by fence, lowest first
-	queue   row        // waiters that are not set aside, by rank
-	aside   row        // waiters that are set aside (see Machine.belongsAside), in no order
-	index   *seatIndex // nil until the lock has more than fewSeats seats
-	pool    *pool      // nil unless a seat is in slots mode
+	holders row // by fence, lowest first
+	*crowd      // never nil; call ownCrowd before the first change
+}
 
-	contacts [contacts]int32 // the number of holders with each Contact
+// crowd has the parts of a lock that stay empty with one fresh holder and no waiter. Most locks are
+// like that, and share Machine.noCrowd. A lock with a waiter has a crowd of its own.
+type crowd struct {
+	queue row        // waiters that are not set aside, by rank
+	aside row        // waiters that are set aside (see Machine.belongsAside), in no order
+	index *seatIndex // nil until the lock has more than fewSeats seats
+	pool  *pool      // nil unless a seat is in slots mode
+
+	contacts [contacts]int32 // the number of holders with each Contact, except ContactFresh
 
 	dirty bool // the lock is in Machine.dirty
+	own   bool // false in Machine.noCrowd
+}
+
+func (l *lock) ownCrowd() *crowd {
+	if !l.own {
+		l.crowd = &crowd{own: true}
+	}
+	return l.crowd
+}
+
+func (l *lock) countContact(c Contact, n int32) {
+	if c != ContactFresh {
+		l.ownCrowd().contacts[c] += n
+	}
 }
 
 // seat is the place of a hold or a waiter in one lock: among the holders, in the queue or
@@ -21,9 +41,6 @@ type seat struct {
 	claim      *claim
 	lock       *lock
 	prev, next *seat
-
-	// If the lock has an index: neighbours in the list of its seats with the same owner.
-	ownerPrev, ownerNext *seat
 }
 
 // row is a doubly linked list of seats.
@@ -105,7 +122,9 @@ func (l *lock) waiting() int { return l.queue.n + l.aside.n }
 
 func (l *lock) addSeat(s *seat) {
 	if h := s.claim.hold; h != nil {
-		l.contacts[h.Contact]++
+		l.countContact(h.Contact, 1)
+	} else {
+		l.ownCrowd()
 	}
 	if r := l.row(s.claim); r == &l.queue {
 		r.insert(s, nil)
@@ -117,13 +136,13 @@ func (l *lock) addSeat(s *seat) {
 	case l.index != nil:
 		l.index.add(s)
 	case l.holders.n+l.waiting() > fewSeats:
-		l.index = newSeatIndex(l)
+		l.ownCrowd().index = newSeatIndex(l)
 	}
 }
 
 func (l *lock) removeSeat(s *seat) {
 	if h := s.claim.hold; h != nil {
-		l.contacts[h.Contact]--
+		l.countContact(h.Contact, -1)
 	}
 	l.row(s.claim).remove(s)
 	l.countSlots(s, -1)
@@ -173,7 +192,10 @@ func (l *lock) first() *claim {
 // find returns the seat of a claimant, or nil. There is at most one.
 func (l *lock) find(who claimant) *seat {
 	if l.index != nil {
-		return l.index.claimants[who]
+		if e := l.index.claimants[who]; e != nil {
+			return e.seat
+		}
+		return nil
 	}
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
@@ -188,8 +210,8 @@ func (l *lock) find(who claimant) *seat {
 // owned appends all claims of an owner, with any request ID, in no order.
 func (l *lock) owned(dst []*claim, owner string) []*claim {
 	if l.index != nil {
-		for s := l.index.owners[owner]; s != nil; s = s.ownerNext {
-			dst = append(dst, s.claim)
+		for e := l.index.owners[owner]; e != nil; e = e.next {
+			dst = append(dst, e.seat.claim)
 		}
 		return dst
 	}
@@ -209,12 +231,18 @@ const fewSeats = 8
 
 // seatIndex finds the seats of a lock that has many seats.
 type seatIndex struct {
-	claimants map[claimant]*seat
-	owners    map[string]*seat // head of a list through ownerNext
+	claimants map[claimant]*seatEntry
+	owners    map[string]*seatEntry // the head of each list
+}
+
+// seatEntry is an element of the list of a lock's seats with the same owner.
+type seatEntry struct {
+	seat       *seat
+	prev, next *seatEntry
 }
 
 func newSeatIndex(l *lock) *seatIndex {
-	c := &seatIndex{claimants: make(map[claimant]*seat), owners: make(map[string]*seat)}
+	c := &seatIndex{claimants: make(map[claimant]*seatEntry), owners: make(map[string]*seatEntry)}
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
 			c.add(s)
@@ -225,27 +253,26 @@ func newSeatIndex(l *lock) *seatIndex {
 
 func (c *seatIndex) add(s *seat) {
 	who := s.claim.claimant()
-	c.claimants[who] = s
-	s.ownerPrev, s.ownerNext = nil, c.owners[who.owner]
-	if s.ownerNext != nil {
-		s.ownerNext.ownerPrev = s
+	e := &seatEntry{seat: s, next: c.owners[who.owner]}
+	if e.next != nil {
+		e.next.prev = e
 	}
-	c.owners[who.owner] = s
+	c.claimants[who], c.owners[who.owner] = e, e
 }
 
 func (c *seatIndex) remove(s *seat) {
 	who := s.claim.claimant()
+	e := c.claimants[who]
 	delete(c.claimants, who)
 	switch {
-	case s.ownerPrev != nil:
-		s.ownerPrev.ownerNext = s.ownerNext
-	case s.ownerNext != nil:
-		c.owners[who.owner] = s.ownerNext
+	case e.prev != nil:
+		e.prev.next = e.next
+	case e.next != nil:
+		c.owners[who.owner] = e.next
 	default:
 		delete(c.owners, who.owner)
 	}
-	if s.ownerNext != nil {
-		s.ownerNext.ownerPrev = s.ownerPrev
+	if e.next != nil {
+		e.next.prev = e.prev
 	}
-	s.ownerPrev, s.ownerNext = nil, nil
 }

@@ -1,5 +1,7 @@
 package fsm
 
+import "slices"
+
 // Hold is one grant. Its fields are never changed once it is in the table: a
 // renewal puts a new Hold in its place, so a snapshot only copies pointers.
 type Hold struct {
@@ -8,13 +10,14 @@ type Hold struct {
 	Owner      string
 	ID         RequestID
 	Locks      []string // the locks of the request that were granted
-	Mode       Mode
-	Slots      uint32
 	Limit      Millis
 	Lease      Millis
 	Granted    Millis // time of the grant, or of the latest repeated Acquire; Limit counts from here
 	Renewed    Millis // like Granted, but a Renew also sets it; Lease counts from here
 	Process    Process
+	Slots      uint32
+	Mode       Mode
+	Contact    Contact // see Failover; the small fields stand together to save memory
 	Autounlock bool
 	Attached   bool        // Ask is a Renew with Attach, not an Acquire, so withdrawing Ask does not end the hold
 	Suspended  *Suspension // nil unless its job is on disk
@@ -29,7 +32,6 @@ type Hold struct {
 	Failover Millis // see Extras; counts from Renewed
 	Due      Millis // when ContactLate or ContactWanted ends; otherwise 0
 	Pin      Pin
-	Contact  Contact
 
 	// These fields are zero below [FormatPools].
 	Began   Moment  // the time of the grant; a repeated Acquire keeps it
@@ -81,7 +83,7 @@ type Machine struct {
 	holds     pagedList[Hold]  // the key is the fence
 	waits     pagedList[Wait]  // the key is the ticket
 	asks      map[Ask]*claim   // the current hold or waiter of each request
-	hosts     map[string]*host // autounlock claims by host and pid
+	noCrowd   *crowd           // always empty: see crowd
 	sessions  []*session       // open incarnations, sorted by number, lowest first
 	deadlines heap[timer]      // by deadline, and then by fence
 	turns     turns
@@ -116,11 +118,11 @@ func New() *Machine {
 		holds:  newPagedList[Hold](),
 		waits:  newPagedList[Wait](),
 		asks:   make(map[Ask]*claim),
-		hosts:  make(map[string]*host),
 		turns:  turns{live: make(map[claimant]int)},
 		inner:  make(map[Outer][]*claim),
 		cycles: make(map[Ticket]*Cycle),
 
+		noCrowd:   new(crowd),
 		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
 		origins:   make(map[Origin]originClaims),
@@ -133,6 +135,7 @@ func New() *Machine {
 // commands; the caller must not change them afterwards.
 func (m *Machine) Apply(e Entry) Outcome {
 	m.now, m.unix = max(m.now, e.Now), e.Unix
+	m.events = slices.Grow(m.events, likelyEvents(e))
 	m.syncClock()
 	m.turns.forget(m.now)
 	m.expire()
@@ -140,8 +143,21 @@ func (m *Machine) Apply(e Entry) Outcome {
 	for i, p := range e.Proposals {
 		out.Results[i] = m.propose(p)
 	}
-	out.Events, m.events = m.events, nil
+	if len(m.events) > 0 {
+		out.Events = m.events
+	}
+	m.events = nil
 	return out
+}
+
+func likelyEvents(e Entry) (n int) {
+	for _, p := range e.Proposals {
+		switch p.Command.(type) {
+		case Acquire, Release:
+			n++
+		}
+	}
+	return n
 }
 
 // propose applies one proposal and returns its result. If the proposal is a repeat, propose

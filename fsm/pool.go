@@ -197,7 +197,7 @@ func (m *Machine) numberHolders() {
 		h := *c.hold
 		h.Detail = &Detail{Numbers: m.freeNumbers(h.Locks, 1)}
 		for i, n := range h.Detail.Numbers {
-			c.seats[i].lock.pool.taken.put(n, true)
+			c.seats()[i].lock.pool.taken.put(n, true)
 		}
 		m.replaceHold(c, &h)
 		m.amendAnswer(h.Ask, func(r *Result) { r.Slots = h.Detail.Numbers })

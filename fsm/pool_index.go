@@ -40,7 +40,7 @@ func (l *lock) countSlots(s *seat, n int) {
 		return
 	}
 	if l.pool == nil {
-		l.pool = &pool{agreed: count}
+		l.ownCrowd().pool = &pool{agreed: count}
 	}
 	p, h := l.pool, s.claim.hold
 	if p.seats += n; p.seats == 0 {
@@ -116,7 +116,7 @@ func (s *slotSet) appendFree(dst []uint32, n int) []uint32 {
 
 // checkPool builds the lock's pool anew, and compares the two.
 func (l *lock) checkPool(format uint64) error {
-	fresh := lock{name: l.name}
+	fresh := lock{name: l.name, crowd: &crowd{own: true}}
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
 			fresh.countSlots(s, 1)

@@ -2,51 +2,13 @@ package fsm
 
 import "slices"
 
-// host lists the autounlock claims whose processes run on one host.
-type host struct {
-	name string
-	pids map[int32]*claim // the first claim of each process; procNext leads to the others
-}
-
-func (m *Machine) addProcess(p Process, c *claim) {
-	h := m.hosts[p.Host]
-	if h == nil {
-		h = &host{name: p.Host, pids: make(map[int32]*claim)}
-		m.hosts[p.Host] = h
-	}
-	c.procPrev, c.procNext = nil, h.pids[p.PID]
-	if c.procNext != nil {
-		c.procNext.procPrev = c
-	}
-	h.pids[p.PID] = c
-}
-
-// intern makes p use the table's own copy of the host name, if there is one. Without intern, a
-// million claims of one host would keep a million copies of its name.
+// intern makes p use the table's own copies of its host name and boot, if there are any. Without
+// intern, a million claims of one host would keep a million copies.
 func (m *Machine) intern(p Process) Process {
-	if h := m.hosts[p.Host]; h != nil {
-		p.Host = h.name
+	if list := m.origins[p.Origin()]; list.head != nil {
+		p.Host, p.Boot = list.Host, list.Boot
 	}
 	return p
-}
-
-func (m *Machine) removeProcess(p Process, c *claim) {
-	h := m.hosts[p.Host]
-	switch {
-	case c.procPrev != nil:
-		c.procPrev.procNext = c.procNext
-	case c.procNext != nil:
-		h.pids[p.PID] = c.procNext
-	default:
-		delete(h.pids, p.PID)
-		if len(h.pids) == 0 {
-			delete(m.hosts, p.Host)
-		}
-	}
-	if c.procNext != nil {
-		c.procNext.procPrev = c.procPrev
-	}
-	c.procPrev, c.procNext = nil, nil
 }
 
 // endsWith reports whether the claim ends with the process p. Start and Boot are compared only if
@@ -61,33 +23,26 @@ func (c *claim) endsWith(p Process) bool {
 // ByProcess returns the autounlock holds of a process, sorted by fence, and its autounlock
 // waiters, sorted by ticket.
 func (m *Machine) ByProcess(name string, pid int32) ([]*Hold, []*Wait) {
-	h := m.hosts[name]
-	if h == nil {
-		return nil, nil
-	}
-	return split(chain(nil, h.pids[pid]))
+	return m.onHost(name, func(p Process) bool { return p.PID == pid })
 }
 
 // OnHost returns the autounlock holds and waiters of all processes of a host, sorted as in
 // [Machine.ByProcess].
 func (m *Machine) OnHost(name string) ([]*Hold, []*Wait) {
-	h := m.hosts[name]
-	if h == nil {
-		return nil, nil
-	}
-	var all []*claim
-	for _, c := range h.pids {
-		all = chain(all, c)
-	}
-	return split(all)
+	return m.onHost(name, func(Process) bool { return true })
 }
 
-// chain appends c and the claims that follow it in its process's list.
-func chain(dst []*claim, c *claim) []*claim {
-	for ; c != nil; c = c.procNext {
-		dst = append(dst, c)
+// onHost visits every origin, and every claim of the host. No command needs it, so it has no index.
+func (m *Machine) onHost(name string, match func(Process) bool) ([]*Hold, []*Wait) {
+	var all []*claim
+	for _, o := range m.FindOrigins(func(o Origin) bool { return o.Host == name }) {
+		for c := m.origins[o].head; c != nil; c = c.originNext {
+			if p, ok := c.process(); ok && match(p) {
+				all = append(all, c)
+			}
+		}
 	}
-	return dst
+	return split(all)
 }
 
 func split(all []*claim) (holds []*Hold, waits []*Wait) {

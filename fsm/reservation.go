@@ -134,7 +134,7 @@ func (m *Machine) unreserve(u Unreserve) Result {
 
 // guests returns the holds under a hold, by fence.
 func (c *claim) guests() (list []*claim) {
-	for s := c.seats[0].next; s != nil && c.hold.reserved(); s = s.next {
+	for s := c.seats()[0].next; s != nil && c.hold.reserved(); s = s.next {
 		if s.claim.hold.Under() == c.hold.Fence {
 			list = append(list, s.claim)
 		}

@@ -145,8 +145,8 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		return refused(fmt.Sprintf("%s is not granted now %s: see lockctl status", brief(h.Locks[0]), owner))
 	}
 	me := claimant{c.Owner, c.ID}
-	for i := range cl.seats {
-		if s := cl.seats[i].lock.find(me); s != nil && s.claim != cl {
+	for i := range cl.seats() {
+		if s := cl.seats()[i].lock.find(me); s != nil && s.claim != cl {
 			return refused(fmt.Sprintf("%s already holds %s, or waits for it", brief(c.Owner), brief(h.Locks[i])))
 		}
 	}

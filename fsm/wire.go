@@ -273,9 +273,9 @@ func (r *reader) process() Process {
 }
 
 // sub reads a length n, and returns a reader for the next n bytes.
-func (r *reader) sub(bound int, what string) *reader {
+func (r *reader) sub(bound int, what string) reader {
 	b := r.bytes(r.count(bound, 1, what)) // may set r.err
-	return &reader{b: b, err: r.err}
+	return reader{b: b, err: r.err}
 }
 
 // end fails if anything is left.
