@@ -51,6 +51,7 @@ const (
 	kindReserve
 	kindUnreserve
 	kindFindDeadlocks
+	kindNote
 )
 
 // Flags of requests and of holds.
@@ -146,7 +147,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindFindDeadlocks) {
+	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -211,6 +212,8 @@ func kindOf(c Command) byte {
 		return kindReserve
 	case Unreserve:
 		return kindUnreserve
+	case Note:
+		return kindNote
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -307,6 +310,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendString(appendUvarints(appendOrigins(b, c.Origins), c.Fence), c.By)
 	case SetSlots:
 		b = appendSetSlots(b, &c)
+	case Note:
+		b = appendNote(b, c)
 	case Reserve:
 		b = appendPass(b, c.Pass)
 	case Unreserve:
@@ -376,6 +381,8 @@ func (r *reader) command(kind byte) Command {
 		return r.setSlots()
 	case kindReserve:
 		return Reserve{Pass: r.pass()}
+	case kindNote:
+		return r.note()
 	case kindUnreserve:
 		return Unreserve{Pass: r.pass(), Locks: r.names(), By: r.text(MaxOwner, "user name")}
 	case kindTick:

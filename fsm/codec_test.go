@@ -86,6 +86,7 @@ func fullCommands() []Command {
 		SetSlots{Lock: "a", Count: 300, By: "root"},
 		Reserve{Pass{300, Seal(id)}},
 		Unreserve{Pass: Pass{300, Seal(id)}, Locks: []string{"a"}, By: "ann"},
+		Note{Action: "pause", By: "ann", Lock: "db/", Prefix: true, Host: "h", Text: "why"},
 	}
 }
 

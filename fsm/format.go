@@ -18,7 +18,7 @@ import (
 // Format 6 adds Extras.Notice, Break.Now, ProcessGone.Unwatched, [Move], [KeptBy] and [EventEnding].
 // It also adds Extras.Failover, with Renew.Pin, [Vouch], [Reprieve] and their events.
 // And it adds [NoteHosts], [Forget] and [ByName]. Its snapshots include the records of hosts.
-// Finally, it adds [Terms], [Detail], Hold.Began, [SetSlots], [Reserve] and [Unreserve].
+// Finally, it adds [Terms], [Detail], Hold.Began, [Note], [SetSlots], [Reserve] and [Unreserve].
 const LatestFormat = 6
 
 // FormatTokens is the first format in which tokens can be revoked.
@@ -57,7 +57,7 @@ func FormatOf(c Command) uint64 {
 	switch kindOf(c) {
 	case kindNoteHosts, kindForget:
 		return FormatHosts
-	case kindSetSlots, kindReserve, kindUnreserve:
+	case kindSetSlots, kindReserve, kindUnreserve, kindNote:
 		return FormatPools
 	case kindFindDeadlocks:
 		return FormatQueues
@@ -94,7 +94,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	case ProcessGone:
 		v.Unwatched = false
 		c = v
-	case Move, KeptBy, Vouch, Reprieve, FindDeadlocks, NoteHosts, Forget, SetSlots, Reserve, Unreserve:
+	case Move, KeptBy, Vouch, Reprieve, FindDeadlocks, NoteHosts, Forget, SetSlots, Reserve, Unreserve, Note:
 		return nil, ErrFormat
 	}
 	if format < FormatRuns {

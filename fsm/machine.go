@@ -108,6 +108,7 @@ type Machine struct {
 	unix   Millis
 	dirty  heap[candidate] // locks whose first waiter may be granted now
 	events []Event
+	notes  []Note
 }
 
 // New returns an empty table.
@@ -147,6 +148,7 @@ func (m *Machine) Apply(e Entry) Outcome {
 		out.Events = m.events
 	}
 	m.events = nil
+	out.Notes, m.notes = m.notes, nil
 	return out
 }
 
@@ -224,6 +226,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.noteHosts(c)
 	case Forget:
 		return m.forget(c)
+	case Note:
+		m.notes = append(m.notes, c)
 	case SetSlots:
 		return m.setSlots(c)
 	case Reserve:

@@ -182,4 +182,5 @@ func (e Event) OfOrder() bool { return e.Kind >= EventOrderOpened && e.Kind <= E
 type Outcome struct {
 	Results []Result
 	Events  []Event
+	Notes   []Note `json:",omitempty"` // of the commands Note and SetSlots; a repeated request has none
 }

@@ -158,9 +158,11 @@ func (m *Machine) setSlots(c SetSlots) Result {
 		return refused(fmt.Sprintf("cannot store the count: %d locks have one already; clear some first", maxPools))
 	}
 	var entry Pools
+	note := Note{Action: "slots", By: c.By, Lock: c.Lock, Text: "cleared"}
 	if c.Count != 0 {
-		entry = Pools{&c}
+		entry, note.Text = Pools{&c}, fmt.Sprint("count ", c.Count)
 	}
+	m.notes = append(m.notes, note)
 	m.pools = slices.Concat(m.pools[:i], entry, rest)
 	var owners names
 	for _, w := range slices.Collect(m.Queue(c.Lock)) {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 )
 
@@ -227,6 +228,11 @@ func (t *twin) poolCommand(c Command) (r Result) {
 	switch c := c.(type) {
 	case SetSlots:
 		t.counts = append(t.counts, c)
+		text := fmt.Sprint("count ", c.Count)
+		if c.Count == 0 {
+			text = "cleared"
+		}
+		t.notes = append(t.notes, Note{Action: "slots", By: c.By, Lock: c.Lock, Text: text})
 		for _, w := range t.queue() {
 			if t.unfit(w.Request) {
 				t.leave(w, EventWithdrawn, CauseUnfit)

@@ -25,6 +25,7 @@ type twin struct {
 	turns       map[claimant]uint64 // the highest Turn
 	over        map[claimant]bool   // the claimant has sent a Release with its ID
 	events      []Event
+	notes       []Note
 	order       OrderID
 	orders      []Order   // all orders, also closed ones
 	done        []OrderID // closed orders, in the sequence in which they were closed
@@ -54,7 +55,7 @@ func (t *twin) apply(e Entry) Outcome {
 	for _, p := range e.Proposals {
 		out.Results = append(out.Results, t.propose(p))
 	}
-	out.Events = t.events
+	out.Events, out.Notes, t.notes = t.events, t.notes, nil
 	return out
 }
 

@@ -93,6 +93,8 @@ func Validate(c Command) error {
 		return c.validate()
 	case Forget:
 		return c.validate()
+	case Note:
+		return c.validate()
 	case SetSlots:
 		return c.validate()
 	case Reserve:

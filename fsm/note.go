@@ -1,0 +1,46 @@
+package fsm
+
+import "fmt"
+
+// Note describes an administrator's action. It changes nothing in the table, and only appears in
+// [Outcome].Notes, so that all servers can record it. It needs [FormatPools].
+type Note struct {
+	Action, By string
+	Lock       string // the lock that the action is about, if any
+	Prefix     bool   // the action is about all locks that begin with Lock
+	Host, Text string
+}
+
+func (Note) isCommand() {}
+
+func (n *Note) texts() []*string { return []*string{&n.Action, &n.By, &n.Lock, &n.Host, &n.Text} }
+
+// Shortened returns a valid note. It cuts each text to [MaxName] bytes.
+func (n Note) Shortened() Note {
+	for _, s := range n.texts() {
+		*s = (*s)[:min(len(*s), MaxName)]
+	}
+	return n
+}
+
+func (n Note) validate() error {
+	if n != n.Shortened() {
+		return fmt.Errorf("a text of the note is longer than %d bytes", MaxName)
+	}
+	return nil
+}
+
+func appendNote(b []byte, n Note) []byte {
+	for _, s := range n.texts() {
+		b = appendString(b, *s)
+	}
+	return appendBool(b, n.Prefix)
+}
+
+func (r *reader) note() (n Note) {
+	for _, s := range n.texts() {
+		*s = r.text(MaxName, "note")
+	}
+	n.Prefix = r.bool()
+	return n
+}
