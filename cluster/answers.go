@@ -118,6 +118,9 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskFollow:    inJSON(srv.follow),
 
 		peerwire.AskForget: inJSON(srv.forget),
+
+		peerwire.AskHistory: inJSON(srv.readHistory),
+		peerwire.AskRecords: inJSON(srv.history.Scan),
 	}
 }
 

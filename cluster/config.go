@@ -164,6 +164,11 @@ type Config struct {
 	// Negative: long waits are never reported.
 	LongWait time.Duration
 
+	// HistoryAge and HistoryBytes limit the history in a server's DataDir. The defaults are 30 days and
+	// 1 GiB. With a negative value, or with Stores, the server records nothing.
+	HistoryAge   time.Duration
+	HistoryBytes int64
+
 	machine     *datadir.Machine       // where the node runs; tests set it
 	liveServers func() []gossip.Member // lists the live servers; set by simulations without gossip
 

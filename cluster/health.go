@@ -100,6 +100,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	if err := srv.compaction.failure.Load(); err != nil {
 		f.Snapshot = *err
 	}
+	f.History = srv.history.Err()
 	now := srv.replica.Now()
 	srv.replica.View(func(m *fsm.Machine) { f.Limits = m.Usage(now) })
 	f.Limits = append(f.Limits, fsm.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})

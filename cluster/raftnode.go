@@ -49,7 +49,8 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		if err != nil {
 			return err
 		}
-		srv.closers = append(srv.closers, closeStores)
+		srv.history.Start() // the open stores keep other servers out of the directory
+		srv.closers = append(srv.closers, func() error { srv.history.Close(); return closeStores() })
 		stores = s
 	}
 	srv.disk = raftstore.NewDisk(stores, srv.life.fail)

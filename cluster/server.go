@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -44,6 +45,7 @@ type server struct {
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
 
 	replica       *replica.Replica
+	history       *history.Store
 	raft          *raft.Raft
 	entries       raft.LogStore // Raft's log
 	trans         *raftnet.Transport
@@ -75,12 +77,14 @@ func newServer(n *Node) *server {
 		adminBusy: make(chan struct{}, 1),
 		termsOver: make(chan struct{}),
 	}
-	srv.answers = answerers(n, srv)
 	srv.replica = replica.New(replica.Hooks{
 		Applied:  func(o fsm.Outcome, size int) { srv.entryApplied(o); srv.logWritten(size) },
 		Restored: func() { srv.events.Skip(); srv.orders.Tell(); n.resync.reload() },
 		Halt:     srv.life.fail,
 	})
+	srv.history = newHistory(srv.cfg)
+	srv.replica.History = srv.history
+	srv.answers = answerers(n, srv)
 	return srv
 }
 

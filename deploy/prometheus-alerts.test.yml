@@ -98,3 +98,32 @@ tests:
           - {labels: '{alertname="LockerdStillPaused",severity="warning"}', value: 1}
           - {labels: '{alertname="LockerdUpgradeUnfinished",severity="warning"}', value: 1}
           - {labels: '{alertname="LockerdRotationUnfinished",severity="warning"}', value: 1}
+  - name: scheduled jobs, with a server that is behind
+    interval: 5m
+    input_series:
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="missed"}', values: '60x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="missed"}', values: '60x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="missed"}', values: '86400x400'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '60x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '86460x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '86400x400'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="fine"}', values: '86460x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="fine"}', values: '86460x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="fine"}', values: '86400x400'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="b",lock="fine"}', values: '60x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="b",lock="fine"}', values: '60x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="b",lock="fine"}', values: '86400x400'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="weekly"}', values: '60x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="weekly"}', values: '60x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="weekly"}', values: '604800x400'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="retired"}', values: '-700000x400'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="retired"}', values: '-700000x400'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="retired"}', values: '86400x400'}
+    promql_expr_test:
+      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
+        eval_time: 26h
+      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
+        eval_time: 28h
+        exp_samples:
+          - {labels: '{lock="missed"}', value: 1}
+          - {labels: '{lock="failing"}', value: 1}

@@ -158,6 +158,7 @@ signal n ended the command. Otherwise:
   lockctl locks build
   lockctl why build
   lockctl runs nightly
+  lockctl history nightly --since yesterday
   lockctl break build --fence 4711
   lockctl forget n7 --dry-run
   lockctl watch --json | jq .
@@ -217,6 +218,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.unreserveCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
+	root.AddCommand(p.historyCommand(), p.usageCommand())
 	getopt.Decimal(root)
 	return root
 }

@@ -186,6 +186,8 @@ func (o *options) validate(ctx context.Context) error {
 		return usagef("--backup-every %v: wants at least 1s", o.backups.Every)
 	case o.backups.Keep < 1:
 		return usagef("--backup-keep %d: wants at least 1", o.backups.Keep)
+	case o.historyAge != 0 && o.historyAge < time.Hour:
+		return usagef("--history-age %v: wants at least 1h, such as 30d, or 0 for no history", o.historyAge)
 	case o.longWait < 0:
 		return usagef("--long-wait %v: wants a time such as 2h, or 0 for no warning", o.longWait)
 	case strings.ContainsAny(o.name, " \t\r\n") || len(o.name) > 255:

@@ -35,6 +35,8 @@ type options struct {
 	backups          cluster.Backups
 	longWait         time.Duration
 	powerOff         powerOff
+	historyAge       time.Duration
+	historySize      byteSize
 
 	local    bool
 	idleExit time.Duration
@@ -89,6 +91,9 @@ func flags(o *options) *pflag.FlagSet {
 	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
 	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
 	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
+	fs.DurationVar(&o.historyAge, "history-age", 30*24*time.Hour, "a server keeps the records of lockctl history for this `time`; 0 records nothing")
+	o.historySize = 1 << 30
+	fs.Var(&o.historySize, "history-size", "largest `size` of the history on a server's disk, such as 200M or 5G")
 	fs.StringVar(&o.powerOff.command, "power-off-command", "", "`program` that switches off a silent host whose locks are wanted; it reads the input of a fence agent, and status 0 frees the locks")
 	fs.DurationVar(&o.powerOff.after, "power-off-after", time.Minute, "a host is switched off when it has been silent for this `time`")
 	fs.DurationVar(&o.powerOff.timeout, "power-off-timeout", time.Minute, "longest `time` for one run of --power-off-command")
@@ -96,7 +101,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.DurationVar(&o.idleExit, "idle-exit", 10*time.Minute, "with --local: end when nothing has been held or requested for this `time`")
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
 	fs.BoolVar(&o.check, "check", false, "test the options, keys, certificates and lock rules, and exit; a node may be running")
-	getopt.Later(fs, "check", "http-private")
+	getopt.Later(fs, "check", "http-private", "history-age", "history-size")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
 	fs.BoolVar(&o.version, "version", false, "print the version")

@@ -142,6 +142,8 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		HTTPNames:       append(o.webNames(), "localhost", "127.0.0.1", "::1"),
 		Access:          o.access,
 		Backups:         o.backups,
+		HistoryAge:      cmp.Or(o.historyAge, -1),
+		HistoryBytes:    int64(o.historySize),
 		LongWait:        cmp.Or(o.longWait, -1), // --long-wait 0 means never; in Config, that is -1
 		PowerOff:        o.powerOff.config(),
 		Logger:          log,

@@ -8,8 +8,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
@@ -66,13 +66,15 @@ func (c Caller) Claiming(user string) Caller {
 	return c
 }
 
-// defaultOwner matches HOST_PID_USER, which clients use as the owner by default.
-var defaultOwner = regexp.MustCompile(`^.*?_[0-9]+_(.*)$`)
-
-// UserOf returns USER for an owner of the form HOST_PID_USER, and otherwise the whole owner.
+// UserOf returns USER for an owner of the form HOST_PID_USER, which clients use by default, and
+// otherwise the whole owner.
 func UserOf(owner string) string {
-	if m := defaultOwner.FindStringSubmatch(owner); m != nil {
-		return m[1]
+	_, rest, more := strings.Cut(owner, "_")
+	for more {
+		var part string
+		if part, rest, more = strings.Cut(rest, "_"); more && part != "" && strings.TrimLeft(part, "0123456789") == "" {
+			return rest
+		}
 	}
 	return owner
 }

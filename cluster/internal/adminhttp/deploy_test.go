@@ -8,7 +8,9 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
 )
 
 // The alert rules, the dashboard and the docs may only name series and labels that a server has.
@@ -41,4 +43,8 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 			}
 		}
 	}
+}
+
+func (*adminFake) Runs() *history.Runs {
+	return &history.Runs{Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}}
 }

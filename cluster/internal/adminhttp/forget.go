@@ -63,5 +63,8 @@ func (p *webPort) forget(w http.ResponseWriter, r *http.Request) {
 		failAdmin(w, err)
 		return
 	}
+	if !req.DryRun {
+		p.note(who, fsm.Note{Action: "forget", Host: transport.FromUTF8(req.Host)})
+	}
 	answer(w, http.StatusOK, ended)
 }

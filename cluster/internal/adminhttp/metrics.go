@@ -139,5 +139,17 @@ func (p *webPort) metrics() http.Handler {
 		}, func() float64 { return float64(p.access.Refusals(reason)) }))
 	}
 	r.MustRegister(newNodeCollector(p.node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: 4})
+	scrapes := make(chan struct{}, 4)
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		select {
+		case scrapes <- struct{}{}:
+			defer func() { <-scrapes }()
+		default:
+			http.Error(w, "too many scrapes at once: try again later", http.StatusServiceUnavailable)
+			return
+		}
+		runs := prometheus.NewRegistry()
+		runs.MustRegister(p.runMetrics(req))
+		promhttp.HandlerFor(prometheus.Gatherers{r, runs}, promhttp.HandlerOpts{}).ServeHTTP(w, req)
+	})
 }

@@ -59,6 +59,13 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 		failAdmin(w, err)
 		return
 	}
+	note := fsm.Note{Action: verb, Lock: c.Name, Prefix: c.Scope == fsm.ScopePrefix, Text: c.Reason}
+	if c.Scope == fsm.ScopeHost {
+		if note.Lock, note.Host = "", c.Name; verb == "pause" {
+			note.Action = "drain"
+		}
+	}
+	p.note(who, note)
 	answer(w, http.StatusOK, got)
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/console"
 )
 
-// isProbe reports whether a request is for the health or the metrics, which name no locks.
+// isProbe reports whether a request is for the health or the metrics, which are open to everybody.
 func isProbe(r *http.Request) bool {
 	return r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics"
 }

@@ -79,6 +79,7 @@ type webPort struct {
 	watches chan struct{}          // semaphore that limits open event streams
 
 	orderStreams chan struct{} // semaphore that limits the requests that wait for an order
+	historyReads chan struct{} // semaphore that limits the queries of the history
 }
 
 // New makes the server of the HTTP port: the console, /healthz, /readyz, /metrics and the JSON API
@@ -103,6 +104,7 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		watches: make(chan struct{}, maxWatches),
 
 		orderStreams: make(chan struct{}, maxOrderStreams),
+		historyReads: make(chan struct{}, maxHistoryReads),
 	}
 	p.console = console.New(node, control, p.identify)
 	return p.attachConsole(&http.Server{
@@ -128,6 +130,8 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/members", p.members)
 	m.HandleFunc("GET /v1/locks", p.locks)
 	m.HandleFunc("GET /v1/why", p.why)
+	m.HandleFunc("GET /v1/history", p.readHistory(httpWait, historyPage))
+	m.HandleFunc("GET /v1/usage", p.readHistory(usageWait, usage))
 	m.HandleFunc("GET /v1/hosts", p.listHosts)
 	m.HandleFunc("POST /v1/forget", p.forget)
 	m.HandleFunc("GET /v1/events", p.events)
@@ -166,8 +170,8 @@ func (p *webPort) routes() http.Handler {
 }
 
 // checkOrigin refuses requests that a browser sends for a web page of another site. Probes and
-// metrics are exempt, because they name no locks. So load balancers and scrapers may send any Host
-// header.
+// metrics are exempt, so that load balancers and scrapers may send any Host header. The metrics then
+// name no locks: see runMetrics.
 func (p *webPort) checkOrigin(r *http.Request) error {
 	if isProbe(r) {
 		return nil

@@ -8,7 +8,7 @@
 // # Invariants
 //
 //   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.
-//   - A page is built only from the holds, waiters, pauses and events that its viewer may list.
+//   - A page is built only from the holds, waiters, pauses and records that its viewer may list.
 //     The charts and the stream reveal only totals, which the status shows to everybody.
 //   - Only an administrator sees the arguments of a command.
 //   - Users' text reaches a page only through html/template.
@@ -25,6 +25,7 @@ import (
 	"html/template"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -46,7 +47,7 @@ const (
 )
 
 // Node is what the console needs of a node. The methods are documented at adminhttp.Node. A node
-// may also be a [Commander] and a [Stopper].
+// may also be a [Commander], a [Historian] and a [Stopper].
 type Node interface {
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
@@ -64,7 +65,7 @@ type Commander interface {
 
 // Stopper is a node that says when it has stopped. The recorder (see [Console.Attach]) needs
 // this to know when to exit. It cannot rely on the closing of its event channel, which also closes
-// when events are lost. Without the recorder, there are no history, charts and live updates.
+// when events are lost. Without the recorder, there are no charts and live updates.
 type Stopper interface {
 	Done() <-chan struct{}
 }
@@ -81,7 +82,7 @@ type Console struct {
 
 	states   states
 	commands commands
-	history  history
+	extracts extracts
 	totals   totals
 	changes  changes
 	attached sync.Once
@@ -126,10 +127,13 @@ type page struct {
 	HasTable  bool
 	Recording bool
 	Hides     bool // lock rules may hide locks from this viewer
+	Sorts     []option
 	Body      any
 
-	state *state
-	table fsm.Table // only what Who may list
+	params url.Values
+	zone   *time.Location
+	state  *state
+	table  fsm.Table // only what Who may list
 }
 
 // serve returns the handler of a page. kind names its template, and param its query parameter, if
@@ -148,7 +152,12 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 		}
 		p := &page{
 			Kind: kind, Query: query, Status: s.status, Verdict: verdictOf(s.status), Notes: append([]string(nil), s.notes...),
-			HasTable: s.hasTable, Recording: c.changes.running(), state: s,
+			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r),
+		}
+		for name, values := range r.URL.Query() {
+			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "prefix", "sort", "last", "show"}, name) {
+				p.params.Set(name, values[0])
+			}
 		}
 		code := c.signIn(r, p)
 		p.Hides = c.access.HidesLocks() && !p.Who.IsAdmin()

@@ -1,56 +1,14 @@
 package console
 
 import (
-	"fmt"
 	"net/url"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
-
-func grant(lock string, fence int) *fsm.Event {
-	return &fsm.Event{Kind: fsm.EventGranted, Owner: "farm1_4711_alice", Locks: []string{lock}, Fence: fsm.Fence(fence)}
-}
-
-func TestBusyLockKeepsOthersInHistory(t *testing.T) {
-	var h history
-	h.add(grant("quiet", 1))
-	for i := range 50_000 {
-		h.add(grant("busy", i+1))
-	}
-	if list, _, _ := h.of("quiet"); len(list) != 1 {
-		t.Errorf("the quiet lock has %d events, want 1", len(list))
-	}
-	if list, _, _ := h.of("busy"); len(list) != perLock || list[0].Fence != 50_000 || list[perLock-1].Fence != 50_001-perLock {
-		t.Errorf("the busy lock has %+v, want its last %d events, the newest first", list, perLock)
-	}
-	e := grant("busy", 1)
-	if n := testing.AllocsPerRun(100, func() { h.add(e) }); n != 0 {
-		t.Errorf("an event of a known lock makes %v allocations, want 0", n)
-	}
-}
-
-func TestHistoryIsBounded(t *testing.T) {
-	var h history
-	long := strings.Repeat("x", 1000)
-	for i := range 20_000 {
-		h.add(grant(fmt.Sprint(long, i), i))
-		if i%100 == 0 {
-			h.add(grant("regular", i))
-		}
-	}
-	if n := len(h.names()); n*len(long) > generationBytes {
-		t.Errorf("the history has %d locks with long names, want fewer", n)
-	}
-	if list, _, _ := h.of("regular"); len(list) != perLock {
-		t.Errorf("a lock in regular use has %d events, want %d", len(list), perLock)
-	}
-}
 
 func TestChartsCoverOneHour(t *testing.T) {
 	var c Console
@@ -106,28 +64,6 @@ func FuzzProgram(f *testing.F) {
 			}
 		}
 	})
-}
-
-// BenchmarkRecord measures the time to publish an event, plus the time to record it.
-func BenchmarkRecord(b *testing.B) {
-	for _, locks := range []int{100, 100_000} {
-		b.Run(fmt.Sprint(locks, "locks"), func(b *testing.B) {
-			events := make([]fsm.Event, locks)
-			for i := range events {
-				events[i] = *grant(fmt.Sprint("lock", i), i)
-			}
-			var h history
-			f := feed.New()
-			ch, cancel := f.Subscribe(eventsAhead)
-			defer cancel()
-			for i := 0; b.Loop(); i++ {
-				f.Publish(events[i%locks:][:1])
-				if len(ch) == 1000 {
-					h.addBatch(<-ch, ch)
-				}
-			}
-		})
-	}
 }
 
 func TestProgramOfAShellIsItsFirstPlainWord(t *testing.T) {

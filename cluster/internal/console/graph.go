@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -115,7 +116,7 @@ func graphOf(t fsm.Table) graph {
 			if p.PID != 0 {
 				where = fmt.Sprintf("%s pid %d", where, p.PID)
 			}
-			owners[name] = g.add(name, userOf(name), label(where), "/console/search?q="+url.QueryEscape(name))
+			owners[name] = g.add(name, history.UserOf(name), label(where), "/console/search?q="+url.QueryEscape(name))
 		}
 		return owners[name]
 	}

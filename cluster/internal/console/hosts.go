@@ -45,13 +45,28 @@ func (p *page) host(g *hosts.Group) hostRow {
 	return r
 }
 
-// hostList builds the list of hosts, the worst state first.
+// hostList builds the list of hosts. By default, the worst state comes first.
 func hostList(_ context.Context, p *page) any {
 	groups := hosts.Groups(p.table.Hosts, p.table.Origins())
 	slices.SortStableFunc(groups, func(a, b *hosts.Group) int {
 		return cmp.Or(cmp.Compare(b.Record.State, a.Record.State), cmp.Compare(len(b.Tallies), len(a.Tallies)))
 	})
-	return describe(groups, maxHosts, p.host)
+	var by string
+	by, p.Sorts = p.choose("sort", "state", "state", "name", "holds", "waiters")
+	if by == "state" {
+		return describe(groups, maxHosts, p.host)
+	}
+	rows := describe(groups, len(groups), p.host).Rows
+	slices.SortStableFunc(rows, func(a, b hostRow) int {
+		switch by {
+		case "holds":
+			return cmp.Compare(b.Holds, a.Holds)
+		case "waiters":
+			return cmp.Compare(b.Waiters, a.Waiters)
+		}
+		return cmp.Compare(a.Name, b.Name)
+	})
+	return first(rows, maxHosts)
 }
 
 // hostPage is the body of a host's page.
@@ -68,11 +83,10 @@ func (c *Console) host(ctx context.Context, p *page) any {
 			here[o] = true
 		}
 	}
-	b := hostPage{
-		Boots:   describe(groups, maxRows, p.host),
-		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return here[h.Process.Origin()] }), maxRows, p.holder),
-		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return here[w.Request.Process.Origin()] }), maxRows, p.waiter),
-	}
+	b := hostPage{Boots: describe(groups, maxRows, p.host)}
+	b.Holders, b.Waiters = p.sorted(
+		keep(p.table.Holds, func(h *fsm.Hold) bool { return here[h.Process.Origin()] }),
+		keep(p.table.Waits, func(w *fsm.Wait) bool { return here[w.Request.Process.Origin()] }))
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	return b
 }

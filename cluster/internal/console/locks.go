@@ -5,12 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -38,7 +37,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 	case h.Suspended != nil:
 		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
 	case h.Ending != nil:
-		r.Note = (&record{Kind: fsm.EventEnding, Cause: h.Ending.Cause, By: h.Ending.By}).what()
+		r.Note = explain.Outcome(api.Record{Cause: h.Ending.Cause.String(), By: transport.ToUTF8(h.Ending.By)})
 	case h.Overdue(p.table.Now):
 		r.Note = "overdue"
 	case h.Mode != fsm.Exclusive:
@@ -126,15 +125,7 @@ type lockPage struct {
 	Hidden           bool
 	Blocked          string
 	Holders, Waiters some[*party]
-	History          []past
-	Gap              time.Time
-}
-
-// past is a line of a lock's history.
-type past struct {
-	record
-	Ago  span
-	What string
+	History          *timeline
 }
 
 func (c *Console) lock(ctx context.Context, p *page) any {
@@ -144,94 +135,11 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	}
 	b := lockPage{
 		Blocked: p.blocked(name),
-		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), maxRows, p.holder),
 		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), maxRows, p.waiter),
 	}
+	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
-	b.History, b.Gap = c.past(p, name)
-	return b
-}
-
-// past returns the events of a lock that the viewer may see.
-func (c *Console) past(p *page, name string) (list []past, gap time.Time) {
-	records, latest, gap := c.history.of(name)
-	for _, r := range records {
-		if c.access.Sees(p.Who, r.Locks) {
-			list = append(list, past{record: r, Ago: between(r.At, max(latest, p.table.Now)), What: r.what()})
-		}
-	}
-	return list, gap
-}
-
-var causes = map[fsm.Cause]string{
-	fsm.CauseLimit:       "the hold limit passed",
-	fsm.CauseLease:       "the lease ran out",
-	fsm.CauseFailover:    "its host was silent, and the lock failed over",
-	fsm.CauseProcessGone: "the process ended",
-}
-
-func (r *record) what() string {
-	s := r.Kind.String()
-	switch {
-	case r.Kind == fsm.EventAway:
-		s = "passed over"
-	case r.Kind == fsm.EventLate:
-		s = "late with its renewal"
-	case r.Kind == fsm.EventRollCall:
-		s = "asked for a sign of life"
-	case r.Kind == fsm.EventBack:
-		s = "no longer passed over"
-	case r.Cause == fsm.CauseBroken && r.Kind != fsm.EventEnding:
-		s = "broken"
-	case r.Cause != fsm.CauseNone && r.Cause != fsm.CauseOwner:
-		s += ": " + cmp.Or(causes[r.Cause], r.Cause.String())
-	}
-	if r.By != "" {
-		s += " by " + transport.Excerpt(r.By)
-	}
-	return s
-}
-
-// searchPage is the body of the page with search results.
-type searchPage struct {
-	Holders, Waiters some[*party]
-	Past             some[string] // matching locks that have only history
-	Nodes            some[nodeRow]
-}
-
-// search builds the body of the search page. It does not search command lines, because a viewer
-// could then find out their hidden arguments by trial and error.
-func (c *Console) search(_ context.Context, p *page) any {
-	text := strings.ToLower(p.Query)
-	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number
-	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
-	listed := make(map[string]bool)
-	matches := func(locks []string, owner string, proc fsm.Process) bool {
-		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
-			return false
-		}
-		for _, name := range locks {
-			listed[name] = true
-		}
-		return true
-	}
-	b := searchPage{
-		Holders: describe(keep(p.table.Holds, func(h *fsm.Hold) bool { return matches(h.Locks, h.Owner, h.Process) }), maxRows, p.holder),
-		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return matches(w.Request.Locks, w.Request.Owner, w.Request.Process) }), maxRows, p.waiter),
-	}
-	if text == "" {
-		return b
-	}
-	names := keep(c.history.names(), func(name string) bool {
-		if listed[name] || !has(name) {
-			return false
-		}
-		records, _, _ := c.history.of(name)
-		return slices.ContainsFunc(records, func(r record) bool { return c.access.Sees(p.Who, r.Locks) })
-	})
-	slices.Sort(names)
-	b.Past = first(names, maxRows)
-	b.Nodes = first(keep(nodesOf(p.state), func(n nodeRow) bool { return has(n.Name) || has(n.Host) }), maxRows)
+	b.History = c.timeline(ctx, p)
 	return b
 }
 

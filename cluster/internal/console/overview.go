@@ -74,7 +74,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 		}),
 		Orders: describe(p.state.orders, fsm.MaxOpenOrders, p.order).Rows,
 		Nodes:  first(nodesOf(p.state), topNodes),
-		Holds:  describe(newest(p.table.Holds, topHolds), topHolds, p.holder),
+		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
 	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)
 	c.commands.fill(ctx, c.node, holders, p.Who.IsAdmin())
@@ -88,17 +88,6 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 		b.Charts = c.totals.charts(time.Now())
 	}
 	return b
-}
-
-// newest returns the n holds with the largest fences, without sorting all holds.
-func newest(holds []*fsm.Hold, n int) (top []*fsm.Hold) {
-	for _, h := range holds {
-		i, _ := slices.BinarySearchFunc(top, h, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) })
-		if i < n {
-			top = slices.Insert(top[:min(len(top), n-1)], i, h)
-		}
-	}
-	return top
 }
 
 type orderRow struct {

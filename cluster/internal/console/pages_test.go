@@ -191,14 +191,14 @@ func TestPageIsUsefulWithoutLeader(t *testing.T) {
 	s.check("/", s.Token(keys.Admin), "not signed in", "alice", "!/v1/break")
 }
 
-func TestAgentShowsLocksWithoutHistory(t *testing.T) {
+func TestAgentShowsLocksWithoutCharts(t *testing.T) {
 	n := consoletest.New(t)
 	n.With(func(f *consoletest.Facts) { f.Status.Role = "agent" })
 	n.Take("alice", "h", 1, "a")
 	s := site{n, t, n.Server()}
 	s.web.Start()
 	s.check("/", "", "is an agent", "alice", "!Last hour", "!data-live")
-	s.check("/console/lock?name=a", "", "alice", "!Recent history")
+	s.check("/console/lock?name=a", "", "alice", "History")
 	if code, _ := s.get("/console/changes", ""); code != 501 || n.Events.Watched() {
 		t.Errorf("stream: got %d, subscribed %v; want 501 and no subscription", code, n.Events.Watched())
 	}
@@ -252,16 +252,6 @@ func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
 	s.Apply(fsm.KeptBy{Fence: 1, Text: "<cc1> (4711)"})
 	s.Apply(fsm.Break{Locks: []string{"a"}, By: "ops"})
 	s.await("/console/lock?name=a", "", "ending: broken by ops; kept by &lt;cc1&gt; (4711)")
-}
-
-func TestRecorderSurvivesClosedSubscription(t *testing.T) {
-	s := serve(t)
-	s.Take("alice", "h", 1, "a")
-	s.Events.Skip()
-	s.await("/console/lock?name=a", "", "missed events")
-	s.Apply(fsm.Break{Locks: []string{"a"}, By: "ops"})
-	s.await("/console/lock?name=a", "", "broken by ops")
-	s.check("/console/lock?name=a", "", "broken by ops", "granted")
 }
 
 func TestRecorderEndsWithServer(t *testing.T) {

@@ -11,17 +11,11 @@ import (
 )
 
 const (
-	// After each batch of events, the recorder sleeps for batchRest. This makes events cheap for
-	// the node: while the recorder is not blocked on the channel, a send only copies the event, and
-	// wakes no goroutine.
-	batchRest = 20 * time.Millisecond
+	// eventRest is how long the recorder is unsubscribed after an event. So a busy table pays for only a
+	// few events a second.
+	eventRest = 50 * time.Millisecond
 
-	// eventsAhead is the size of the recorder's event buffer. It is enough for 160 ms at 50,000
-	// events a second.
-	eventsAhead = 8192
-
-	resubscribeAfter = 100 * time.Millisecond
-	sampleEvery      = 10 * time.Second
+	sampleEvery = 10 * time.Second
 
 	maxStreams  = 64
 	streamRest  = 250 * time.Millisecond // the least time between two lines of a stream
@@ -29,7 +23,7 @@ const (
 	streamWrite = 10 * time.Second       // the longest time for one write
 )
 
-// Attach starts the recorder: the goroutine that follows the table's events, for the history, the
+// Attach starts the recorder: the goroutine that follows the table's events, for the
 // charts and live updates. Closing the server s ends the recorder, and waits for it. The recorder
 // also ends when the node stops. Call Attach when the server's fields are final, for example in its
 // BaseContext. Further calls do nothing.
@@ -54,13 +48,13 @@ func (t task) Accept() (net.Conn, error) { t.run(); return nil, http.ErrServerCl
 func (t task) Close() error              { t.stop(); return nil }
 func (t task) Addr() net.Addr            { return &net.IPAddr{} }
 
-// record keeps the history and the totals, and notifies the streams when the table changes. On an
+// record keeps the totals, and notifies the streams when the table changes. On an
 // agent it returns at once.
 func (c *Console) record(ctx context.Context, stopped <-chan struct{}) {
 	if !c.sample(ctx) {
 		return
 	}
-	events, cancel := c.node.Subscribe(eventsAhead)
+	events, cancel := c.node.Subscribe(1)
 	defer func() { cancel() }()
 	c.changes.start()
 	defer c.changes.stop()
@@ -74,19 +68,11 @@ func (c *Console) record(ctx context.Context, stopped <-chan struct{}) {
 			return
 		case <-samples.C:
 			c.sample(ctx)
-		case e, ok := <-events:
-			if !ok {
-				cancel()
-				sleep(ctx, resubscribeAfter)
-				events, cancel = c.node.Subscribe(eventsAhead)
-				c.history.noteGap(time.Now())
-				c.changes.tell()
-				continue
-			}
-			if c.history.addBatch(e, events) {
-				c.changes.tell()
-			}
-			sleep(ctx, batchRest)
+		case <-events:
+			cancel()
+			sleep(ctx, eventRest)
+			events, cancel = c.node.Subscribe(1)
+			c.changes.tell()
 		}
 	}
 }

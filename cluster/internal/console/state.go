@@ -121,7 +121,7 @@ func (s *states) readServerTable(ctx context.Context, st *state) {
 }
 
 func (s *states) readAgentTable(ctx context.Context, st *state) {
-	st.note("This node is an agent. The console of a server also has history, charts and live updates.")
+	st.note("This node is an agent. The console of a server also has charts and live updates.")
 	switch {
 	case st.status.LeaderID == "":
 		st.note("An agent needs a leader to list locks. A server shows its own copy of them.")

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"html/template"
@@ -9,31 +8,25 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // helpers are the functions of the templates.
 var helpers = template.FuncMap{
 	"text":    transport.Excerpt,
+	"name":    func(s string) string { return transport.Excerpt(transport.FromUTF8(s)) },
 	"whole":   transport.Printable,
-	"user":    func(owner string) string { return transport.Excerpt(userOf(owner)) },
+	"user":    func(owner string) string { return transport.Excerpt(history.UserOf(owner)) },
 	"lockURL": lockURL,
 	"hostURL": hostURL,
 	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
 }
 
-// userOf returns the USER part of an owner of the form HOST_PID_USER. If that part is missing or
-// empty, it returns the whole owner.
-func userOf(owner string) string { return cmp.Or(access.UserOf(owner), owner) }
-
 func lockURL(name string) string { return "/console/lock?name=" + url.QueryEscape(name) }
 
 // span is a duration in milliseconds. It prints its two largest units.
 type span int64
-
-func between(from, to fsm.Millis) span { return span(to - min(from, to)) }
 
 func (d span) String() string {
 	switch s := max(d, 0) / 1000; {

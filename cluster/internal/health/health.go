@@ -31,7 +31,7 @@ var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "deadlock", "settle", "pause",
-	"silent-host", "unwatched",
+	"silent-host", "unwatched", "history",
 }
 
 // Local are the facts that decide whether a node is ready.
@@ -54,6 +54,7 @@ type Facts struct {
 
 	Disk         Disk
 	Snapshot     error // why the last snapshot has failed
+	History      error // why the history loses records
 	Limits       []fsm.Usage
 	Access       map[string]Access // by the id of the member
 	UnknownHosts []string          // names in the lock rules that have no address
@@ -176,6 +177,9 @@ func (f *Facts) checkNode(p *findings) {
 	}
 	if f.DiskLow {
 		p.add(api.Critical, "disk", makeRoom, "%s", f.fullDisk())
+	}
+	if f.History != nil {
+		p.add(api.Warning, "history", "check the disk of the data directory; locks are not affected", "cannot write the history: %v", f.History)
 	}
 	if f.Backup != nil && f.NoLeader == nil {
 		p.add(api.Warning, "backup", "check --backup-dir", "%v", f.Backup)

@@ -122,6 +122,9 @@ const (
 	AskMembers  = 'm' // -> []Member
 	AskGoodbye  = 'B' // id of the asking agent, which stops now
 
+	AskHistory = 'Y' // history.Query -> history.Page
+	AskRecords = 'R' // the same, with only that server's own records
+
 	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
 	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo
 	AskAbsent    = 'b' // -> names of the servers that are disconnected; answered by the leader

@@ -31,10 +31,20 @@ type Hooks struct {
 	Halt     func(error)                         // an entry cannot be applied, or a snapshot is from a newer release
 }
 
+// History is a history.Store. Apply and Skip run while the table is locked, and must not block.
+type History interface {
+	Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.Entry, o fsm.Outcome)
+	Skip(m *fsm.Machine, index uint64)
+	Flush()
+}
+
 // Replica is this server's copy of the lock table. Raft calls it for each committed entry.
 // Only Raft's own goroutine changes the table.
 type Replica struct {
 	Hooks Hooks
+
+	// History gets every entry. It may be nil.
+	History History
 
 	mu      sync.RWMutex
 	machine *fsm.Machine
@@ -79,6 +89,9 @@ func (r *Replica) Apply(l *raft.Log) any {
 	r.mu.Lock()
 	o := r.machine.Apply(e)
 	r.ended.Note(o.Events)
+	if r.History != nil {
+		r.History.Apply(r.machine, l.Index, l.AppendedAt, e, o)
+	}
 	r.advance(l.Index)
 	r.mu.Unlock()
 	r.Hooks.Applied(o, len(l.Data))
@@ -112,7 +125,7 @@ func (r *Replica) Snapshot() (raft.FSMSnapshot, error) {
 	if r.halted {
 		return nil, errHalted
 	}
-	return &tableSnapshot{index: r.index, table: r.machine.Snapshot()}, nil
+	return &tableSnapshot{index: r.index, table: r.machine.Snapshot(), history: r.History}, nil
 }
 
 // Restore implements raft.FSM.
@@ -136,6 +149,9 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 	r.mu.Lock()
 	r.machine = m
 	r.advance(binary.BigEndian.Uint64(b))
+	if r.History != nil {
+		r.History.Skip(m, r.index)
+	}
 	r.mu.Unlock()
 	r.Hooks.Restored()
 	return nil
@@ -146,6 +162,13 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 func (r *Replica) View(f func(*fsm.Machine)) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	f(r.machine)
+}
+
+// Exclusive is like View, but f may take a snapshot.
+func (r *Replica) Exclusive(f func(*fsm.Machine)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	f(r.machine)
 }
 
@@ -231,12 +254,16 @@ func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
 // table, because Raft does not tell Restore the index. Without the index, WaitFor would wait for
 // entries that the snapshot already contains.
 type tableSnapshot struct {
-	index uint64
-	table *fsm.Snapshot
+	index   uint64
+	table   *fsm.Snapshot
+	history History
 }
 
 // Persist implements raft.FSMSnapshot.
 func (s *tableSnapshot) Persist(sink raft.SnapshotSink) error {
+	if s.history != nil {
+		s.history.Flush()
+	}
 	_, err := sink.Write(binary.BigEndian.AppendUint64(nil, s.index))
 	if err == nil {
 		err = s.table.Encode(func(b []byte) error {

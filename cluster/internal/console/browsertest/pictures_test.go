@@ -5,12 +5,14 @@ import (
 	"cmp"
 	"context"
 	"flag"
+	"fmt"
 	"image"
 	"image/color"
 	"image/draw"
 	"image/png"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -53,12 +55,37 @@ func takePictures(t *testing.T, browser context.Context) {
 	c.Attach(s.Config)
 	b := &tab{Node: n, t: t, ctx: browser, url: s.URL}
 	b.until("the recorder runs", n.Events.Watched)
+	n.Backdate(24*time.Hour + 48*time.Minute)
+	inventDay(n)
 	inventFarm(n)
 
 	b.picture("console.png", "/", "light", 1000, 925)
 	b.picture("console-phone.png", "/", "dark", 375, 700)
-	b.picture("console-lock.png", "/console/lock?name=nightly-build", "dark", 1000, 720)
+	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
 	b.picture("console-graph.png", "/console/graph", "light", 1000, 390)
+}
+
+// inventDay runs jobs on a pool for 24 hours.
+func inventDay(n *consoletest.Node) {
+	n.Apply(fsm.SetSlots{Lock: "gpu", Count: 8, By: "ann@lock1"})
+	random := rand.New(rand.NewPCG(1, 6))
+	users := []string{"alice", "bob", "carol", "ci"}
+	for minute := range 24 * 60 {
+		if busy := 1.1 - math.Cos(float64(minute)/200); random.Float64() < busy/15 && minute < 23*60 {
+			host := fmt.Sprint("farm", 1+random.IntN(6))
+			n.Apply(fsm.Acquire{
+				Owner: fmt.Sprint(host, "_", 1000+minute, "_", users[random.IntN(4)]), Locks: []string{"gpu"}, Block: true, Process: fsm.Process{Host: host, PID: int32(1000 + minute)},
+				Extras: fsm.Extras{Record: true, Command: "python3 train.py", Terms: &fsm.Terms{Take: 1 + random.Uint32N(5)/2}},
+			})
+		}
+		n.Advance(time.Minute)
+		table, _ := n.Table(context.Background(), true)
+		for _, h := range table.Holds {
+			if random.IntN(30) == 0 {
+				n.Apply(fsm.Release{Fence: h.Fence, Exit: fsm.Exited(uint8(random.IntN(12) / 11))})
+			}
+		}
+	}
 }
 
 func inventFarm(n *consoletest.Node) {

@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
@@ -48,6 +49,8 @@ type Node struct {
 	m     *fsm.Machine
 	now   fsm.Millis
 	ask   fsm.Ask
+	past  *history.Store
+	born  time.Time // the wall clock at the table's time 0
 }
 
 // New returns a healthy leader with a key and with lock rules.
@@ -56,6 +59,10 @@ func New(t testing.TB, rules ...access.Rule) *Node { return NewWith(t, access.Co
 // NewWith is like [New], with any settings for access.
 func NewWith(t testing.TB, config access.Config) *Node {
 	n := &Node{Events: feed.New(), Stopped: make(chan struct{}), t: t, key: keys.New(), m: fsm.New()}
+	n.born = time.Now()
+	n.past = history.New(history.Config{Dir: t.TempDir(), Age: 1000 * time.Hour, Bytes: 1 << 30, Room: func() int64 { return 0 }, Log: hclog.NewNullLogger()})
+	n.past.Start() // without room, it keeps its records in memory
+	t.Cleanup(n.past.Close)
 	n.facts.Status = api.Status{
 		Name: "lock1", ID: "1", Role: "leader", Version: "1.0.0", Started: time.Now(), Ready: true, Term: 2,
 		Leader: "lock1", LeaderID: "1", LeaderAddr: "192.0.2.1:1753",
@@ -101,7 +108,10 @@ func (n *Node) Apply(c fsm.Command) fsm.Result {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.ask.Seq++
-	out := n.m.Apply(fsm.Entry{Now: n.now, Proposals: []fsm.Proposal{{Ask: n.ask, Floor: n.ask.Seq, Command: c}}})
+	e := fsm.Entry{Now: n.now, Proposals: []fsm.Proposal{{Ask: n.ask, Floor: n.ask.Seq, Command: c}}}
+	e.Unix = fsm.Millis(n.born.UnixMilli()) + n.now
+	out := n.m.Apply(e)
+	n.past.Apply(n.m, n.ask.Seq, time.Time{}, e, out)
 	n.Events.Publish(out.Events)
 	if out.Results[0].Code == fsm.Refused {
 		n.t.Errorf("the table refuses %+v: %s", c, out.Results[0].Reason)
@@ -118,6 +128,25 @@ func (n *Node) Take(owner, host string, pid int32, locks ...string) {
 func (n *Node) Advance(d time.Duration) {
 	n.With(func(*Facts) { n.now += fsm.Millis(d.Milliseconds()) })
 	n.Apply(fsm.Tick{})
+}
+
+// Backdate sets the wall clock of later entries back, so that Advance can fill the past.
+func (n *Node) Backdate(d time.Duration) { n.With(func(*Facts) { n.born = n.born.Add(-d) }) }
+
+// SkipEntries makes a gap in the history.
+func (n *Node) SkipEntries() {
+	n.With(func(*Facts) { n.ask.Seq++; n.past.Skip(n.m, n.ask.Seq) })
+}
+
+func (n *Node) History(ctx context.Context, q history.Query) (history.Page, error) {
+	return history.Reader{Store: n.past, Table: func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) }}.Page(ctx, q)
+}
+
+func (n *Node) Runs() *history.Runs {
+	r := new(history.Runs)
+	r.Waits, r.Holds = n.past.Durations()
+	n.With(func(*Facts) { r.Schedules = n.m.Schedules() })
+	return r
 }
 
 func (n *Node) leader() (err error) {

@@ -35,7 +35,8 @@ function morph(old, fresh) {
 
 async function load() {
 	const sent = token();
-	const answer = await fetch(location.href, { headers: credentials(), signal: AbortSignal.timeout(20000) });
+	const headers = { ...credentials(), "Time-Zone": Intl.DateTimeFormat().resolvedOptions().timeZone };
+	const answer = await fetch(location.href, { headers, signal: AbortSignal.timeout(20000) });
 	const page = new DOMParser().parseFromString(await answer.text(), "text/html");
 	if (sent !== token()) return; // the user has signed in or out, and another load follows
 	if (answer.status === 401) {
@@ -127,6 +128,6 @@ document.documentElement.classList.add("scripted");
 $("lost").textContent = "This node does not answer. The page below is old. Try the console of another node.";
 $("session").hidden = false;
 setToken(token());
-if (token()) refresh();
+if (token() || $("history")) refresh(); // the first request had no token and no time zone
 else timer = setTimeout(refresh, 5000);
 listen();

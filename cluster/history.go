@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+const (
+	// historyLeaderWait is how long a query of the history waits for a leader. People need the history
+	// after an outage too, so the server then answers with what it has.
+	historyLeaderWait = 5 * time.Second
+
+	// noteWait is how long an administrator's command waits for its record. The node keeps sending the
+	// record after that.
+	noteWait = 2 * time.Second
+)
+
+func newHistory(cfg *Config) *history.Store {
+	c := history.Config{Age: cmp.Or(cfg.HistoryAge, 30*24*time.Hour), Bytes: cmp.Or(cfg.HistoryBytes, 1<<30), Log: cfg.Logger}
+	if cfg.Stores == nil && c.Age > 0 && c.Bytes > 0 {
+		c.Dir = filepath.Join(cfg.DataDir, "history")
+	}
+	// The log must be able to grow until its next snapshot, and to write that, before space counts as tight.
+	reserve := 2 * (min(cfg.MinFreeBytes, math.MaxInt64/4) + min(int64(cfg.SnapshotBytes), math.MaxInt64/4))
+	c.Room = func() int64 {
+		var s unix.Statfs_t
+		if unix.Statfs(c.Dir, &s) != nil && unix.Statfs(cfg.DataDir, &s) != nil {
+			return 0
+		}
+		return int64(s.Bavail)*s.Bsize - reserve
+	}
+	return history.New(c)
+}
+
+// History is a [history.Source].
+func (n webNode) History(ctx context.Context, q history.Query) (history.Page, error) {
+	if n.server != nil {
+		return n.server.readHistory(ctx, q)
+	}
+	if n.router.leaderLink() == nil {
+		for _, l := range n.router.allLinks() {
+			if l.up() {
+				return decoded[history.Page](l.ask(ctx, peerwire.AskHistory, mustJSON(q)))
+			}
+		}
+	}
+	return decoded[history.Page](n.router.askServer(ctx, peerwire.AskHistory, mustJSON(q)))
+}
+
+func (srv *server) readHistory(ctx context.Context, q history.Query) (history.Page, error) {
+	if q.Cursor == (history.Cursor{}) && !q.Stale {
+		ctx, cancel := context.WithTimeout(ctx, historyLeaderWait)
+		defer cancel()
+		_, err := srv.catchUp(ctx)
+		q.Stale = err != nil
+	}
+	r := history.Reader{Store: srv.history, Table: srv.replica.Exclusive}
+	for _, l := range srv.router.allLinks() {
+		r.Others = append(r.Others, func(ctx context.Context, q history.Query) (history.Page, error) {
+			return decoded[history.Page](l.ask(ctx, peerwire.AskRecords, mustJSON(q)))
+		})
+	}
+	return r.Page(ctx, q)
+}
+
+// Note adds an administrator's action to the history.
+func (n webNode) Note(note fsm.Note) {
+	ctx, cancel := context.WithTimeoutCause(n.life.ctx, noteWait, fmt.Errorf("no answer within %v", noteWait))
+	defer cancel()
+	if _, err := n.Submit(ctx, note.Shortened()); err != nil {
+		n.log.Info("the history may lack an action", "action", note.Action, "error", err)
+	}
+}
+
+// Runs returns the input for the metrics of jobs, or nil on an agent.
+func (n webNode) Runs() *history.Runs {
+	if n.server == nil {
+		return nil
+	}
+	r := new(history.Runs)
+	r.Waits, r.Holds = n.server.history.Durations()
+	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
+	return r
+}

@@ -1,0 +1,80 @@
+package adminhttp
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxSchedules limits the values of the label "lock".
+const maxSchedules = 1000
+
+func runSeries(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("lockerd_"+name, help, labels, nil)
+}
+
+var (
+	waitSeconds = runSeries("wait_seconds", "How long grants have waited, since this server started. Every server counts all grants.")
+	holdSeconds = runSeries("hold_seconds", "How long ended holds have lasted, since this server started. Every server counts all holds.")
+	onceSuccess = runSeries("once_last_success_time_seconds", "When the last successful run of lockersh --once ended, in seconds since 1970; 0 if none has succeeded.", "lock")
+	onceRun     = runSeries("once_last_run_time_seconds", "When the last run of lockersh --once ended, in seconds since 1970.", "lock")
+	oncePeriod  = runSeries("once_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
+	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
+)
+
+// runMetrics returns the collector of the jobs' metrics for one request. The metrics are open to
+// everybody, so they name only the locks that the sender could also list.
+func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
+	var c runCollector
+	if node, ok := p.node.(interface{ Runs() *history.Runs }); ok {
+		c.Runs = node.Runs()
+	}
+	if c.Runs == nil || len(c.Schedules) == 0 {
+		return c
+	}
+	who := connected(r)
+	if p.access.HidesLocks() || p.access.HTTPIsPrivate() {
+		who, _ = p.identify(r) // after an error, who lacks the token's rights
+	}
+	shut := p.checkHost(r) != nil || p.access.HTTPIsPrivate() && who.IsStranger()
+	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return shut || !p.access.Sees(who, []string{s.Lock}) })
+	// Names that have run only once cannot push a regular job out.
+	slices.SortFunc(list, func(a, b fsm.Schedule) int { return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock)) })
+	c.named = list[:min(len(list), maxSchedules)]
+	return c
+}
+
+type runCollector struct {
+	*history.Runs
+	named []fsm.Schedule
+}
+
+// Describe implements prometheus.Collector.
+func (runCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c runCollector) Collect(ch chan<- prometheus.Metric) {
+	if c.Runs == nil {
+		return
+	}
+	for desc, h := range map[*prometheus.Desc]history.Histogram{waitSeconds: c.Waits, holdSeconds: c.Holds} {
+		count, sum, buckets := h.Seconds()
+		ch <- prometheus.MustNewConstHistogram(desc, count, sum, buckets)
+	}
+	ch <- prometheus.MustNewConstMetric(onceOmitted, prometheus.GaugeValue, float64(len(c.Schedules)-len(c.named)))
+	for _, s := range c.named {
+		seconds := func(desc *prometheus.Desc, ms fsm.Millis) {
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(ms)/1000, transport.ToUTF8(s.Lock))
+		}
+		seconds(onceSuccess, s.Succeeded)
+		if seconds(onceRun, s.Ended); s.Runs > 1 {
+			seconds(oncePeriod, s.Period)
+		}
+	}
+}

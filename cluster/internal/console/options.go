@@ -1,0 +1,97 @@
+package console
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// option is a link to the same page with another value of one parameter.
+type option struct {
+	Label, URL string
+	Chosen     bool
+}
+
+// choose returns the value of a parameter, and a link for each of its values.
+func (p *page) choose(param, usual string, values ...string) (chosen string, links []option) {
+	if chosen = p.params.Get(param); !slices.Contains(values, chosen) {
+		chosen = usual
+	}
+	for _, v := range values {
+		links = append(links, option{Label: v, URL: p.with(param, v), Chosen: v == chosen})
+	}
+	return chosen, links
+}
+
+func (p *page) with(param, value string) string {
+	params := maps.Clone(p.params)
+	params.Set(param, value)
+	return "?" + params.Encode()
+}
+
+// zoneOf returns the time zone that the page's script has sent, or else the node's own. A page names the
+// zone that it uses.
+func zoneOf(r *http.Request) *time.Location {
+	if name := r.Header.Get("Time-Zone"); name != "" && len(name) < 64 {
+		if zone, err := time.LoadLocation(name); err == nil {
+			return zone
+		}
+	}
+	return time.Local
+}
+
+// sorted puts holds and waiters in the order that the viewer has chosen, and returns the first rows.
+func (p *page) sorted(holds []*fsm.Hold, waits []*fsm.Wait) (holders, waiters some[*party]) {
+	var by string
+	if p.Kind == "lock" {
+		by, p.Sorts = p.choose("sort", "oldest", "oldest", "newest", "user", "host")
+	} else {
+		by, p.Sorts = p.choose("sort", "lock", "lock", "oldest", "newest", "user", "host")
+	}
+	if len(holds) < 2 && len(waits) < 2 {
+		p.Sorts = nil
+	}
+	compare := func(a, b sortKey) int {
+		switch by {
+		case "oldest":
+			return cmp.Compare(a.since, b.since)
+		case "newest":
+			return cmp.Compare(b.since, a.since)
+		case "user":
+			return cmp.Compare(history.UserOf(a.owner), history.UserOf(b.owner))
+		case "host":
+			return cmp.Compare(a.host, b.host)
+		}
+		return cmp.Compare(a.lock, b.lock)
+	}
+	holders = describe(top(holds, maxRows, func(a, b *fsm.Hold) int { return compare(holdKey(a), holdKey(b)) }), maxRows, p.holder)
+	waiters = describe(top(waits, maxRows, func(a, b *fsm.Wait) int { return compare(waitKey(a), waitKey(b)) }), maxRows, p.waiter)
+	holders.More, waiters.More = len(holds)-len(holders.Rows), len(waits)-len(waiters.Rows)
+	return holders, waiters
+}
+
+type sortKey struct {
+	lock, owner, host string
+	since             fsm.Millis
+}
+
+func holdKey(h *fsm.Hold) sortKey { return sortKey{h.Locks[0], h.Owner, h.Process.Host, h.Granted} }
+
+func waitKey(w *fsm.Wait) sortKey {
+	return sortKey{w.Request.Locks[0], w.Request.Owner, w.Request.Process.Host, w.Since}
+}
+
+// top returns the first n elements that a stable sort would give, without sorting the whole list.
+func top[T any](list []T, n int, compare func(a, b T) int) (head []T) {
+	for _, v := range list {
+		if i, _ := slices.BinarySearchFunc(head, v, func(a, b T) int { return cmp.Or(compare(a, b), -1) }); i < n {
+			head = slices.Insert(head[:min(len(head), n-1)], i, v)
+		}
+	}
+	return head
+}

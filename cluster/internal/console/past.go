@@ -1,0 +1,84 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+)
+
+const (
+	maxRecords = 10_000 // that a page reads
+
+	// A page may be fetched several times a second. So the result of a slow read is used again, for ten
+	// times as long as the read took.
+	slowRead  = 50 * time.Millisecond
+	maxCached = 4
+)
+
+// Historian is a node that can read the cluster's history.
+type Historian interface {
+	History(context.Context, history.Query) (history.Page, error)
+}
+
+// extract is the result of a query. Its records are not filtered by lock rules.
+type extract struct {
+	history.Page
+	records []history.Record
+	expires time.Time
+}
+
+// extracts caches the results of slow queries.
+type extracts struct {
+	mu   sync.Mutex
+	kept map[string]extract
+}
+
+// past returns the latest records that the viewer may see. They reach back for at most the given time.
+func (c *Console) past(ctx context.Context, p *page, q history.Query, back time.Duration) (x extract, ok bool) {
+	node, ok := c.node.(Historian)
+	if !ok {
+		return x, false
+	}
+	q.Limit, q.Stale = maxRecords, p.Status.LeaderID == ""
+	x, err := c.extracts.get(ctx, node.History, q, back)
+	if err != nil {
+		p.Notes = append([]string{"Cannot read the history: " + err.Error() + "."}, p.Notes...)
+	}
+	x.records = keep(x.records, func(r history.Record) bool { return c.access.Sees(p.Who, r.Locks) })
+	return x, err == nil
+}
+
+func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back time.Duration) (x extract, err error) {
+	key, began := fmt.Sprint(q, back), time.Now()
+	e.mu.Lock()
+	cached := e.kept[key]
+	e.mu.Unlock()
+	if began.Before(cached.expires) {
+		return cached, nil
+	}
+	const wait = 4 * clusterWait // a server's disk may be slow
+	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no answer within %v", wait))
+	defer cancel()
+	q.Since = began.Add(-back).UnixMilli()
+	size := 0
+	x.Page, err = src.Walk(ctx, q, func(r *history.Record) bool {
+		x.records = append(x.records, *r)
+		return true
+	}, func(p history.Page) bool {
+		size += len(p.Data)
+		return size < history.MaxPageBytes && time.Since(began) < clusterWait
+	})
+	if took := time.Since(began); err == nil && took > slowRead {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		if e.kept == nil || len(e.kept) >= maxCached {
+			e.kept = make(map[string]extract)
+		}
+		x.expires = time.Now().Add(10 * min(took, clusterWait))
+		e.kept[key] = x
+	}
+	return x, err
+}

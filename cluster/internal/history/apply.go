@@ -1,0 +1,129 @@
+package history
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Apply records the outcome of a log entry. Call it for every entry, before anything else can read the
+// table m. The time appended is used if the entry has no Unix time; it may be zero.
+func (s *Store) Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.Entry, o fsm.Outcome) {
+	now := int64(e.Unix)
+	if now == 0 {
+		if now = appended.UnixMilli(); now <= 0 {
+			now = time.Now().UnixMilli()
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.now = fsm.Moment{Table: m.Now(), Unix: fsm.Millis(now)}
+	s.open.To.Index = index
+	for i := range o.Events {
+		s.addEvent(&o.Events[i], now)
+	}
+	for _, n := range o.Notes {
+		s.addNote(n, now)
+	}
+	for i := 0; i < len(o.Results) && len(s.lacksExit) > 0; i++ {
+		if c, ok := e.Proposals[i].Command.(fsm.Release); ok && o.Results[i].Code == fsm.NotHeld {
+			s.addExit(c)
+		}
+	}
+	b := s.open
+	b.To.Index, b.To.Seq = index+1, 0
+	b.First, b.Last = min(b.First, now), max(b.Last, now)
+}
+
+// Skip notes that a snapshot has replaced the table, which now has all entries up to index.
+func (s *Store) Skip(m *fsm.Machine, index uint64) {
+	now := time.Now().UnixMilli()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.now = fsm.Moment{Table: m.Now(), Unix: fsm.Millis(now)}
+	s.replaceOpen(newBlock(Position{Epoch: m.Counts().Floor, Index: index + 1}, now))
+}
+
+func (s *Store) addEvent(e *fsm.Event, now int64) {
+	isNew := now >= s.started // an earlier process has counted the entries of a replay
+	switch {
+	case e.Kind == fsm.EventGranted && isNew:
+		s.waits.add(int64(e.Hold.Waited))
+	case e.Kind == fsm.EventReleased:
+		r := holdRecord(e.Hold, s.now)
+		if r.Cause, r.By, r.Exit = e.Cause, e.By, e.Exit; isNew {
+			s.holds.add(r.Ended - r.Began)
+		}
+		if offset := s.add(&r); e.Hold.Run != nil && e.Exit == fsm.ExitUnknown && s.isOn() {
+			s.lacksExit[e.Fence] = lateExit{e.Owner, offset}
+		}
+	case e.Kind == fsm.EventWithdrawn && e.Cause != fsm.CauseSkipped:
+		r := Record{
+			Kind: Wait, Locks: e.Locks, Began: now - int64(e.Wait.Waited(s.now)), Ended: now, Mode: e.Mode, Cause: e.Cause, By: e.By,
+			Owner: e.Owner, Host: e.Process.Host, PID: e.Process.PID, Command: e.Wait.Request.Command, Reason: e.Wait.Request.Wants().Reason,
+		}
+		if e.Cause == fsm.CauseUnfit {
+			r.Reason, r.By = e.By, ""
+		}
+		s.add(&r)
+	case e.Kind == fsm.EventOrderOpened:
+		s.addNote(fsm.Note{Action: e.Order.Action, By: e.Order.By, Text: describeOrder(e.Order)}, now)
+	case e.Kind == fsm.EventOrderEnded && e.Order.Reason == fsm.OrderThawed:
+		s.addNote(fsm.Note{Action: "thaw", By: e.Order.Who, Text: describeOrder(e.Order)}, now)
+	}
+}
+
+func holdRecord(h *fsm.Hold, now fsm.Moment) Record {
+	began := int64(h.Began.Unix)
+	if began == 0 && h.Run != nil { // it was granted in an earlier format
+		began = int64(h.Run.At.Unix)
+	}
+	began = cmp.Or(began, int64(now.Unix)-int64(now.Table-h.Granted))
+	d := h.Details()
+	return Record{
+		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
+		Fence: h.Fence, Mode: h.Mode, Slots: d.Numbers, Reserved: d.Reserved, Under: h.Under(),
+		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason,
+	}
+}
+
+func describeOrder(o *fsm.Order) string {
+	const most = 8
+	var nodes []string
+	for _, p := range o.Parts[:min(len(o.Parts), most)] {
+		nodes = append(nodes, p.Name)
+	}
+	if len(o.Parts) > most {
+		nodes = append(nodes, fmt.Sprintf("and %d more", len(o.Parts)-most))
+	}
+	return fmt.Sprintf("order %d on %s", o.ID, strings.Join(nodes, ", "))
+}
+
+func (s *Store) addNote(n fsm.Note, now int64) {
+	r := Record{Kind: Action, Began: now, Ended: now, Command: n.Action, Host: n.Host, Reason: n.Text, By: n.By}
+	if n.Prefix {
+		r.Kind = PrefixAction
+	}
+	if n.Prefix || n.Lock != "" {
+		r.Locks = []string{n.Lock}
+	}
+	s.add(&r)
+}
+
+// lateExit is the record of a run whose hold has ended before its client could report the exit status.
+type lateExit struct {
+	owner  string
+	offset int // in the open block
+}
+
+func (s *Store) addExit(c fsm.Release) {
+	if run, ok := s.lacksExit[c.Fence]; ok && run.owner == c.Owner && c.Exit != fsm.ExitUnknown {
+		binary.LittleEndian.PutUint16(s.open.data[run.offset+exitOffset:], uint16(c.Exit))
+		delete(s.lacksExit, c.Fence)
+		s.touch()
+	}
+}

@@ -1,0 +1,45 @@
+package history
+
+import (
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Describe converts a record for the HTTP API. Only an administrator gets a command's arguments.
+func (r *Record) Describe(admin bool) api.Record {
+	text := transport.ToUTF8
+	d := api.Record{
+		Kind: api.RecordHold, Locks: transport.ListToUTF8(r.Locks), Began: r.Began, Ended: r.Ended,
+		Host: text(r.Host), Reason: text(r.Reason), By: text(r.By),
+	}
+	switch r.Kind {
+	case Gap:
+		d.Kind = api.RecordGap
+		return d
+	case Action, PrefixAction:
+		d.Kind, d.Action, d.Prefix = api.RecordAction, text(r.Command), r.Kind == PrefixAction
+		return d
+	case Wait:
+		d.Kind, d.Waited = api.RecordWait, r.Ended-r.Began
+	default:
+		d.Waited, d.Took, d.Failed, d.NotRun = r.Waited, r.Ended-r.Began, r.Failed(), r.Exit == fsm.ExitNotRun
+	}
+	if r.Kind == Running {
+		d.Ended = 0
+	}
+	d.Owner, d.User, d.PID, d.Command = text(r.Owner), text(UserOf(r.Owner)), r.PID, text(r.Command)
+	d.Fence, d.Mode, d.Slots = uint64(r.Fence), r.Mode.String(), r.Slots
+	d.Reserved, d.Under = r.Reserved, uint64(r.Under)
+	if !admin {
+		d.Command = text(view.Program(r.Command))
+	}
+	if status, known := r.Exit.Status(); known {
+		d.Status = new(int(status))
+	}
+	if r.Cause != fsm.CauseNone {
+		d.Cause = r.Cause.String()
+	}
+	return d
+}

@@ -1,0 +1,207 @@
+package history
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Position is the place of a record in the log.
+type Position struct {
+	Epoch uint64 // fsm.Counts.Floor: a restore begins a new log, with a higher epoch
+	Index uint64 // of the log entry
+	Seq   uint64 // among the records of the entry
+}
+
+// origin is where the log of a new cluster begins.
+var origin = Position{Index: 1}
+
+func (p Position) before(q Position) bool {
+	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Index, q.Index), cmp.Compare(p.Seq, q.Seq)) < 0
+}
+
+func later(p, q Position) Position {
+	if p.before(q) {
+		return q
+	}
+	return p
+}
+
+// Kind says what a record describes. The values are stored.
+type Kind uint8
+
+const (
+	Hold         Kind = iota // a hold that has ended
+	Wait                     // a wait that has ended without a grant
+	Action                   // Command names the action, and Reason has the details
+	PrefixAction             // an Action for all locks that begin with Locks[0]
+	Running                  // a hold that has not ended; never stored
+	Gap                      // records that ended between Began and Ended may be missing; never stored
+)
+
+// Record is a line of the history. Times are Unix times on the leader's clock, in milliseconds.
+type Record struct {
+	Kind         Kind
+	Locks        []string
+	Began, Ended int64
+	Waited       int64 // of a hold: before Began
+	Fence        fsm.Fence
+	Mode         fsm.Mode
+	Slots        []uint32 // their numbers: the same amount for each lock
+	Reserved     bool
+	Under        fsm.Fence // the reservation whose locks the hold has used
+	PID          int32
+	Cause        fsm.Cause
+	Exit         fsm.Exit
+
+	Owner, Host, Command, Reason, By string
+}
+
+// IsHold reports whether r is a hold, ended or not.
+func (r *Record) IsHold() bool { return r.Kind == Hold || r.Kind == Running }
+
+// SlotsOf returns the numbers of a hold's slots in one of its locks.
+func (r *Record) SlotsOf(lock string) []uint32 {
+	i := slices.Index(r.Locks, lock)
+	if i < 0 {
+		return nil
+	}
+	n := len(r.Slots) / len(r.Locks)
+	return r.Slots[i*n : (i+1)*n]
+}
+
+// Failed reports whether a hold's command has failed, or the hold was taken away.
+func (r *Record) Failed() bool {
+	status, _ := r.Exit.Status()
+	switch r.Cause {
+	case fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover:
+		return r.Kind == Hold && !r.Reserved // a time limit is an ordinary end of a reservation
+	}
+	return status != 0
+}
+
+// A stored record begins with its size in four bytes, its Exit in two, and its Kind in one. The locks
+// come next, so that a query can skip a record without decoding it. A later release may add fields at
+// the end.
+const (
+	exitOffset  = 4
+	kindOffset  = 6
+	locksOffset = 7
+)
+
+var errDamaged = errors.New("the data is damaged")
+
+func appendRecord(b []byte, at Position, r *Record) []byte {
+	start, reserved := len(b), uint64(0)
+	if r.Reserved {
+		reserved = 1
+	}
+	b = append(b, 0, 0, 0, 0, byte(r.Exit), byte(r.Exit>>8), byte(r.Kind))
+	b = appendTexts(binary.AppendUvarint(b, uint64(len(r.Locks))), r.Locks...)
+	for _, n := range [...]uint64{
+		at.Index, at.Seq, uint64(r.Ended), uint64(r.Ended - r.Began), uint64(r.Waited),
+		uint64(r.Fence), uint64(r.Mode), uint64(r.PID), uint64(r.Cause), reserved, uint64(r.Under), uint64(len(r.Slots)),
+	} {
+		b = binary.AppendUvarint(b, n)
+	}
+	for _, n := range r.Slots {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	b = appendTexts(b, r.Owner, r.Host, r.Command, r.Reason, r.By)
+	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
+	return b
+}
+
+func appendTexts(b []byte, list ...string) []byte {
+	for _, s := range list {
+		b = append(binary.AppendUvarint(b, uint64(len(s))), s...)
+	}
+	return b
+}
+
+// encoded is one stored record.
+type encoded []byte
+
+// eachRecord splits data into records.
+func eachRecord(data []byte, f func(encoded)) error {
+	for len(data) > 0 {
+		if len(data) < locksOffset {
+			return errDamaged
+		}
+		size := int(binary.LittleEndian.Uint32(data))
+		if size < locksOffset || size > len(data) {
+			return errDamaged
+		}
+		f(data[:size])
+		data = data[size:]
+	}
+	return nil
+}
+
+func (e encoded) kind() Kind { return Kind(e[kindOffset]) }
+
+// eachLock calls f for the name of each lock. It returns the bytes of the whole list.
+func (e encoded) eachLock(f func(name []byte)) []byte {
+	d := decoder{rest: e[locksOffset:]}
+	for range d.count() {
+		f(d.text())
+	}
+	return e[locksOffset : len(e)-len(d.rest)]
+}
+
+// decode returns the record, and its position without the epoch.
+func (e encoded) decode() (r Record, at Position, err error) {
+	d, whole := decoder{rest: e[locksOffset:]}, string(e)
+	text := func() string { // all texts share one allocation
+		size := len(d.text())
+		end := len(e) - len(d.rest)
+		return whole[end-size : end]
+	}
+	r.Kind, r.Exit = e.kind(), fsm.Exit(binary.LittleEndian.Uint16(e[exitOffset:]))
+	for range d.count() {
+		r.Locks = append(r.Locks, text())
+	}
+	at.Index, at.Seq, r.Ended = d.number(), d.number(), int64(d.number())
+	r.Began, r.Waited = r.Ended-int64(d.number()), int64(d.number())
+	r.Fence, r.Mode, r.PID, r.Cause = fsm.Fence(d.number()), fsm.Mode(d.number()), int32(d.number()), fsm.Cause(d.number())
+	r.Reserved, r.Under = d.number() == 1, fsm.Fence(d.number())
+	for range d.count() {
+		r.Slots = append(r.Slots, uint32(d.number()))
+	}
+	r.Owner, r.Host, r.Command, r.Reason, r.By = text(), text(), text(), text(), text()
+	return r, at, d.err
+}
+
+// decoder returns zeros after its first error.
+type decoder struct {
+	rest []byte
+	err  error
+}
+
+func (d *decoder) number() uint64 {
+	v, n := binary.Uvarint(d.rest)
+	if n <= 0 {
+		d.rest, d.err = nil, errDamaged
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return v
+}
+
+func (d *decoder) count() int {
+	n := d.number()
+	if n > uint64(len(d.rest)) {
+		d.rest, d.err = nil, errDamaged
+		return 0
+	}
+	return int(n)
+}
+
+func (d *decoder) text() (s []byte) {
+	n := d.count()
+	s, d.rest = d.rest[:n], d.rest[n:]
+	return s
+}

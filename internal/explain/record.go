@@ -1,0 +1,56 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+var causes = map[string]string{
+	"owner": "released", "process": "process ended", "limit": "time limit", "lease": "lease ran out", "failover": "failed over",
+	"undelivered": "client gone", "node": "node gone", "order": "order closed",
+}
+
+// Outcome says in a few words how a record of the history has ended.
+func Outcome(r api.Record) string {
+	cause := cmp.Or(causes[r.Cause], Name(r.Cause))
+	if r.By != "" {
+		cause += " by " + Name(r.By)
+	}
+	voluntary := r.By == "" && (r.Cause == "owner" || r.Cause == "process" || r.Cause == "undelivered")
+	switch {
+	case r.Kind == api.RecordAction:
+		return Name(r.Action)
+	case r.Kind == api.RecordWait && voluntary:
+		return "gave up"
+	case r.Kind == api.RecordWait:
+		return "not granted: " + cause
+	case r.Ended == 0 && r.Cause == "":
+		return "running"
+	case r.Ended == 0:
+		return "ending: " + cause
+	case r.NotRun && voluntary:
+		return "not run"
+	case r.Status == nil:
+		return cause
+	case voluntary:
+		return fmt.Sprint("exit ", *r.Status)
+	}
+	return fmt.Sprint(cause, ", exit ", *r.Status)
+}
+
+// SlotRanges lists sorted numbers briefly, as in "0-3,6".
+func SlotRanges(numbers []uint32) string {
+	var b strings.Builder
+	for i, n := range numbers {
+		switch {
+		case i == 0 || numbers[i-1] != n-1:
+			fmt.Fprint(&b, ",", n)
+		case i == len(numbers)-1 || numbers[i+1] != n+1:
+			fmt.Fprint(&b, "-", n)
+		}
+	}
+	return strings.TrimPrefix(b.String(), ",")
+}
