@@ -36,6 +36,9 @@ func findBorrowed(fs *pflag.FlagSet, word string, own use, rest []string) []use 
 		}
 		return letters(fs, word[1:])
 	}
+	if uses := letters(fs, word[1:]); uses != nil && own.flag.Annotations[later] != nil {
+		return uses // -nE is not short for --newest
+	}
 	next := own.value
 	if !own.given && len(rest) > 0 {
 		next = rest[0]

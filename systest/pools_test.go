@@ -74,6 +74,10 @@ func TestPoolsAndReservations(t *testing.T) {
 			u.start(at, "lockctl unreserve "+lock+" --ticket @ticket").want(1, ".*not valid.*\n")
 		})
 	}
+	run("a local server has them too", func(u *user) {
+		u.start(nil, `lockctl --local slots gpu 4 && lockctl --local reserve gpu --take 2 --reason x >ticket &&
+			lockersh --local --ticket @ticket 'echo $LOCKER_SLOTS' && lockctl --local unreserve --ticket @ticket`).want(0, ".*\n.*\n0,1\n")
+	})
 	run("a ticket that is not printed reserves nothing", func(u *user) {
 		u.start(at, "lockctl reserve board --reason x >/dev/full").want(74, ".*\n")
 		u.start(at, "lockersh --lock board --try true").want(0, "")

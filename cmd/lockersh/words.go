@@ -37,6 +37,9 @@ func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\
 // programName names a command for the history, which everybody may read. Arguments may be secrets, so
 // it adds only a first argument that is a file, as in "python3 train.py".
 func programName(words []string, literal bool) string {
+	if literal && len(words) > 2 && words[1] == "-c" && strings.HasSuffix(words[0], "sh") {
+		words, literal = words[2:3], false
+	}
 	if !literal {
 		words = strings.Fields(strings.Join(words, " "))
 	}

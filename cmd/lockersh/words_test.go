@@ -33,3 +33,15 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestProgramNameHasNoSecrets(t *testing.T) {
+	for want, words := range map[string][]string{
+		"curl":        {"/bin/curl", "-u", "ann:secret"},
+		"go words.go": {"/bin/sh", "-c", "go ./words.go secret"},
+		"":            {"bash", "-c", "TOKEN=secret make"},
+	} {
+		if got := programName(words, true); got != want {
+			t.Errorf("%q: got %q, want %q", words, got, want)
+		}
+	}
+}
