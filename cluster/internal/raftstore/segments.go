@@ -75,7 +75,7 @@ func (w watchedFiles) ListDir(dir string) ([]string, error) {
 
 // openSegments opens the log in dir. The parameter list says which segments belong to it.
 func openSegments(dir string, list *segmentMeta, log hclog.Logger) (*segments, error) {
-	return openSegmentsOn(fs.New(), dir, list, log)
+	return openSegmentsOn(dataSyncFiles{fs.New()}, dir, list, log)
 }
 
 // openSegmentsOn is openSegments with another implementation of the file calls. A test uses
