@@ -117,6 +117,9 @@ func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn
 	if err != nil {
 		return fmt.Errorf("watch processes: %w", err)
 	}
+	if w, ok := procs.(*pidprobe.Watcher); ok {
+		procs = &lingering{Watcher: w}
+	}
 	l.procs = procs
 	_, namespace, _ := strings.Cut(l.place.Boot, "/")
 	_, locates := l.procs.(locator)
