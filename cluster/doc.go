@@ -41,7 +41,7 @@
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
 //     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
-//  7. proposer.go: inFlight.answer passes the result to the command's callback. If this node
+//  7. proposer.go: proposer.commit passes the result to the command's callback. If this node
 //     leads, that is the callback in ownTerm.Send. Otherwise it is the callback in peer.submit,
 //     which sends the result back to nodeForLinks.handle. Both ways end in pending.Requests.Answer, and
 //     Node.submit returns the result to session.lockUntil.

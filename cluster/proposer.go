@@ -26,11 +26,6 @@ const (
 
 	// maxBatch is the largest number of commands in one entry.
 	maxBatch = fsm.MaxProposals
-
-	// pipelined is the largest number of entries that Raft commits at the same time. With two,
-	// Raft always has an entry to work on while the next batch forms. With more, the batches
-	// would only be smaller.
-	pipelined = 2
 )
 
 // errNotLeading is returned for a command or a question that needs the leader, if this node
@@ -153,7 +148,7 @@ func (pr *proposer) do(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	}
 }
 
-// take removes the next batch from the queue.
+// take removes the next batch from the queue. If commands are left, it signals wake.
 func (pr *proposer) take() []proposal {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -166,55 +161,29 @@ func (pr *proposer) take() []proposal {
 	pr.queue = pr.queue[n:]
 	if len(pr.queue) == 0 {
 		pr.queue = nil
+	} else {
+		signal(pr.wake)
 	}
 	return batch
 }
 
-// inFlight is a log entry that Raft has not committed yet.
-type inFlight struct {
-	batch  []proposal
-	future raft.ApplyFuture
-	sent   time.Time
-}
-
-// run proposes batches until ctx ends. Then it answers the commands that are still queued with
-// errNotLeading.
+// run commits one batch after the other until ctx ends. Commands pile up during a commit, so a slower
+// disk leads to larger batches. The commands that are still queued at the end get errNotLeading at
+// once, even if a commit hangs.
 func (pr *proposer) run(ctx context.Context) {
-	slots := make(chan struct{}, pipelined)
-	sent := make(chan inFlight, pipelined)
-	var answering sync.WaitGroup
-	answering.Go(func() {
-		for f := range sent {
-			f.answer()
-			pr.commits.Since(f.sent)
-			<-slots
-		}
-	})
-	defer func() {
-		close(sent)
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	closing.Go(func() {
+		<-ctx.Done()
 		pr.close()
-		answering.Wait()
-	}()
-	for {
+	})
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-			return
 		case <-pr.wake:
-		}
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case slots <- struct{}{}:
+			if batch := pr.take(); len(batch) > 0 {
+				pr.commit(batch)
 			}
-			// Form the batch only after a slot is free. Commands pile up during the wait, so a
-			// slower disk leads to larger batches.
-			batch := pr.take()
-			if len(batch) == 0 {
-				<-slots
-				break
-			}
-			sent <- inFlight{sent: time.Now(), batch: batch, future: pr.raft.Apply(pr.entry(batch), 0)}
 		}
 	}
 }
@@ -239,22 +208,24 @@ func (pr *proposer) entry(batch []proposal) []byte {
 	return b
 }
 
-// answer waits until the entry is applied, and then answers its commands.
-func (f inFlight) answer() {
-	err := f.future.Error()
+// commit writes a batch to the log, waits until it is applied, and answers its commands.
+func (pr *proposer) commit(batch []proposal) {
+	defer pr.commits.Since(time.Now())
+	future := pr.raft.Apply(pr.entry(batch), 0)
+	err := future.Error()
 	var outcome fsm.Outcome
 	if err == nil {
-		switch r := f.future.Response().(type) {
+		switch r := future.Response().(type) {
 		case fsm.Outcome:
 			outcome = r
 		case error:
 			err = r
 		}
 	}
-	if err == nil && len(outcome.Results) != len(f.batch) {
-		err = fmt.Errorf("internal error: the lock table returned %d results for %d commands", len(outcome.Results), len(f.batch))
+	if err == nil && len(outcome.Results) != len(batch) {
+		err = fmt.Errorf("internal error: the lock table returned %d results for %d commands", len(outcome.Results), len(batch))
 	}
-	for i, p := range f.batch {
+	for i, p := range batch {
 		if err != nil {
 			p.done(fsm.Result{}, err)
 		} else {

@@ -76,7 +76,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 	if err := srv.bootstrapAlone(conf, stores, log); err != nil {
 		return errors.Join(err, srv.trans.Close())
 	}
-	r, err := raft.NewRaft(conf, srv.replica, log, srv.disk, stores.Snapshot, srv.trans)
+	r, err := raft.NewRaft(conf, srv.replica, srv.trans.SendEarly(log), srv.disk, stores.Snapshot, srv.trans)
 	if err != nil {
 		return errors.Join(fmt.Errorf("start raft in %s: %w", srv.cfg.DataDir, err), srv.trans.Close())
 	}

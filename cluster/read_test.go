@@ -43,7 +43,8 @@ func TestSimulatedReadBehindAFollower(t *testing.T) {
 			}
 			<-gate
 		}
-		go func() { _, _ = leader.Submit(ctx, lock("cid", "y")) }()
+		term := leader.router.leading.Load()
+		term.raft.Apply(term.entry(nil), 0) // not through the proposer, which would wait for the result
 		<-hung
 		go func() { _, _ = leader.Submit(ctx, fsm.Release{Owner: "amy", Locks: []string{"x"}}) }()
 		<-told

@@ -10,15 +10,11 @@ import (
 
 // aboutPeers lists Raft's messages about nodes that it cannot reach, or can reach again.
 var aboutPeers = map[string]bool{
-	"failed to heartbeat to":                  true,
-	"failed to appendEntries to":              true,
-	"failed to pipeline appendEntries":        true,
-	"failed to start pipeline replication to": true,
-	"failed to send snapshot to":              true,
-	"failed to decode incoming command":       true, // its connection has ended
-	"failed to contact":                       true,
-	"pipelining replication":                  true,
-	"aborting pipeline replication":           true,
+	"failed to heartbeat to":            true,
+	"failed to appendEntries to":        true,
+	"failed to send snapshot to":        true,
+	"failed to decode incoming command": true, // its connection has ended
+	"failed to contact":                 true,
 }
 
 // Logger is Raft's logger. It logs the messages in aboutPeers at the debug level.

@@ -16,7 +16,6 @@ func TestLinesAboutLostPeersAreLoggedAtDebugLevel(t *testing.T) {
 		"failed to heartbeat to":                           true,
 		"failed to appendEntries to":                       true,
 		"failed to contact":                                true,
-		"aborting pipeline replication":                    true,
 		"failed to contact quorum of nodes, stepping down": false,
 	} {
 		var out bytes.Buffer

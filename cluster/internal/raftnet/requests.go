@@ -13,6 +13,7 @@ func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
 // Serve passes the requests of other servers to r, until the transport is closed or the log
 // fails. The parameter log is the log of r.
 func (t *Transport) Serve(r *raft.Raft, log raft.LogStore) error {
+	t.raft.Store(r)
 	t.answerHeartbeats(r)
 	snapshot, err := restored(r)
 	if err == nil {

@@ -13,7 +13,7 @@ import (
 const (
 	// sparesEach is how many spare connections are kept to each other server. A new leader
 	// needs that many before it grants its first locks: one for the vote, one for heartbeats,
-	// and one for the pipeline of entries.
+	// and one for entries.
 	sparesEach = 3
 
 	// refillEvery is the time between two checks of the spare connections. It also bounds the

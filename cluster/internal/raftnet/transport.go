@@ -2,7 +2,7 @@
 // it is for, and any other server closes it.
 //
 // The package also works around faults of hashicorp/raft: see Transport.SetHeartbeatHandler,
-// BeginTerm, and the types installed and pipeline.
+// BeginTerm, and the type installed. The type earlyAppends shortens a commit.
 package raftnet
 
 import (
@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -38,7 +39,9 @@ type Transport struct {
 	layer       *layer
 	ctx         context.Context // ends when the node stops
 	currentAddr func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
-	requests    chan raft.RPC // read by Raft's main loop; buffered so that one heartbeat can wait
+	requests    chan raft.RPC             // read by Raft's main loop; buffered so that one heartbeat can wait
+	raft        atomic.Pointer[raft.Raft] // set by Serve
+	early       *earlyAppends
 
 	*Confirmations
 }
@@ -55,7 +58,7 @@ const (
 
 // Config is what a Transport needs from its node.
 type Config struct {
-	Context   context.Context // when it ends, the pipelines are closed and KeepSpares returns
+	Context   context.Context // when it ends, KeepSpares returns
 	Log       hclog.Logger
 	Listener  net.Listener
 	Dial      func(context.Context, string) (net.Conn, error)
@@ -70,7 +73,7 @@ type Config struct {
 // New makes a Transport for Raft. Call Serve when Raft has started, and Close when it has ended.
 func New(c Config) *Transport {
 	l := newLayer(c.Listener, c.Dial, c.First, c.ID, address(c.Advertise))
-	return &Transport{
+	t := &Transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  l,
 			MaxPool: pool,
@@ -80,6 +83,8 @@ func New(c Config) *Transport {
 		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
 		requests: make(chan raft.RPC, 1),
 	}
+	t.early = newEarlyAppends(t.sendAppend, l.ctx.Done())
+	return t
 }
 
 // address is an address at which other nodes reach this one. This node may not be able to
@@ -96,6 +101,16 @@ func (t *Transport) target(id raft.ServerID, addr raft.ServerAddress) raft.Serve
 
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	return t.early.appendEntries(id, addr, req, resp)
+}
+
+// AppendEntriesPipeline implements raft.Transport. There are no pipelines: entries are batches already,
+// and Raft's sender can block in a pipeline for ever after a follower has rejected a request.
+func (*Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+func (t *Transport) sendAppend(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	sent := t.latestCheck()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, addr), req, resp)
 	if err == nil && resp.Success {
