@@ -3,11 +3,15 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/loadgen"
 )
 
 // BenchmarkPairs measures a lock and its release through the nodes' Go interface. It includes
@@ -52,4 +56,30 @@ func (f *farm) pairs(b *testing.B, clients int) {
 	}
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "pairs/s")
+}
+
+// BenchmarkClients runs the whole path of a request, from Go clients to three servers. One iteration is
+// a second. "make pgo" profiles it.
+func BenchmarkClients(b *testing.B) {
+	var addrs []string
+	newFarm(b, 3, func(c *Config) {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		must(b, err)
+		addrs, c.Clients = append(addrs, ln.Addr().String()), []net.Listener{ln}
+	}).leader()
+	clients := make([]loadgen.Locker, 256)
+	for i := range clients {
+		name := fmt.Sprint("client-", i)
+		l, err := client.New(client.Options{Hosts: []string{addrs[i%len(addrs)]}, User: name, Locks: []string{name}, Autounlock: true})
+		must(b, err)
+		defer l.Close()
+		clients[i] = l
+	}
+	pairs := 0
+	for b.Loop() {
+		times, err := loadgen.Pairs(b.Context(), clients, 0, time.Second)
+		must(b, err)
+		pairs += len(times)
+	}
+	b.ReportMetric(float64(pairs)/float64(b.N), "pairs/s")
 }
