@@ -22,6 +22,10 @@ const (
 	pingInterval = time.Second
 	pingTimeout  = 5 * time.Second // the link is closed if no frame comes for this time
 	restInterval = 15 * time.Second
+
+	// Pings are sent at multiples of pingGrid on the wall clock. If the hosts' clocks agree, a server then
+	// wakes once for many pings. Waking costs it more than answering.
+	pingGrid = 50 * time.Millisecond
 )
 
 // Flags in a ping, after the incarnation.
@@ -71,7 +75,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		if rests != was {
 			l.extendDeadline(conn) // a resting link has a longer timeout; other pings must not move the deadline
 		}
-		t.Reset(interval)
+		t.Reset(interval - time.Duration(time.Now().UnixNano())%pingGrid)
 		select {
 		case <-ctx.Done():
 			return
