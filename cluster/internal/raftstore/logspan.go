@@ -132,5 +132,11 @@ func (f FollowingLog) StoreLogs(ls []*raft.Log) error {
 			return fmt.Errorf("delete the log entries that a snapshot has replaced: %w", err)
 		}
 	}
-	return f.LogCache.StoreLogs(ls)
+	// On a leader, each entry is a field of Raft's future. The cache must not keep that alive, with all
+	// results and events of the entry.
+	copies := make([]*raft.Log, len(ls))
+	for i, l := range ls {
+		copies[i] = new(*l)
+	}
+	return f.LogCache.StoreLogs(copies)
 }
