@@ -80,7 +80,7 @@ func (srv *server) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
 	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
 		orphans := false
 		err := srv.view(ctx, func(m *fsm.Machine) {
-			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned != nil })
+			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned() != nil })
 		})
 		if err != nil || !orphans {
 			return

@@ -149,7 +149,8 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 		updated.Pin = Pin{}
 	}
 	updated.Process, updated.Autounlock = a.Process, a.Autounlock
-	updated.Notice, updated.Orphaned, updated.KeptBy = a.Notice, nil, ""
+	updated.Notice = a.Notice
+	updated.forgetDeath()
 	m.replaceHold(c, &updated)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &updated))
 	return h.granted(m.blocker(a.Locks), nil)

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"reflect"
 	"runtime"
 	"testing"
 )
@@ -123,6 +124,15 @@ func BenchmarkMemory(b *testing.B) {
 		m := bigTable(b, n)
 		b.ReportMetric(float64(heap()-before)/n, "B/hold")
 		runtime.KeepAlive(m)
+	}
+}
+
+// Each hold has one value of each of these types, and each type fills a size class of Go's allocator.
+func TestHoldsStaySmall(t *testing.T) {
+	for typ, limit := range map[reflect.Type]uintptr{reflect.TypeFor[Hold](): 288, reflect.TypeFor[claim](): 96, reflect.TypeFor[lock](): 48} {
+		if typ.Size() > limit {
+			t.Errorf("%v has %d bytes, want at most %d: rare fields belong in Detail, trouble or crowd", typ, typ.Size(), limit)
+		}
 	}
 }
 

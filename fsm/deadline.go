@@ -32,8 +32,8 @@ func (h *Hold) deadline() (first Millis, why Cause) {
 		consider(h.Granted, h.Limit, CauseLimit)
 	}
 	consider(h.Renewed, h.Lease, CauseLease)
-	if h.Orphaned != nil {
-		consider(*h.Orphaned, MoveTime, CauseProcessGone)
+	if h.Orphaned() != nil {
+		consider(*h.Orphaned(), MoveTime, CauseProcessGone)
 	}
 	if at, ok := h.contactDeadline(); ok && (why == CauseNone || at < first) {
 		return at, CauseFailover

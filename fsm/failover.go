@@ -77,21 +77,25 @@ func (h *Hold) lateTime() Millis { return RollCallTime + h.headStart() }
 // Failover together. The holder relies on that.
 func (h *Hold) contactDeadline() (at Millis, ok bool) {
 	if h.Failover == 0 || h.Pin.Pinned || h.Contact != ContactFresh {
-		return h.Due, h.Due != 0
+		return h.Due(), h.Due() != 0
 	}
 	return expiry(h.Renewed, h.Failover-min(h.Failover/2, h.lateTime()))
 }
 
 // refresh starts the lease or the Failover of a hold again. h must not be in the table yet.
-func (h *Hold) refresh(now Millis) { h.Renewed, h.Contact, h.Due = now, ContactFresh, 0 }
+func (h *Hold) refresh(now Millis) {
+	h.Renewed, h.Contact = now, ContactFresh
+	h.setDue(0)
+}
 
 // setContact changes a hold's Contact. If span is not 0, the next change comes after that time, but
 // no earlier than it was due.
 func (m *Machine) setContact(c *claim, to Contact, span Millis) {
 	h := *c.hold
-	h.Contact, h.Due = to, 0
+	h.Contact = to
+	h.setDue(0)
 	if due, ok := expiry(m.now, span); ok {
-		h.Due = max(due, c.hold.Due)
+		h.setDue(max(due, c.hold.Due()))
 	}
 	m.replaceHold(c, &h)
 }
@@ -107,7 +111,8 @@ func (m *Machine) loseContact(c *claim) {
 		m.setContact(c, ContactUnwanted, 0)
 	default:
 		// The end of this hold would count as a run. Requests that it would skip must not end it.
-		h.Contact, h.Due, h.Run = ContactForfeit, 0, m.confirm(h.Run)
+		h.Contact, h.Run = ContactForfeit, m.confirm(h.Run)
+		h.setDue(0)
 		confirmed := h.Run != c.hold.Run
 		if m.replaceHold(c, &h); confirmed {
 			m.skipWaiters(h.Locks[0])
@@ -232,9 +237,9 @@ func (m *Machine) checkFailover() error {
 			return fmt.Errorf("I8: the index of unrenewed holds is wrong about fence %d", h.Fence)
 		case h.Failover > MaxFailover || h.Failover != 0 && h.Lease != 0:
 			return fmt.Errorf("I23: fence %d has too long a failover time, or also a lease", h.Fence)
-		case h.Contact != ContactFresh && (h.Failover == 0 || h.Pin.Pinned), h.Due != 0 && !timed:
+		case h.Contact != ContactFresh && (h.Failover == 0 || h.Pin.Pinned), h.Due() != 0 && !timed:
 			return fmt.Errorf("I23: fence %d cannot be %v", h.Fence, h.Contact)
-		case h.Contact >= ContactLate && (!timed || h.Due != 0) && !h.Overdue(max(m.now, h.Due)):
+		case h.Contact >= ContactLate && (!timed || h.Due() != 0) && !h.Overdue(max(m.now, h.Due())):
 			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
 		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats(), func(s seat) bool { return s.lock.queue.head != nil }):
 			return fmt.Errorf("I23: fence %d is unwanted, but has waiters", h.Fence)
@@ -251,9 +256,11 @@ func appendPin(b []byte, p Pin) []byte { return appendBool(appendUvarints(b, p.T
 func (r *reader) pin() Pin { return Pin{Turn: r.uvarint(), Pinned: r.bool()} }
 
 func appendFailover(b []byte, h *Hold) []byte {
-	return appendPin(append(appendUvarints(b, h.Failover, h.Due), byte(h.Contact)), h.Pin)
+	return appendPin(append(appendUvarints(b, h.Failover, h.Due()), byte(h.Contact)), h.Pin)
 }
 
 func (r *reader) failover(h *Hold) {
-	h.Failover, h.Due, h.Contact, h.Pin = r.millis(), r.millis(), Contact(r.upTo(contacts-1, "contact")), r.pin()
+	h.Failover = r.millis()
+	h.setDue(r.millis())
+	h.Contact, h.Pin = Contact(r.upTo(contacts-1, "contact")), r.pin()
 }

@@ -23,8 +23,8 @@ func TestRestoreRefusesImpossibleFailovers(t *testing.T) {
 	for name, damage := range map[string]func(*Hold){
 		"with a lease":          func(h *Hold) { h.Lease = 60_000 },
 		"late and pinned":       func(h *Hold) { h.Pin.Pinned = true },
-		"due too early":         func(h *Hold) { h.Due = 10_000 },
-		"unwanted with a queue": func(h *Hold) { h.Contact, h.Due, h.Failover = ContactUnwanted, 0, 1 },
+		"due too early":         func(h *Hold) { h.setDue(10_000) },
+		"unwanted with a queue": func(h *Hold) { h.Contact, h.Failover = ContactUnwanted, 1; h.setDue(0) },
 	} {
 		m := tableWithFailover(t)
 		damage(m.Hold(1))

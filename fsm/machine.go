@@ -24,13 +24,11 @@ type Hold struct {
 	Resumed    *Suspension // set by Resume, cleared by Renew; becomes Suspended again if the process ends
 	Run        *Start      // nil unless the hold is a run
 
-	Notice   Millis  // see Extras
-	Ending   *Ending // nil unless the holder has been given notice
-	Orphaned *Millis // when the death of Process was reported, or nil: see ProcessGone.Unwatched
-	KeptBy   string  // the processes that keep the hold after its command has ended; only shown to people
+	Notice  Millis   // see Extras
+	Ending  *Ending  // nil unless the holder has been given notice
+	trouble *trouble // see [Hold.Orphaned], [Hold.KeptBy] and [Hold.Due]
 
 	Failover Millis // see Extras; counts from Renewed
-	Due      Millis // when ContactLate or ContactWanted ends; otherwise 0
 	Pin      Pin
 
 	// These fields are zero below [FormatPools].

@@ -94,9 +94,9 @@ func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
 
 // orphan makes a hold end after MoveTime. A repeated report does not extend that time.
 func (m *Machine) orphan(c *claim) {
-	if c.hold.Orphaned == nil {
+	if c.hold.Orphaned() == nil {
 		h := *c.hold
-		h.Orphaned = new(m.now)
+		h.setOrphaned(new(m.now))
 		m.replaceHold(c, &h)
 	}
 }
@@ -122,7 +122,8 @@ func (m *Machine) move(c Move) Result {
 	if h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot {
 		return refused("a hold can move only to a process of the same host, boot and pid namespace")
 	}
-	h.Process, h.Orphaned, h.KeptBy = m.intern(c.Process), nil, ""
+	h.Process = m.intern(c.Process)
+	h.forgetDeath()
 	m.replaceHold(cl, &h)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
 	return Result{Fence: h.Fence, Locks: h.Locks}
@@ -137,7 +138,7 @@ func (m *Machine) keptBy(c KeptBy) Result {
 		return notHeld
 	}
 	h := *cl.hold
-	h.KeptBy = c.Text
+	h.setKeptBy(c.Text)
 	m.replaceHold(cl, &h)
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
@@ -151,7 +152,7 @@ func (m *Machine) checkNotice(h *Hold) error {
 		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
 	case h.Ending != nil && (h.Notice == 0 && !h.reserved() || h.Ending.At > m.now):
 		return fmt.Errorf("I22: fence %d is ending without a notice, or in the future", h.Fence)
-	case h.Orphaned != nil && (h.Notice == 0 || !h.Autounlock || *h.Orphaned > m.now):
+	case h.Orphaned() != nil && (h.Notice == 0 || !h.Autounlock || *h.Orphaned() > m.now):
 		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
 	}
 	return nil
@@ -168,7 +169,7 @@ const (
 
 func (h *Hold) noticeFlags() byte {
 	return flagIf(h.Notice != 0, holdNotice) | flagIf(h.Ending != nil, holdEnding) |
-		flagIf(h.Orphaned != nil, holdOrphaned) | flagIf(h.KeptBy != "", holdKeptBy) | flagIf(h.Failover != 0, holdFailover)
+		flagIf(h.Orphaned() != nil, holdOrphaned) | flagIf(h.KeptBy() != "", holdKeptBy) | flagIf(h.Failover != 0, holdFailover)
 }
 
 // appendNotice writes the flags as a uvarint, and then the fields that are set.
@@ -180,11 +181,11 @@ func appendNotice(b []byte, h *Hold) []byte {
 	if h.Ending != nil {
 		b = appendEnding(b, h.Ending)
 	}
-	if h.Orphaned != nil {
-		b = appendUvarints(b, *h.Orphaned)
+	if h.Orphaned() != nil {
+		b = appendUvarints(b, *h.Orphaned())
 	}
-	if h.KeptBy != "" {
-		b = appendString(b, h.KeptBy)
+	if h.KeptBy() != "" {
+		b = appendString(b, h.KeptBy())
 	}
 	if h.Failover != 0 {
 		b = appendFailover(b, h)
@@ -201,10 +202,10 @@ func (r *reader) notice(h *Hold) {
 		h.Ending = r.ending()
 	}
 	if flags&holdOrphaned != 0 {
-		h.Orphaned = new(r.millis())
+		h.setOrphaned(new(r.millis()))
 	}
 	if flags&holdKeptBy != 0 {
-		h.KeptBy = r.text(MaxKeptBy, "list of processes")
+		h.setKeptBy(r.text(MaxKeptBy, "list of processes"))
 	}
 	if flags&holdFailover != 0 {
 		r.failover(h)

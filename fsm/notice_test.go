@@ -23,7 +23,8 @@ func TestRestoreRefusesImpossibleNotices(t *testing.T) {
 	for name, damage := range map[string]func(*Machine, *Hold){
 		"hold in format 5": func(m *Machine, _ *Hold) { m.format = FormatRuns },
 		"waiter in format 5": func(m *Machine, h *Hold) {
-			m.format, h.Notice, h.Ending, h.Orphaned, h.KeptBy = FormatRuns, 0, nil, nil, ""
+			m.format, h.Notice, h.Ending = FormatRuns, 0, nil
+			h.forgetDeath()
 		},
 		"long notice":                 func(_ *Machine, h *Hold) { h.Notice = MaxNotice + 1 },
 		"ending without a notice":     func(_ *Machine, h *Hold) { h.Notice = 0 },

@@ -364,8 +364,8 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			if d := h.Detail; d != nil && d.Reason != "" {
 				fmt.Fprintf(&b, " reason=%s", d.Reason)
 			}
-			if h.KeptBy != "" {
-				fmt.Fprintf(&b, " keptby=%s", h.KeptBy)
+			if h.KeptBy() != "" {
+				fmt.Fprintf(&b, " keptby=%s", h.KeptBy())
 			}
 			if s := h.Resumed; s != nil {
 				fmt.Fprintf(&b, " resumed job=%d", s.Job)

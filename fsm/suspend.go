@@ -122,8 +122,10 @@ func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 func (h *Hold) detach() {
 	h.Ask, h.Attached = Ask{}, false
 	h.Lease, h.Autounlock = 0, false
-	h.Notice, h.Orphaned, h.KeptBy = 0, nil, ""
-	h.Failover, h.Due, h.Pin, h.Contact = 0, 0, Pin{}, ContactFresh
+	h.Notice = 0
+	h.forgetDeath()
+	h.Failover, h.Pin, h.Contact = 0, Pin{}, ContactFresh
+	h.setDue(0)
 }
 
 func (m *Machine) resume(ask Ask, c Resume) Result {

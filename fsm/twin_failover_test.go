@@ -46,9 +46,11 @@ func (t *twin) loseContact(h *Hold) {
 	case h.Contact == ContactFresh:
 		t.markLate(h)
 	case h.Contact == ContactLate && !meet(h.Locks, t.queuedLocks()):
-		h.Contact, h.Due = ContactUnwanted, 0
+		h.Contact = ContactUnwanted
+		h.setDue(0)
 	default:
-		if h.Contact, h.Due = ContactForfeit, 0; h.Run != nil && h.Run.Once {
+		h.setDue(0)
+		if h.Contact = ContactForfeit; h.Run != nil && h.Run.Once {
 			h.Run = &Start{At: h.Run.At, Once: true, Sure: true, Late: h.Run.Late}
 		}
 		t.skip()
@@ -65,7 +67,8 @@ func (t *twin) markLate(h *Hold) {
 			}
 		}
 	}
-	h.Contact, h.Due = ContactLate, t.now+2000+twinHeadStart(*h)+1
+	h.Contact = ContactLate
+	h.setDue(t.now + 2000 + twinHeadStart(*h) + 1)
 }
 
 // want begins head starts for a request that arrives or returns. queued is queuedLocks before that.
@@ -73,7 +76,8 @@ func (t *twin) want(w Wait, queued []string) {
 	for i, h := range t.holds {
 		first := slices.ContainsFunc(w.Request.Locks, func(name string) bool { return slices.Contains(h.Locks, name) && !slices.Contains(queued, name) })
 		if first && !t.away(w) && (h.Contact == ContactUnwanted || h.Contact == ContactLate && w.Request.Block) {
-			t.holds[i].Contact, t.holds[i].Due = ContactWanted, max(h.Due, t.now+twinHeadStart(h)+1)
+			t.holds[i].Contact = ContactWanted
+			t.holds[i].setDue(max(h.Due(), t.now+twinHeadStart(h)+1))
 		}
 	}
 }
@@ -102,7 +106,8 @@ func (t *twin) spare(c Command) Result {
 			t.markLate(h)
 		case !slices.Contains(v.Fences, h.Fence):
 		case !v.Lost:
-			h.Contact, h.Due = ContactWatched, 0
+			h.Contact = ContactWatched
+			h.setDue(0)
 		case h.Contact == ContactWatched:
 			h.Contact, h.Renewed = ContactFresh, t.now
 		}

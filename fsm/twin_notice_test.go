@@ -27,11 +27,11 @@ func (t *twin) dueHolds() {
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
 			due(h.Renewed, h.Lease, CauseLease)
-			if h.Orphaned != nil {
-				due(*h.Orphaned, 2000, CauseProcessGone)
+			if h.Orphaned() != nil {
+				due(*h.Orphaned(), 2000, CauseProcessGone)
 			}
-			if h.Due != 0 {
-				due(0, h.Due-1, CauseFailover)
+			if h.Due() != 0 {
+				due(0, h.Due()-1, CauseFailover)
 			} else if h.Contact == ContactFresh && !h.Pin.Pinned {
 				due(h.Renewed, Millis(max(int(h.Failover+1)/2, int(h.Failover)-2000-int(twinHeadStart(h)))), CauseFailover)
 			}
@@ -74,7 +74,8 @@ func (t *twin) move(c Move) Result {
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
 		return Result{Code: Refused}
 	}
-	h.Process, h.Orphaned, h.KeptBy = c.Process, nil, ""
+	h.Process = c.Process
+	h.forgetDeath()
 	t.event(EventRenewed, holdEvent(*h))
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
@@ -87,6 +88,6 @@ func (t *twin) keptBy(c KeptBy) Result {
 	case h == nil || h.Suspended != nil || h.reserved() || c.Owner != "" && h.Owner != c.Owner:
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
-	h.KeptBy = c.Text
+	h.setKeptBy(c.Text)
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }

@@ -216,7 +216,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				case h.Resumed != nil && h.Ending == nil:
 					t.suspend(slices.IndexFunc(t.holds, func(o Hold) bool { return o.Fence == fence }), *h.Resumed, CauseProcessGone)
 				case c.Unwatched && h.Notice != 0:
-					t.hold(fence).Orphaned = cmp.Or(h.Orphaned, new(t.now))
+					t.hold(fence).setOrphaned(cmp.Or(h.Orphaned(), new(t.now)))
 				default:
 					t.drop(h, CauseProcessGone, "")
 				}
@@ -232,7 +232,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 				}
 				t.holds[i].Attached = h.Attached || c.Attach
 				t.holds[i].Renewed, t.holds[i].Resumed = t.now, nil
-				t.holds[i].Contact, t.holds[i].Due = ContactFresh, 0
+				t.holds[i].Contact = ContactFresh
+				t.holds[i].setDue(0)
 				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn {
 					t.holds[i].Pin = c.Pin
 				}
@@ -351,8 +352,10 @@ func (t *twin) suspend(i int, s Suspension, cause Cause) {
 	t.follow(h.Ask, Result{})
 	h.Ask, h.Attached, h.Autounlock, h.Lease = Ask{}, false, false, 0
 	h.Suspended, h.Resumed = &s, nil
-	h.Notice, h.Orphaned, h.KeptBy = 0, nil, ""
-	h.Failover, h.Contact, h.Due, h.Pin = 0, ContactFresh, 0, Pin{}
+	h.Notice = 0
+	h.forgetDeath()
+	h.Failover, h.Contact, h.Pin = 0, ContactFresh, Pin{}
+	h.setDue(0)
 	t.holds[i] = h
 }
 
@@ -516,8 +519,10 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			}
 			h.Ask, h.Limit, h.Lease, h.Granted, h.Renewed = ask, a.Limit, a.Lease, t.now, t.now
 			h.Process, h.Autounlock, h.Attached = a.Process, a.Autounlock, false
-			h.Notice, h.Orphaned, h.KeptBy = a.Notice, nil, ""
-			if h.Failover, h.Contact, h.Due = a.Failover, ContactFresh, 0; a.Failover == 0 {
+			h.Notice = a.Notice
+			h.forgetDeath()
+			h.setDue(0)
+			if h.Failover, h.Contact = a.Failover, ContactFresh; a.Failover == 0 {
 				h.Pin = Pin{}
 			}
 			d := h.Details()
@@ -858,7 +863,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				case Move:
 					extras["move, "+got.Results[j].Code.String()]++
 				case ProcessGone:
-					if c.Unwatched && m.Hold(c.Fences[0]) != nil && m.Hold(c.Fences[0]).Orphaned != nil {
+					if c.Unwatched && m.Hold(c.Fences[0]) != nil && m.Hold(c.Fences[0]).Orphaned() != nil {
 						extras["orphaned"]++
 					}
 				}

@@ -44,8 +44,8 @@ func (p *page) holder(h *fsm.Hold) *party {
 		r.Note = h.Mode.String()
 	}
 	r.Doubt = p.table.Hosts.Doubt(h)
-	if h.KeptBy != "" {
-		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy), "; ")
+	if h.KeptBy() != "" {
+		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy()), "; ")
 	}
 	label, path, effect := "Break", "/v1/break", "Its process may go on running."
 	switch {

@@ -76,7 +76,7 @@ func (v *View) Hold(i int) api.Hold {
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
 		Fence: uint64(h.Fence), Mode: h.Mode.String(),
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
-		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy),
+		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy()),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
 	}
 	detail, pool := h.Details(), v.pools[h.Locks[0]]

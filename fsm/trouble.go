@@ -1,0 +1,38 @@
+package fsm
+
+// trouble has the fields of a hold that are zero while its job is well. A Hold points to them, which
+// saves a tenth of its memory. The setters are for a Hold that is not in the table yet.
+type trouble struct {
+	orphaned *Millis
+	keptBy   string
+	due      Millis
+}
+
+// Orphaned returns when the death of Process was reported, or nil: see [ProcessGone].Unwatched.
+func (h *Hold) Orphaned() *Millis { return h.troubles().orphaned }
+
+// KeptBy names the processes that keep the hold after its command has ended. It is only shown to people.
+func (h *Hold) KeptBy() string { return h.troubles().keptBy }
+
+// Due returns when ContactLate or ContactWanted ends, or else 0.
+func (h *Hold) Due() Millis { return h.troubles().due }
+
+func (h *Hold) setOrphaned(at *Millis) { h.setTrouble(trouble{at, h.KeptBy(), h.Due()}) }
+func (h *Hold) setKeptBy(text string)  { h.setTrouble(trouble{h.Orphaned(), text, h.Due()}) }
+func (h *Hold) setDue(at Millis)       { h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), at}) }
+
+// forgetDeath clears Orphaned and KeptBy.
+func (h *Hold) forgetDeath() { h.setTrouble(trouble{due: h.Due()}) }
+
+func (h *Hold) troubles() trouble {
+	if h.trouble == nil {
+		return trouble{}
+	}
+	return *h.trouble
+}
+
+func (h *Hold) setTrouble(t trouble) {
+	if h.trouble = nil; t != (trouble{}) {
+		h.trouble = new(t)
+	}
+}
