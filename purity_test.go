@@ -81,9 +81,11 @@ type violation struct {
 // order does not matter.
 var orderFree = map[string]string{
 	"Origins":      "it sorts the result",
+	"FindOrigins":  "it sorts the result",
+	"sortedCycles": "it sorts the result",
+	"suspects":     "it sorts the result",
 	"checkOrigins": "it only counts",
 	"checkIndexes": "it only adds up numbers",
-	"OnHost":       "its result is sorted by age",
 	"claims":       "its result is sorted by age",
 	"Unrenewed":    "the table sorts its result",
 	"unsorted":     "its callers sort the result, or treat each element by itself",
