@@ -24,7 +24,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(a, "lockersh --lock once --once 1h echo twice").want(0, "")
 		u.start(b, "lockersh --lock once --once 1h --verbose echo twice").want(0, "lockersh: skipped: "+owner(c)+" .*\n")
 		u.start(b, "lockersh --lock once echo by hand").want(0, "by hand\n")
-		u.start(c, "lockctl runs once").want(0, fmt.Sprintf(`HOST .*\n%s\S* +20\S+ \S+ +\S+s +0 +- +\d+\n%s\S* .* 3 +yes +\d+\n`, b.Hostname(), c.Hostname()))
+		u.start(c, "lockctl runs once").want(0, fmt.Sprintf(`HOST .*\n%s\S* +20\S+ \S+ +\S+s +0 +- +\d+ +\S+_ann +-\n%s\S* .* 3 +yes +\d+ .*\n`, b.Hostname(), c.Hostname()))
 		u.start(a, "lockersh --lock typo --once 1h -- ./none").want(127, ".*\n")
 		u.start(b, "lockersh --lock typo --once 1h echo ran").want(0, "ran\n")
 	})

@@ -61,7 +61,7 @@ type Usage struct {
 	Missing int64  `json:"missing_ms"`      // the part of the period in gaps; InUse, Held and AtPeak leave it out
 	Stale   bool   `json:"stale,omitempty"` // as in History
 
-	Slots  uint32 `json:"slots,omitempty"` // the lock's present count
+	Slots  uint32 `json:"slots,omitempty"` // the lock's latest count
 	Holds  int    `json:"holds"`
 	Failed int    `json:"failed"`
 	InUse  int64  `json:"in_use_ms"` // the time with at least one holder

@@ -47,5 +47,6 @@ type Run struct {
 	Took   int64  `json:"took_ms"`
 	Status *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
 	Cause  string `json:"cause"`            // why the hold ended, as in Event
+	By     string `json:"by,omitempty"`     // the user who ended it, if not its owner
 	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once
 }

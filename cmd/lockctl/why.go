@@ -77,7 +77,7 @@ func (p *program) printQueue(why api.Why) {
 func (p *program) runsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "runs LOCK",
-		Short: "List the last runs of a lock: host, start, duration and exit status",
+		Short: "List the last runs of a lock: host, start, duration, exit status and owner",
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
@@ -93,13 +93,13 @@ func (p *program) printRuns(why api.Why) {
 		return
 	}
 	w := p.columns()
-	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE")
+	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE\tOWNER\tBY")
 	row := func(r api.Run, status string) {
 		once := "-"
 		if r.Once {
 			once = "yes"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence, plain(r.Owner), orDash(r.By))
 	}
 	var holds []api.Hold
 	for _, h := range why.Holders {
@@ -110,7 +110,7 @@ func (p *program) printRuns(why api.Why) {
 		if h.Suspended != nil {
 			status = "suspended"
 		}
-		row(api.Run{Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, status)
+		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, status)
 	}
 	for _, r := range why.Runs {
 		switch {

@@ -131,6 +131,7 @@ type page struct {
 	Body      any
 
 	params url.Values
+	pools  map[string]api.Pool // see pool
 	zone   *time.Location
 	state  *state
 	table  fsm.Table // only what Who may list

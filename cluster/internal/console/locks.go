@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -26,7 +27,9 @@ type party struct {
 	Command string // printable
 	For     span
 	Fence   fsm.Fence
-	Note    string    // printable
+	Note    string // printable
+	Mode    string // printable; empty for a plain exclusive one
+	Reason  string
 	Doubt   *fsm.Host // set if the hold may have outlived its job
 	Break   *action
 }
@@ -40,8 +43,16 @@ func (p *page) holder(h *fsm.Hold) *party {
 		r.Note = explain.Outcome(api.Record{Cause: h.Ending.Cause.String(), By: transport.ToUTF8(h.Ending.By)})
 	case h.Overdue(p.table.Now):
 		r.Note = "overdue"
-	case h.Mode != fsm.Exclusive:
-		r.Note = h.Mode.String()
+	}
+	d := h.Details()
+	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Pass != (fsm.Pass{}) {
+		pool := p.pool(h.Locks[0])
+		if h.Mode != fsm.Slots {
+			pool = api.Pool{}
+		}
+		r.Mode = explain.Mode(api.Hold{
+			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Used: pool.Used, Slots: pool.Count, Reserved: d.Pass.Reserves(), Under: uint64(h.Under()),
+		})
 	}
 	r.Doubt = p.table.Hosts.Doubt(h)
 	if h.KeptBy() != "" {
@@ -68,12 +79,25 @@ func (p *page) waiter(w *fsm.Wait) *party {
 		r.Note = "passed over: its node is disconnected, or its host is drained"
 	case len(q.Locks) > 1 && q.Choice == fsm.All:
 		r.Note = "needs all of its locks"
-	case len(q.Locks) > 1:
+	case len(q.Locks) > 1 && q.Wants().Take < 2:
 		r.Note = "needs one of its locks"
-	case q.Mode != fsm.Exclusive:
-		r.Note = q.Mode.String()
+	}
+	t := q.Wants()
+	if r.Reason = t.Reason; q.Mode != fsm.Exclusive || t.Take > 1 || t.Newest {
+		r.Mode = explain.Wish(api.Waiter{Mode: q.Mode.String(), Take: t.Take, Newest: t.Newest})
 	}
 	return r
+}
+
+// pool returns the slots of a lock, or the zero value. Hidden holds count too, because they take room.
+func (p *page) pool(name string) api.Pool {
+	if p.pools == nil {
+		p.pools = make(map[string]api.Pool)
+		for _, v := range view.Pools(p.state.table) {
+			p.pools[transport.FromUTF8(v.Lock)] = v
+		}
+	}
+	return p.pools[name]
 }
 
 // queue is a lock that has waiters.
@@ -124,6 +148,7 @@ func (p *page) blocked(name string) string {
 type lockPage struct {
 	Hidden           bool
 	Blocked          string
+	Pool             api.Pool
 	Holders, Waiters some[*party]
 	History          *timeline
 }
@@ -135,6 +160,7 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	}
 	b := lockPage{
 		Blocked: p.blocked(name),
+		Pool:    p.pool(name),
 		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), maxRows, p.waiter),
 	}
 	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)

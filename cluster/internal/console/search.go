@@ -60,7 +60,7 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	past, _ := c.past(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Distinct: true}, 7*day)
 	for _, r := range past.records {
 		for _, name := range r.Locks {
-			if r.Kind == history.Hold && !listed[name] && strings.HasPrefix(name, prefix) && has(name) {
+			if !listed[name] && strings.HasPrefix(name, prefix) && has(name) {
 				listed[name], free = true, append(free, name)
 			}
 		}

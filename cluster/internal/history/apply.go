@@ -55,7 +55,7 @@ func (s *Store) addEvent(e *fsm.Event, now int64) {
 		s.waits.add(int64(e.Hold.Waited))
 	case e.Kind == fsm.EventReleased:
 		r := holdRecord(e.Hold, s.now)
-		if r.Cause, r.By, r.Exit = e.Cause, e.By, e.Exit; isNew {
+		if r.Cause, r.By, r.Exit, r.Count = e.Cause, e.By, e.Exit, e.Count; isNew {
 			s.holds.add(r.Ended - r.Began)
 		}
 		if offset := s.add(&r); e.Hold.Run != nil && e.Exit == fsm.ExitUnknown && s.isOn() {

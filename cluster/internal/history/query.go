@@ -27,7 +27,7 @@ type Query struct {
 	Prefix       bool   // Lock is the beginning of a name
 	Host, User   []byte
 	Since, Until int64 // a record must overlap this time; 0 is no limit
-	Distinct     bool  // a page needs only the latest record for each list of locks
+	Distinct     bool  // a page needs only the latest ended hold for each list of locks
 	Stale        bool  // do not ask the leader how far the log goes
 	Limit        int   // records in a page; 0 means MaxLimit
 

@@ -66,7 +66,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	r.Table(func(m *fsm.Machine) {
 		if head, last = r.Store.head(); q.isForOneLock() {
 			holds, p.Present = m.Holders(string(q.Lock)), presentOf(m, string(q.Lock))
-		} else {
+		} else if !q.Distinct {
 			table = m.Snapshot()
 		}
 	})

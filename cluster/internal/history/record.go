@@ -51,6 +51,7 @@ type Record struct {
 	Fence        fsm.Fence
 	Mode         fsm.Mode
 	Slots        []uint32 // their numbers: the same amount for each lock
+	Count        uint32   // of the first lock, when the hold ended
 	Reserved     bool
 	Under        fsm.Fence // the reservation whose locks the hold has used
 	PID          int32
@@ -103,7 +104,7 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 	b = appendTexts(binary.AppendUvarint(b, uint64(len(r.Locks))), r.Locks...)
 	for _, n := range [...]uint64{
 		at.Index, at.Seq, uint64(r.Ended), uint64(r.Ended - r.Began), uint64(r.Waited),
-		uint64(r.Fence), uint64(r.Mode), uint64(r.PID), uint64(r.Cause), reserved, uint64(r.Under), uint64(len(r.Slots)),
+		uint64(r.Fence), uint64(r.Mode), uint64(r.PID), uint64(r.Cause), reserved, uint64(r.Under), uint64(r.Count), uint64(len(r.Slots)),
 	} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -167,7 +168,7 @@ func (e encoded) decode() (r Record, at Position, err error) {
 	at.Index, at.Seq, r.Ended = d.number(), d.number(), int64(d.number())
 	r.Began, r.Waited = r.Ended-int64(d.number()), int64(d.number())
 	r.Fence, r.Mode, r.PID, r.Cause = fsm.Fence(d.number()), fsm.Mode(d.number()), int32(d.number()), fsm.Cause(d.number())
-	r.Reserved, r.Under = d.number() == 1, fsm.Fence(d.number())
+	r.Reserved, r.Under, r.Count = d.number() == 1, fsm.Fence(d.number()), uint32(d.number())
 	for range d.count() {
 		r.Slots = append(r.Slots, uint32(d.number()))
 	}

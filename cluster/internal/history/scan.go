@@ -165,7 +165,7 @@ func (c *scan) read(b *block, data []byte) error {
 	}
 	for _, e := range slices.Backward(c.found) {
 		locks := e.eachLock(func([]byte) {})
-		if c.seen[string(locks)] {
+		if c.q.Distinct && (e.kind() != Hold || c.seen[string(locks)]) {
 			continue
 		}
 		r, at, err := e.decode()

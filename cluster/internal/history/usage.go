@@ -41,7 +41,7 @@ func (src Source) Usage(ctx context.Context, q Query, sees func(locks []string) 
 		}
 		return true
 	}, nil)
-	t.Since, t.Slots, t.Stale = min(all.Since, t.Until), all.Slots, all.Stale
+	t.Since, t.Slots, t.Stale = min(all.Since, t.Until), cmp.Or(all.Slots, t.Slots), all.Stale
 	t.moveTo(t.Since, true)
 	if q.Until == 0 {
 		t.Waiting, t.LongestWait = all.Waiting, max(t.LongestWait, all.LongestWait)
@@ -85,6 +85,9 @@ func (t *tally) addHold(r *Record) {
 	t.moveTo(r.Ended, true)
 	if r.Mode == fsm.Exclusive { // an overlap could only come from the clocks of two leaders
 		t.open, t.level = t.open[:0], 0
+	}
+	if t.Slots == 0 && len(r.Locks) == 1 {
+		t.Slots = r.Count
 	}
 	slots := max(len(r.Slots)/len(r.Locks), 1)
 	heap.Push(&t.open, openHold{r.Began, slots})

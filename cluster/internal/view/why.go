@@ -97,7 +97,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 func describeRun(r *fsm.Run) api.Run {
 	d := api.Run{
 		Fence: uint64(r.Fence), Owner: transport.ToUTF8(r.Owner), Host: r.Host,
-		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), Once: r.Once,
+		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), By: transport.ToUTF8(r.By), Once: r.Once,
 	}
 	if status, known := r.Exit.Status(); known {
 		d.Status = new(int(status))
