@@ -56,7 +56,7 @@ func inLAN(t *testing.T, servers int, f func(*testing.T, *lan)) {
 		for i := 1; i <= servers; i++ {
 			name, ip := fmt.Sprint("s", i), fmt.Sprint("192.0.2.", i)
 			l.setName(name, ip)
-			cfg := Config{Name: name, Advertise: name, DataDir: t.TempDir(), LogStore: LogStoreBolt, BootstrapExpect: servers}
+			cfg := Config{Name: name, Advertise: name, DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: servers}
 			if i > 1 {
 				cfg.Join = []string{"192.0.2.1:1754"}
 			}
