@@ -92,6 +92,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"clusters", api.Warning, "a, b, c, d, e and 2 more", func(f *Facts) { f.Foreign = strings.Fields("a b c d e f g") }},
 		{"upgrade", api.Notice, "waits for n2 (2.0)", func(f *Facts) { f.Outdated = []string{"n2 (2.0)"} }},
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.1.0 on n2", func(f *Facts) { f.Members[1].Version = "1.1.0" }},
+		{"history", api.Warning, "EIO", func(f *Facts) { f.History = errors.New("EIO") }},
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
 		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},
 		{"deadlock", api.Warning, "deadlock (cycles: 2)", func(f *Facts) { f.Table.Deadlocks = 2 }},
