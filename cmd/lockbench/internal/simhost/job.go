@@ -15,6 +15,8 @@ import (
 const (
 	// notice is what lockersh asks for by default.
 	notice = fsm.Millis(20_000)
+	// A client sends nothing for this time after its grant.
+	firstPing = 3 * time.Second
 	// wakeSpread stands for the time that a host needs to wake all its jobs.
 	wakeSpread = 20 * time.Millisecond
 )
@@ -169,6 +171,9 @@ func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
 func (j *job) goOn() {
 	booted, every := j.host.booted, j.Failover/4
 	next := booted.Add(j.confirmed.Sub(booted).Truncate(every) + every + rand.N(wakeSpread))
+	if first := j.end.Add(min(firstPing, every) - j.length); next.Before(first) {
+		next = first
+	}
 	if next.Before(j.end) {
 		j.after(time.Until(next), j.renew)
 	} else {
