@@ -5,6 +5,7 @@
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
 # make versus compares the speed with that of other products: see bench/README.md
+# make pgo    renews the profile with which lockerd is optimized; PGO=off builds sooner without it
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
 # make install, make deb, make dist and make distcheck: see docs/install.md
@@ -27,15 +28,19 @@ PREFIX      ?= /usr/local
 ARCH        ?= $(shell go env GOHOSTARCH)
 BIN         := bin
 PROGRAMS    := ./cmd/...
+# Go would use a profile named default.pgo in tests too, and compile all packages twice for them.
+PROFILE     := cmd/lockerd/cpu.pgo
+PGO         ?= $(PROFILE)
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test test-all lint ruff mypy race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build test test-all lint ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
 
 build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
 
 programs:
-	CGO_ENABLED=0 go build -trimpath $(STAMP) -o $(BIN)/ $(PROGRAMS)
+	CGO_ENABLED=0 go build -trimpath $(STAMP) -o $(BIN)/ $$(go list $(PROGRAMS) | grep -v '/cmd/lockerd$$')
+	CGO_ENABLED=0 go build -trimpath $(STAMP) -pgo $(PGO) -o $(BIN)/ ./cmd/lockerd
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first. For -count and -vet, see the target race.
@@ -97,6 +102,11 @@ bench:
 versus: build
 	cd bench && go build -o ../bin/versus .
 	bin/versus --out bin/versus.svg $(ARGS)
+
+pgo:
+	mkdir -p bin
+	go test -trimpath -run '^$$' -bench '^BenchmarkClients$$' -benchtime 10x -o bin/cluster.test -cpuprofile bin/cpu.pgo ./cluster
+	mv bin/cpu.pgo $(PROFILE)
 
 vulncheck:
 	@scripts/vulncheck $(GOVULNCHECK)

@@ -33,7 +33,7 @@ func TestCostOfAPair(t *testing.T) {
 		allocs, calls float64 // upper limits for one lock and its release
 	}{
 		{1, 180, 20},
-		{64, 100, 3},
+		{64, 80, 3},
 	} {
 		t.Run(fmt.Sprint("clients=", c.clients), func(t *testing.T) {
 			lockers := make([]*client.Locker, c.clients)
