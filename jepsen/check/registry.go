@@ -37,7 +37,7 @@ var Checks = []Check{
 	{Name: "faults were injected", needsData: true, judge: func(s *runData) Result { return faults(s.Input) }},
 	{Name: "fences grow", judge: func(s *runData) Result { return fenceOrder(s.pairs) }},
 	{Name: "what was released is over", applies: seesRequests, judge: func(s *runData) Result { return usedAfterRelease(s.pairs) }},
-	{Name: "holds exclude each other", applies: seesRequests, judge: func(s *runData) Result { return exclusion(s.Input, s.pairs) }},
+	{Name: "holds exclude each other", applies: hasFixedRoom, judge: func(s *runData) Result { return exclusion(s.Input, s.pairs) }},
 	{Name: "no hold is lost", applies: seesRequests, judge: func(s *runData) Result { return losses(s.Input, s.pairs, s.audit) }},
 	{Name: "what was told was done", applies: seesRequests, judge: func(s *runData) Result { return acknowledged(s.pairs, s.audit) }},
 	{Name: "first come, first served", judge: func(s *runData) Result { return queue(s.Events) }},
@@ -57,8 +57,10 @@ var Checks = []Check{
 	{Name: "no job runs twice", needsData: true, applies: isOnceRun, judge: func(s *runData) Result { return repeatedRuns(readSchedules(s)) }},
 	{Name: "no skip without a run", applies: isOnceRun, judge: func(s *runData) Result { return baselessSkips(readSchedules(s), s.End.Nemesis) }},
 	{Name: "each firing has one run", needsData: true, applies: func(s *runData) bool { return isOnceRun(s) && !s.End.Nemesis }, judge: func(s *runData) Result { return firings(readSchedules(s)) }},
+	{Name: "no slot is given twice", needsData: true, applies: isPoolsRun, judge: distinctSlots},
+	{Name: "no grant exceeds the count", needsData: true, applies: isPoolsRun, judge: countsRespected},
 	{Name: "one job at a time", needsData: true, applies: isJobsRun, judge: oneJobAtATime},
-	{Name: Linearizable, applies: seesRequests, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},
+	{Name: Linearizable, applies: hasFixedRoom, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},
 }
 
 // Known says whether there is a check of that name.

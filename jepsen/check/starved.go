@@ -92,6 +92,7 @@ func (w waiter) outcome() string {
 
 // passed counts the grants of a lock that overtook w: they were requested after w was queued, and
 // granted before w. lawful lists the fences that were allowed to overtake w, which do not count.
+// Neither do grants with a higher priority.
 func (w waiter) passed(grants []history.Pair, lawful []fenceRange) (n int) {
 	i, _ := slices.BinarySearchFunc(grants, w.since, func(q history.Pair, t time.Duration) int {
 		if q.Call.Time <= t {
@@ -105,7 +106,7 @@ func (w waiter) passed(grants []history.Pair, lawful []fenceRange) (n int) {
 		if granted(w.Pair) {
 			before = f < w.Return.Fence
 		}
-		if before && !slices.ContainsFunc(lawful, func(s fenceRange) bool { return s.first <= f && f <= s.last }) {
+		if before && q.Call.Priority <= w.Call.Priority && !slices.ContainsFunc(lawful, func(s fenceRange) bool { return s.first <= f && f <= s.last }) {
 			n++
 		}
 	}

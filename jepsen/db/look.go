@@ -166,6 +166,11 @@ func (n *Node) BreakAny(ctx context.Context, lock, by string) ([]string, error) 
 	return answer.Owners, err
 }
 
+// SetSlots stores the count of a lock's slots, or clears it with 0.
+func (n *Node) SetSlots(ctx context.Context, lock string, count int) error {
+	return n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/slots", map[string]any{"lock": lock, "count": count, "clear": count == 0}, nil)
+}
+
 // Tail collects the events of all nodes until it is stopped.
 type Tail struct {
 	stop context.CancelFunc

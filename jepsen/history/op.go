@@ -17,6 +17,7 @@ const (
 	Acquire = "acquire"
 	Release = "release"
 	Break   = "break"
+	Count   = "count"  // stores Slots as the count of Locks[0]; 0 clears it
 	Read    = "read"   // asks for the owner of Locks[0]
 	Lost    = "lost"   // note: the client was told that its hold is lost; Value is the cause
 	Write   = "write"  // adds Value to the set that the lock protects, outside the cluster
@@ -85,6 +86,10 @@ type Op struct {
 	Value string        `json:"value,omitempty"`
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
+
+	Take     int   `json:"take,omitempty"`    // Acquire: how many slots it wants
+	Numbers  []int `json:"numbers,omitempty"` // Acquire: the slots that it got
+	Priority int   `json:"priority,omitempty"`
 
 	Failover time.Duration `json:"failover,omitempty"` // --failover of a real job
 

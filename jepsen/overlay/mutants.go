@@ -380,6 +380,18 @@ func drift() Ticket {
 		Workload: "once", Nodes: 3,
 	},
 	{
+		Name: "same-slots", About: "every hold gets the first slots of its pool",
+		Check:    "no slot is given twice",
+		Patches:  []Patch{{"fsm/pool.go", "set = &l.pool.taken", "set = &slotSet{}"}},
+		Workload: "pools", Nodes: 3,
+	},
+	{
+		Name: "own-count", About: "a request's larger count overrides the stored one",
+		Check:    "no grant exceeds the count",
+		Patches:  []Patch{{"fsm/pool.go", "cmp.Or(stored, a.Slots)", "max(stored, a.Slots)"}},
+		Workload: "pools", Nodes: 3,
+	},
+	{
 		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
 		Check:    "one job at a time",
 		Patches:  []Patch{{"job/herd.go", "	return !h.Working\n", "	return true\n"}},

@@ -93,6 +93,10 @@ func (s *session) breaker(ctx context.Context, node int, lock, by string) ([]str
 	return s.cluster.Nodes[node].BreakAny(ctx, lock, by)
 }
 
+func (s *session) setSlots(ctx context.Context, node int, lock string, count int) error {
+	return s.cluster.Nodes[node].SetSlots(ctx, lock, count)
+}
+
 // Summary has the figures of one or more runs.
 type Summary struct {
 	Runs     int            `json:"runs"`

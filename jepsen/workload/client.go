@@ -72,7 +72,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	call := history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User,
 		Try: o.Try, All: o.All, Slots: int(o.Slots), Node: o.Hosts[0],
-		Window: o.Once, Retry: o.Retry, Firing: c.firing,
+		Window: o.Once, Retry: o.Retry, Firing: c.firing, Take: int(o.Take), Priority: int(o.Priority),
 	}
 	switch {
 	case o.Shared:
@@ -103,6 +103,9 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	switch {
 	case err == nil:
 		done.Type, done.Locks, done.Fence = history.OK, l.LockNames(), l.Fence()
+		for _, n := range l.Slots() {
+			done.Numbers = append(done.Numbers, int(n))
+		}
 		c.env.Rec.Add(done)
 	case errors.Is(err, client.ErrBusy):
 		done.Type, done.Error = history.Fail, history.Busy

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/gen"
@@ -29,6 +30,9 @@ type Env struct {
 	KeyFile string  // if set, package client uses TLS; clients of the line protocol never do
 	Break   Breaker
 
+	// SetSlots asks the node with the given index to store the count of a lock, or to clear it with 0.
+	SetSlots func(ctx context.Context, node int, lock string, count int) error
+
 	// Far calls a function in the network namespace of the clients' host, which has no node. It is
 	// nil unless Workload.Far is set. HostName is the name that clients give for their own host.
 	Far      func(func() error) error
@@ -45,6 +49,8 @@ type Env struct {
 	processes int
 
 	uses map[int]int // number of uses of each lock, if Raw
+
+	poolRound atomic.Int64 // part of the names of pools; grows when the outcome of a SetSlots is unknown
 
 	pidMu sync.Mutex // held while a process with a chosen pid is started
 }

@@ -49,6 +49,11 @@ var All = []Workload{
 		},
 	},
 	{
+		Name: "pools", About: "clients take several slots, with different counts and priorities, while the stored counts change",
+		Mix: func(m *gen.Mix) { m.Locks, m.Read, m.Hold = 2, 0, 60*time.Millisecond },
+		Act: usePool,
+	},
+	{
 		Name: "status", About: "ask for the owners of locks while other clients take and release them",
 		Mix: func(m *gen.Mix) { m.Read, m.Hold = 0.6, 5*time.Millisecond },
 		Act: readOrHold,

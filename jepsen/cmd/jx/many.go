@@ -43,6 +43,7 @@ var selection = []job{
 	{workload: "anyof", nemesis: []string{"restart", "loss", "reorder"}},
 	{workload: "timeout", nemesis: []string{"clockjump", "clockrate", "strobe", "killall"}},
 	{workload: "once", nemesis: []string{"kill", "isolate"}},
+	{workload: "pools", nemesis: []string{"kill", "isolate"}},
 	{workload: "jobs", nemesis: []string{"killall", "isolate"}},
 }
 
