@@ -51,7 +51,7 @@ A job also stays with its agent, while lockersh turns to the servers if an answe
 takes %v.
 
 The phases:
-  start     all jobs start within a quarter of --failover
+  start     all jobs start, as fast as they get their locks
   steady    a new job replaces each one that ends, here and in all other phases
   burst     a tenth as many further jobs start within a second, and run for %v
   election  the leader is killed; the phase lasts until every job has renewed
@@ -166,7 +166,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		into *phase
 		do   func(lead *farm.Node) error
 	}{
-		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.failover/4, m.jobTime) }},
+		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.jobTime) }},
 		{&r.Steady, func(*farm.Node) error { return pause(ctx, m.time) }},
 		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
 		{&r.Election, func(lead *farm.Node) (err error) {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -13,6 +12,8 @@ import (
 )
 
 const (
+	// parallelStarts keeps the start of a farm from overloading the process that all its agents share.
+	parallelStarts = 256
 	// notice is what lockersh asks for by default.
 	notice = fsm.Millis(20_000)
 	// A client sends nothing for this time after its grant.
@@ -21,13 +22,14 @@ const (
 	wakeSpread = 20 * time.Millisecond
 )
 
+var errOverloaded = fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", loadgen.ReplyTime)
+
 // job is one run of lockersh, with a lock of its own. It takes one step at a time.
 type job struct {
 	*Farm
 	host    *host
 	request fsm.Acquire
 	length  time.Duration
-	began   func()
 	ended   func()
 
 	fence     fsm.Fence
@@ -36,44 +38,34 @@ type job struct {
 	paused    bool
 }
 
-// Keep starts n jobs within the time ramp, and returns when all run. Their lengths are random, with the
-// given mean. A new job replaces each one that ends.
-func (f *Farm) Keep(n int, ramp, mean time.Duration) error {
-	var start func(i int, delay time.Duration, began func())
-	start = func(i int, delay time.Duration, began func()) {
+// Keep starts n jobs, and returns when all run. Their lengths are random, with the given mean. A new
+// job replaces each one that ends.
+func (f *Farm) Keep(n int, mean time.Duration) error {
+	var next func(i int) *job
+	next = func(i int) *job {
 		j := f.newJob(i, time.Duration(rand.ExpFloat64()*float64(mean)))
-		j.began, j.ended = began, func() { start(i, 0, func() {}) }
-		j.after(delay, j.lock)
+		j.ended = func() { j := next(i); j.after(0, j.lock) }
+		return j
 	}
-	return f.await(n, func(i int, done func()) { start(i, rand.N(ramp), done) })
+	return loadgen.Each(f.ctx, n, parallelStarts, func(ctx context.Context, i int) error { return next(i).lock(ctx) })
 }
 
 // Fire starts n jobs of one length within a second, and returns when all have ended.
 func (f *Farm) Fire(n int, length time.Duration) error {
-	return f.await(n, func(i int, done func()) {
-		j := f.newJob(i, length)
-		j.began, j.ended = func() {}, done
-		j.after(rand.N(time.Second), j.lock)
-	})
-}
-
-// await calls start n times, and waits for n calls of done. n must be positive.
-func (f *Farm) await(n int, start func(i int, done func())) error {
-	var count atomic.Int64
-	all := make(chan struct{})
+	ended := make(chan struct{}, n)
 	for i := range n {
-		start(i, func() {
-			if count.Add(1) == int64(n) {
-				close(all)
-			}
-		})
+		j := f.newJob(i, length)
+		j.ended = func() { ended <- struct{}{} }
+		j.after(rand.N(time.Second), j.lock)
 	}
-	select {
-	case <-all:
-		return nil
-	case <-f.ctx.Done():
-		return context.Cause(f.ctx)
+	for range n {
+		select {
+		case <-ended:
+		case <-f.ctx.Done():
+			return context.Cause(f.ctx)
+		}
 	}
+	return nil
 }
 
 func (f *Farm) newJob(place int, length time.Duration) *job {
@@ -99,6 +91,8 @@ func (j *job) after(delay time.Duration, step func(context.Context) error) {
 		if j.ctx.Err() != nil {
 			return
 		}
+		overdue := time.AfterFunc(loadgen.ReplyTime, func() { j.Fail(errOverloaded) })
+		defer overdue.Stop()
 		if err := step(j.ctx); err != nil && j.ctx.Err() == nil {
 			j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
 		}
@@ -120,7 +114,6 @@ func (j *job) lock(ctx context.Context) error {
 	}
 	j.fence, j.end, j.confirmed = res.Fence, time.Now().Add(j.length), sent
 	j.confirm(sent, &j.tally.Grants)
-	j.began()
 	j.goOn()
 	return nil
 }
