@@ -64,7 +64,11 @@ func (p *program) printUsage(u api.Usage) {
 	line("in use", "%s of the time; on average %.1f%s", share(u.InUse, known), float64(u.Held)/float64(known), of)
 	line("peak", "%d%s, for %s of the time", u.Peak, of, share(u.AtPeak, known))
 	line("holds", "%d, of which %d failed", u.Holds, u.Failed)
-	line("waits", "%d granted, with a median of %s; %d gave up; %d waiting now", u.Waits, duration(u.MedianWait), u.GaveUp, u.Waiting)
+	median := ""
+	if u.Waits > 0 {
+		median = ", with a median of " + duration(u.MedianWait)
+	}
+	line("waits", "%d granted%s; %d got no lock; %d waiting now", u.Waits, median, u.GaveUp, u.Waiting)
 	line("longest", "wait %s", duration(u.LongestWait))
 	if len(u.Users) == 0 {
 		return
