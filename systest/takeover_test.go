@@ -29,8 +29,7 @@ const (
 	outageEnv = "SYSTEST_OUTAGE"
 
 	failoverTime = 10 * time.Second
-	// failoverBound is the promised time from the loss of a host to the start of the next job. Only
-	// the long run checks it, because that run has an idle machine.
+	// failoverBound is the promised time from the loss of a host to the start of the next job.
 	failoverBound = 15 * time.Second
 )
 
@@ -385,7 +384,7 @@ func (y *yard) wantTakeover(jobs ...*yardJob) {
 		j.awaitStep(1)
 	}
 	took := time.Since(y.fault)
-	if y.t.Logf("the next jobs had started %v after the fault", took); took > failoverBound && os.Getenv(outageEnv) != "" {
+	if y.t.Logf("the next jobs had started %v after the fault", took); took > failoverBound {
 		y.t.Errorf("want at most %v", failoverBound)
 	}
 }
