@@ -164,7 +164,7 @@ func (c *Claim) resumeCall() *Call {
 			},
 		}
 	}
-	// The client has had its answer, so it learns of a deadlock from an event.
+	// The client already has its answer, so it learns of a deadlock from an event.
 	c.request.NoDeadlock = false
 	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {

@@ -76,7 +76,7 @@ func (f *Farm) newJob(place int, length time.Duration) *job {
 		Turn: 1, Block: true, Autounlock: true, Process: p,
 		Extras: fsm.Extras{
 			Record: true, Notice: notice, Failover: fsm.Millis(f.Failover.Milliseconds()),
-			Command: fmt.Sprintf("/opt/farm/bin/simulate --seed %d", n),
+			Command: fmt.Sprintf("python3 simulate-the-model-%d.py", n),
 		},
 	}}
 	binary.BigEndian.PutUint64(j.request.ID[:], uint64(n))
