@@ -256,8 +256,8 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 		Name: "leak", About: "each LOCK leaves a goroutine behind",
 		Check: "nothing piles up",
 		Patches: []Patch{{
-			"cluster/internal/clientport/lock.go", "func (s *session) lock(q transport.Request) bool {\n",
-			"func (s *session) lock(q transport.Request) bool {\n	go func() { <-make(chan bool) }()\n",
+			"cluster/internal/clientport/lock.go", "func (s *session) lock(q *transport.Request) bool {\n",
+			"func (s *session) lock(q *transport.Request) bool {\n	go func() { <-make(chan bool) }()\n",
 		}},
 		Workload: "mutex", Nodes: 3,
 	},
@@ -281,8 +281,8 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 		Check: "no server breaks down",
 		Patches: []Patch{
 			{
-				"cluster/internal/clientport/lock.go", "func (s *session) lock(q transport.Request) bool {\n",
-				"func (s *session) lock(q transport.Request) bool {\n	mutate()\n",
+				"cluster/internal/clientport/lock.go", "func (s *session) lock(q *transport.Request) bool {\n",
+				"func (s *session) lock(q *transport.Request) bool {\n	mutate()\n",
 			},
 			{"cluster/internal/clientport/zz_mutant.go", "", `package clientport
 

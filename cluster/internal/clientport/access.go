@@ -7,7 +7,7 @@ import (
 )
 
 // caller returns who has sent a request.
-func (s *session) caller(q transport.Request) access.Caller {
+func (s *session) caller(q *transport.Request) access.Caller {
 	if s.client == nil {
 		s.client = new(access.CallerOf(s.conn))
 	}
@@ -19,7 +19,7 @@ func (s *session) caller(q transport.Request) access.Caller {
 
 // checkPlaintext returns an error if this client needs TLS and does not use it. The line "proto 2"
 // is let through: the next request then gets the error in protocol 2, which the client expects.
-func (s *session) checkPlaintext(q transport.Request) error {
+func (s *session) checkPlaintext(q *transport.Request) error {
 	if !s.cfg.Access.LimitsPlaintext() || q.Verb == transport.VerbProto {
 		return nil
 	}
@@ -28,7 +28,7 @@ func (s *session) checkPlaintext(q transport.Request) error {
 
 // checkRules applies the lock rules to a request before it is executed. It returns nil if the
 // request may go on. The verbs that list or break locks apply the rules themselves.
-func (s *session) checkRules(q transport.Request) *transport.Fault {
+func (s *session) checkRules(q *transport.Request) *transport.Fault {
 	var err error
 	switch q.Verb {
 	case transport.VerbLock:
@@ -50,7 +50,7 @@ func (s *session) checkRules(q transport.Request) *transport.Fault {
 
 // checkHold returns an error if the client may not release, change or anchor the hold that it
 // names. A hold that this connection already has stays usable, even if the rules have changed.
-func (s *session) checkHold(q transport.Request) error {
+func (s *session) checkHold(q *transport.Request) error {
 	if s.held[fsm.Fence(q.Fence)] != nil {
 		return nil
 	}
@@ -77,14 +77,14 @@ func (s *session) checkHold(q transport.Request) error {
 }
 
 // visibleTable returns the holds and waiters that the client may list.
-func (s *session) visibleTable(q transport.Request) (fsm.Table, error) {
+func (s *session) visibleTable(q *transport.Request) (fsm.Table, error) {
 	t, err := s.node.Table(s.ctx, false)
 	return s.cfg.Access.Visible(s.caller(q), t), err
 }
 
 // cycle returns the description of a deadlock. If the deadlock involves locks that the client may
 // not see, cycle returns a text that names no locks.
-func (s *session) cycle(q transport.Request, text string, locks []string) string {
+func (s *session) cycle(q *transport.Request, text string, locks []string) string {
 	if s.cfg.Access.HidesLocks() && !s.cfg.Access.MayLearn(s.caller(q), locks) {
 		return "the request closes a cycle with locks that the lock rules hide"
 	}
@@ -94,7 +94,7 @@ func (s *session) cycle(q transport.Request, text string, locks []string) string
 // lateCycle is cycle for an EventDeadlock.
 func (s *session) lateCycle(n notice) string {
 	if c := n.event.Cycle; c != nil {
-		return s.cycle(n.hold.request, c.Text, c.Locks)
+		return s.cycle(&n.hold.request, c.Text, c.Locks)
 	}
 	return "the request waits in a cycle, which lockctl why shows" // the node has missed the table's event
 }

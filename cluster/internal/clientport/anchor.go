@@ -11,7 +11,7 @@ import (
 
 // anchor serves ANCHOR. After the answer, the connection carries no more requests. While the connection
 // is open, the hold stays even if the holder's process has ended. The session ends with the anchor.
-func (s *session) anchor(q transport.Request) bool {
+func (s *session) anchor(q *transport.Request) bool {
 	if _, carried := s.conn.(*streams.Stream); carried || len(s.held) > 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "ANCHOR needs a connection of its own"))
 	}

@@ -56,7 +56,7 @@ func (s *session) isAbsent(h *sessionHold) bool {
 		return false
 	}
 	r.answered = r.answered || here || !h.request.Probe && transport.Silence(s.conn) < time.Since(r.began)
-	if r.answered && !s.node.Stopped(processOf(h.request)) {
+	if r.answered && !s.node.Stopped(processOf(&h.request)) {
 		s.endRollCall()
 	}
 	return s.rollCall != nil
@@ -88,7 +88,7 @@ func (s *session) awaitHeadStart(h *sessionHold) bool {
 }
 
 // standIn answers a RENEW that leaves the hold's notices with their connection.
-func (s *session) standIn(q transport.Request, c fsm.Renew) bool {
+func (s *session) standIn(q *transport.Request, c fsm.Renew) bool {
 	res, err := s.node.Submit(s.ctx, c)
 	switch {
 	case err != nil:

@@ -39,12 +39,12 @@ var (
 )
 
 // lock executes LOCK, and reports whether the session goes on.
-func (s *session) lock(q transport.Request) bool {
+func (s *session) lock(q *transport.Request) bool {
 	return s.lockUntil(q, time.Time{})
 }
 
 // lockUntil is lock with a deadline for the wait. If end is zero, the wait limit of q starts now.
-func (s *session) lockUntil(q transport.Request, end time.Time) bool {
+func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	s.last = nil
 	if len(q.Locks) == 0 {
 		if !q.Block {
@@ -60,7 +60,7 @@ func (s *session) lockUntil(q transport.Request, end time.Time) bool {
 	if end.IsZero() && q.Wait > 0 {
 		s.waitEnd = time.Now().Add(q.Wait)
 	}
-	h := &sessionHold{request: q, arrived: time.Now()}
+	h := &sessionHold{request: *q, arrived: time.Now()}
 	res, err := s.requestLock(h)
 	if errors.Is(err, errHungUp) {
 		return false
@@ -120,7 +120,7 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		ctx, stop = context.WithDeadlineCause(ctx, s.waitEnd, waitTimeout(h))
 		defer stop()
 	}
-	claim, res, err := s.node.Acquire(ctx, acquireCommand(h.request), func(e fsm.Event) { s.notify(h, e) })
+	claim, res, err := s.node.Acquire(ctx, acquireCommand(&h.request), func(e fsm.Event) { s.notify(h, e) })
 	if !w.timer.Stop() {
 		s.endWatch(w.over)
 		s.hangup = nil
@@ -339,7 +339,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 			h.claim.Cancel()
 			return false
 		}
-		if p := processOf(h.request); s.node.Stopped(p) {
+		if p := processOf(&h.request); s.node.Stopped(p) {
 			h.claim.Cancel()
 			return s.waitWhileStopped(h, func() bool { return s.node.Stopped(p) })
 		}
@@ -358,7 +358,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		if s.proto >= 2 {
 			f = errSuperseded
 		}
-		return s.answer(transport.Status{Owner: s.holder(h.request), Fault: f})
+		return s.answer(transport.Status{Owner: s.holder(&h.request), Fault: f})
 	}
 	switch n.event.Cause {
 	case fsm.CauseNone, fsm.CauseUnfit:
@@ -372,7 +372,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 }
 
 // holder returns the owner of the first busy lock of a request, or "" if the node cannot tell.
-func (s *session) holder(q transport.Request) string {
+func (s *session) holder(q *transport.Request) string {
 	ctx, cancel := context.WithTimeout(s.ctx, slowLock)
 	defer cancel()
 	res, err := s.node.Status(ctx, q.User, q.Locks)
@@ -388,7 +388,7 @@ func (s *session) holder(q transport.Request) string {
 // answerGranted tells the client which locks it holds. If the answer cannot be written, the
 // grant is undone.
 func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots []uint32, waited bool) bool {
-	q := h.request
+	q := &h.request
 	h.fence, h.locks = fence, locks
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
@@ -443,7 +443,7 @@ func (s *session) addHold(h *sessionHold) {
 }
 
 // acquireCommand converts a LOCK request to the command for the lock table.
-func acquireCommand(q transport.Request) fsm.Acquire {
+func acquireCommand(q *transport.Request) fsm.Acquire {
 	a := fsm.Acquire{
 		Owner: q.User, ID: q.ID, Turn: q.Turn, Locks: q.Locks, Block: q.Block,
 		Limit: millis(q.Timeout), Lease: millis(q.Lease), Slots: q.Slots,
@@ -475,7 +475,7 @@ func acquireCommand(q transport.Request) fsm.Acquire {
 	return a
 }
 
-func processOf(q transport.Request) fsm.Process {
+func processOf(q *transport.Request) fsm.Process {
 	return fsm.Process{Host: q.Host, PID: q.PID, Start: q.Start, Boot: q.Boot}
 }
 

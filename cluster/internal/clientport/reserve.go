@@ -17,7 +17,7 @@ func passOf(t transport.Ticket) (p fsm.Pass) {
 }
 
 // checkTicket applies the lock rules to all locks of the ticket's reservation.
-func (s *session) checkTicket(q transport.Request) error {
+func (s *session) checkTicket(q *transport.Request) error {
 	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Ticket.Fence))
 	if err == nil && !exists {
 		return staleFault(fsm.ReasonStale)
@@ -26,7 +26,7 @@ func (s *session) checkTicket(q transport.Request) error {
 }
 
 // useTicket answers RESERVE and UNRESERVE. The answer is "locked" if the reservation still holds its locks.
-func (s *session) useTicket(q transport.Request, c fsm.Command) bool {
+func (s *session) useTicket(q *transport.Request, c fsm.Command) bool {
 	if s.flush() != nil {
 		return false
 	}

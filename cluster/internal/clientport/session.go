@@ -152,7 +152,7 @@ func (s *session) serve() {
 		switch {
 		case err == nil:
 			s.spoke.Store(int64(time.Since(s.began)))
-			if !s.execute(q) {
+			if !s.execute(&q) {
 				return
 			}
 			s.since = time.Now()

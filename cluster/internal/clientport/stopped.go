@@ -15,7 +15,7 @@ const (
 	minProbe = 250 * time.Millisecond
 )
 
-func probeTime(q transport.Request) time.Duration {
+func probeTime(q *transport.Request) time.Duration {
 	d := maxProbe
 	for _, limit := range [...]time.Duration{q.Lease, q.Timeout} {
 		if limit > 0 {
@@ -55,7 +55,7 @@ func (s *session) awaitHere(h *sessionHold) error {
 			s.stop(s.otherServers) // the client is told after the probe
 		}
 	}()
-	s.waitEnd = time.Now().Add(probeTime(h.request))
+	s.waitEnd = time.Now().Add(probeTime(&h.request))
 	for {
 		notices := s.takeNotices()
 		for _, n := range notices {
@@ -110,5 +110,5 @@ func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
 		}
 	}
 	q.Age += time.Since(h.arrived)
-	return s.lockUntil(q, end)
+	return s.lockUntil(&q, end)
 }

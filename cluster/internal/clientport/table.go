@@ -8,7 +8,7 @@ import (
 )
 
 // list answers LOCK_LIST: a line for each lock of each hold.
-func (s *session) list(q transport.Request) bool {
+func (s *session) list(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
@@ -29,7 +29,7 @@ func (s *session) list(q transport.Request) bool {
 }
 
 // holds answers HOLDS.
-func (s *session) holds(q transport.Request) bool {
+func (s *session) holds(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
@@ -55,7 +55,7 @@ func (s *session) holds(q transport.Request) bool {
 }
 
 // why answers WHY.
-func (s *session) why(q transport.Request) bool {
+func (s *session) why(q *transport.Request) bool {
 	if len(q.Locks) == 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "WHY names no lock"))
 	}

@@ -11,8 +11,8 @@ import (
 )
 
 // execute answers a request, and reports whether the session goes on.
-func (s *session) execute(q transport.Request) bool {
-	s.addHost(&q)
+func (s *session) execute(q *transport.Request) bool {
+	s.addHost(q)
 	if err := s.checkPlaintext(q); err != nil {
 		s.sendFinalError(fault(err))
 		return false
@@ -110,7 +110,7 @@ func (s *session) refuse(f *transport.Fault) bool {
 }
 
 // unlock ends the user's holds and queued requests, no matter which connection made them.
-func (s *session) unlock(q transport.Request) bool {
+func (s *session) unlock(q *transport.Request) bool {
 	if len(q.Locks) == 0 && q.Fence == 0 {
 		return s.answer(transport.Status{})
 	}
@@ -146,7 +146,7 @@ func exitOf(e transport.Exit) fsm.Exit {
 // a client sends UNLOCK, loses the answer, and retries. The retry finds no hold. The cause then
 // shows the client that its first UNLOCK succeeded. A RENEW gets the cause only if it has a setting of
 // the feature "failover".
-func (s *session) tellCause(q transport.Request) {
+func (s *session) tellCause(q *transport.Request) {
 	if s.proto != 2 || q.Fence == 0 || q.Verb != transport.VerbUnlock && q.Pin.Turn == 0 && !q.StandIn {
 		return
 	}
@@ -161,7 +161,7 @@ func (s *session) tellCause(q transport.Request) {
 }
 
 // dropReleased drops the holds that a Release has ended.
-func (s *session) dropReleased(q transport.Request) {
+func (s *session) dropReleased(q *transport.Request) {
 	for fence, h := range s.held {
 		if fence == fsm.Fence(q.Fence) {
 			s.dropHold(h)
@@ -176,14 +176,14 @@ func (s *session) dropReleased(q transport.Request) {
 }
 
 // notHeldFault is the error for a command whose hold has ended or is suspended.
-func notHeldFault(q transport.Request, res fsm.Result) *transport.Fault {
+func notHeldFault(q *transport.Request, res fsm.Result) *transport.Fault {
 	if res.Reason != "" {
 		return transport.Faultf(transport.WordLost, "%s%s", transport.SuspendedText, res.Reason)
 	}
 	return transport.Faultf(transport.WordLost, "there is no hold with fence %d", q.Fence)
 }
 
-func (s *session) breakLock(q transport.Request) bool {
+func (s *session) breakLock(q *transport.Request) bool {
 	if len(q.Locks) == 0 {
 		return s.answer(transport.Status{})
 	}
@@ -245,7 +245,7 @@ func (s *session) awaitBroken(b fsm.Break, res fsm.Result, began time.Time) {
 // But a freed lock may have gone straight to another waiter of the client's own user. The answer
 // must then say that this user holds the lock, so answerAfter runs STATUS instead. STATUS needs
 // lock names, so a request that gives only a fence gets the normal answer.
-func (s *session) answerAfter(q transport.Request, res fsm.Result) bool {
+func (s *session) answerAfter(q *transport.Request, res fsm.Result) bool {
 	if res.Owner == q.User && len(q.Locks) > 0 {
 		return s.status(q)
 	}
@@ -253,7 +253,7 @@ func (s *session) answerAfter(q transport.Request, res fsm.Result) bool {
 }
 
 // status says whether the user holds one of the locks. If not, it names the owner.
-func (s *session) status(q transport.Request) bool {
+func (s *session) status(q *transport.Request) bool {
 	if len(q.Locks) == 0 {
 		return s.answer(transport.Status{})
 	}
@@ -272,7 +272,7 @@ func (s *session) status(q transport.Request) bool {
 }
 
 // dead forwards a client's report that a process has ended. There is no reply.
-func (s *session) dead(q transport.Request) {
+func (s *session) dead(q *transport.Request) {
 	err := error(nil)
 	if q.Fault != nil {
 		err = q.Fault
@@ -286,7 +286,7 @@ func (s *session) dead(q transport.Request) {
 
 // renew records that the owner of a hold is alive. From then on, this connection is told when
 // the hold ends.
-func (s *session) renew(q transport.Request) bool {
+func (s *session) renew(q *transport.Request) bool {
 	if q.Fence == 0 {
 		return s.refuse(transport.Faultf(transport.WordBadRequest, "RENEW needs the fence of a hold"))
 	}
@@ -303,7 +303,7 @@ func (s *session) renew(q transport.Request) bool {
 	if h != nil && h.request.User == q.User {
 		res, err = s.node.Submit(s.ctx, c)
 	} else {
-		h = &sessionHold{request: q, fence: fsm.Fence(q.Fence)}
+		h = &sessionHold{request: *q, fence: fsm.Fence(q.Fence)}
 		h.claim, res, err = s.node.Attach(s.ctx, c, func(e fsm.Event) { s.notify(h, e) })
 	}
 	switch {
@@ -325,7 +325,7 @@ func (s *session) renew(q transport.Request) bool {
 }
 
 // amend answers MOVE and KEPT_BY. Unlike RENEW, they leave the hold's notices with their connection.
-func (s *session) amend(q transport.Request, c fsm.Command) bool {
+func (s *session) amend(q *transport.Request, c fsm.Command) bool {
 	if s.flush() != nil {
 		return false
 	}
@@ -351,7 +351,7 @@ func (s *session) cancelLast() bool {
 	if s.flush() != nil {
 		return false
 	}
-	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence, Exit: acquireCommand(h.request).Undone()})
+	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence, Exit: acquireCommand(&h.request).Undone()})
 	if err != nil && !errors.Is(err, ErrUnsure) {
 		return s.refuse(fault(err))
 	}
