@@ -140,7 +140,7 @@ func (m *Machine) unfit(a *Acquire) string {
 	for _, name := range a.Locks {
 		switch d := m.demand(a, name); {
 		case d.count == 0:
-			return fmt.Sprintf("%s has no stored count of slots: give one in the request, or store one with lockctl slots", brief(name))
+			return fmt.Sprintf("%s has no stored count of slots: give one in the request (--slots), or store one with lockctl slots", brief(name))
 		case d.take > d.count:
 			return fmt.Sprintf("the request takes %d slots, but %s has only %d", d.take, brief(name), d.count)
 		}
