@@ -27,6 +27,7 @@ func (n *Node) openAccess() (err error) {
 	n.access, err = access.New(n.life.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.role.holds, Token: n.role.token}, n.log)
 	if err == nil {
 		n.policy.Store(access.Policy(n.cfg.Access.Break, n.cfg.Access.Rules))
+		n.cfg.dialSoon = n.access.Dialer(withDialTimeout(n.cfg.Dial))
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
 		n.life.run(func() { n.access.KeepLookingUp(n.life.ctx) })
 	}

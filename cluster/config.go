@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
@@ -178,6 +179,7 @@ type Config struct {
 	Logger hclog.Logger
 
 	wallClock func() time.Time // tests give each node its own
+	dialSoon  access.DialFunc  // like Dial, but gives up on a silent host after dialTimeout
 }
 
 // The values of Config.LogStore.

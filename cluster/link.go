@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
@@ -24,7 +25,11 @@ import (
 )
 
 const (
-	dialTimeout = 2 * time.Second
+	// A silent host is dialled again after dialTimeout, because the kernel repeats a lost SYN ever more
+	// slowly. A host that has accepted the connection gets greetTimeout for TLS and for its welcome. After an
+	// outage all agents connect at once, and if they gave up on a busy server, it would never catch up.
+	dialTimeout  = 2 * time.Second
+	greetTimeout = 10 * time.Second
 
 	redialMin = 50 * time.Millisecond
 	redialMax = time.Second
@@ -183,7 +188,7 @@ func (l *link) serverName() string {
 // connect dials, and serves the connection until it ends.
 func (l *link) connect(ctx context.Context) error {
 	addr := l.address()
-	dctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	dctx, cancel := context.WithTimeout(ctx, greetTimeout)
 	defer cancel()
 	conn, err := l.owner.dial(dctx, addr)
 	if err != nil {
@@ -234,10 +239,19 @@ func (l *link) connect(ctx context.Context) error {
 	return l.read(conn, r)
 }
 
+// withDialTimeout returns a function that gives dial at most dialTimeout.
+func withDialTimeout(dial access.DialFunc) access.DialFunc {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+		return dial(ctx, addr)
+	}
+}
+
 // dialPeer connects to another node's peer port. It sends header as the first byte, which says what the
 // connection is for.
 func (c *Config) dialPeer(ctx context.Context, addr string, header byte) (net.Conn, error) {
-	conn, err := c.Dial(ctx, addr)
+	conn, err := c.dialSoon(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -255,7 +269,7 @@ func (c *Config) dialPeer(ctx context.Context, addr string, header byte) (net.Co
 
 func sayHello(conn net.Conn, r *bufio.Reader, hello peerwire.Hello) (peerwire.Welcome, error) {
 	var w peerwire.Welcome
-	if err := conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(greetTimeout)); err != nil {
 		return w, fmt.Errorf("greet: %w", err)
 	}
 	if _, err := conn.Write(transport.AppendFrame(nil, peerwire.FrameHello, mustJSON(hello))); err != nil {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -66,4 +69,56 @@ func TestSilentServerIsNoticed(t *testing.T) {
 			t.Errorf("got %v after %v, want %v after %v", err, time.Since(began), os.ErrDeadlineExceeded, pingTimeout)
 		}
 	})
+}
+
+// slowConn delays its first writes by 3 s each, as an overloaded host does.
+type slowConn struct {
+	net.Conn
+	left int
+}
+
+func (c *slowConn) Write(b []byte) (int, error) {
+	if c.left > 0 {
+		c.left--
+		time.Sleep(3 * time.Second)
+	}
+	return c.Conn.Write(b)
+}
+
+// An agent that repeated slow handshakes would never connect. But it must not wait as long for a
+// host that is silent, or it would be late when the network returns.
+func TestSimulatedAgentFinishesASlowGreeting(t *testing.T) {
+	for name, key := range map[string]string{"plain": "", "TLS": keystest.File(t, keys.Server, keys.New())} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSim(t, 0)
+				defer s.close()
+				s.configure = func(cfg *Config) { cfg.Access.KeyFile = key }
+				s.grow(1)
+				s.leader()
+				dials := make(chan time.Time, 100)
+				s.configure = func(cfg *Config) {
+					_ = cfg.PeerListener.Close()
+					cfg.Agent, cfg.PeerListener, cfg.BootstrapExpect, cfg.Access.KeyFile = true, nil, 0, key
+					dial := cfg.Dial
+					cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+						if dials <- time.Now(); len(dials) == 1 {
+							<-ctx.Done()
+							return nil, ctx.Err()
+						}
+						conn, err := dial(ctx, addr)
+						return &slowConn{Conn: conn, left: 2}, err
+					}
+				}
+				agent := s.start("a1")
+				time.Sleep(30 * time.Second)
+				if _, err := agent.Status(t.Context(), "me", []string{"a"}); err != nil || len(dials) != 2 {
+					t.Fatalf("got %v after %d connections, want an answer over the second", err, len(dials))
+				}
+				if first, second := <-dials, <-dials; second.Sub(first) > 3*time.Second {
+					t.Errorf("the agent waited %v for a silent host, want at most 3 s", second.Sub(first))
+				}
+			})
+		})
+	}
 }

@@ -183,7 +183,7 @@ func (srv *server) propose(p fsm.Proposal, encoded []byte, done func(fsm.Result,
 // handshake reads the other node's hello, and answers with a welcome. It returns an error if
 // this server refuses the connection.
 func (p *peer) handshake(r *bufio.Reader) error {
-	if err := p.conn.SetDeadline(time.Now().Add(dialTimeout)); err != nil {
+	if err := p.conn.SetDeadline(time.Now().Add(greetTimeout)); err != nil {
 		return err
 	}
 	kind, b, err := transport.ReadFrame(r, nil, peerwire.MaxHello)
