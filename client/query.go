@@ -266,9 +266,16 @@ func (l *Locker) LockList(ctx context.Context) ([]Entry, error) {
 }
 
 // Table returns the whole lock table: all holds with their times, and all waiters.
-func (l *Locker) Table(ctx context.Context) (Table, error) {
+func (l *Locker) Table(ctx context.Context) (Table, error) { return l.table(ctx, "") }
+
+// HostTable returns the holds and waiters of this host. In a large farm, that is much cheaper than
+// [Locker.Table]. An older server answers with the whole table.
+func (l *Locker) HostTable(ctx context.Context) (Table, error) { return l.table(ctx, l.host) }
+
+func (l *Locker) table(ctx context.Context, host string) (Table, error) {
 	var t Table
 	q := l.newRequest(transport.VerbHolds)
+	q.OnHost = host
 	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		t = Table{Holds: []HoldInfo{}, Waiters: []WaiterInfo{}}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -86,6 +87,25 @@ func (a *agent) why(ctx context.Context, lock, asker string) (api.Why, error) {
 	return decoded[api.Why](a.router.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
 }
 
+func (a *agent) locksOn(ctx context.Context, host string) (api.Locks, error) {
+	l, err := decoded[api.Locks](a.router.askServer(ctx, peerwire.AskLocksOn, mustJSON(transport.ToUTF8(host))))
+	if !isUnknownQuestion(err) {
+		return l, err
+	}
+	now, snap, err := a.capture(ctx, false)
+	if err != nil {
+		return l, err
+	}
+	return view.OnHost(snap.Table(now), host), nil
+}
+
+// isUnknownQuestion reports whether a server has not answered because its release is too old. The
+// first release has its own words for that.
+func isUnknownQuestion(err error) bool {
+	text, _ := errors.AsType[remoteError](err)
+	return strings.Contains(string(text), "does not know the request") || strings.Contains(string(text), "does not know question")
+}
+
 func (a *agent) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
 	return decoded[[]liveness.Hold](a.router.askServer(ctx, peerwire.AskOwned, mustJSON(p)))
 }
@@ -117,7 +137,7 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 	switch {
 	case !errors.As(err, new(remoteError)):
 		return f, err
-	case strings.Contains(err.Error(), "does not know question"):
+	case isUnknownQuestion(err):
 		return 1, nil // the leader runs the first release, which lacks AskFormat
 	}
 	return 0, a.router.noLeader() // that server could not read its table

@@ -87,6 +87,9 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskHolds:    inJSON(srv.holds),
 		peerwire.AskToken:    inJSON(srv.token),
 		peerwire.AskFormat:   inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return srv.usedFormat(ctx) }),
+		peerwire.AskLocksOn: inJSON(func(ctx context.Context, host string) (api.Locks, error) {
+			return srv.locksOn(ctx, transport.FromUTF8(host))
+		}),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
 			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
 		}),

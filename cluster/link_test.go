@@ -98,8 +98,8 @@ func TestSimulatedAgentFinishesASlowGreeting(t *testing.T) {
 				s.leader()
 				dials := make(chan time.Time, 100)
 				s.configure = func(cfg *Config) {
-					_ = cfg.PeerListener.Close()
-					cfg.Agent, cfg.PeerListener, cfg.BootstrapExpect, cfg.Access.KeyFile = true, nil, 0, key
+					simAgent(cfg)
+					cfg.Access.KeyFile = key
 					dial := cfg.Dial
 					cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 						if dials <- time.Now(); len(dials) == 1 {

@@ -6,9 +6,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -45,6 +47,22 @@ func (srv *server) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Sn
 	}
 	now, snap := srv.replica.Capture()
 	return max(now, leaderTime), snap, nil
+}
+
+// LocksOn returns the holds and waiters of one host. The read is linearizable. Unlike [Node.Table], it is
+// cheap enough for every host of a farm to call.
+func (n *Node) LocksOn(ctx context.Context, host string) (api.Locks, error) {
+	return n.role.locksOn(ctx, host)
+}
+
+func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) {
+	r, err := srv.catchUp(ctx)
+	if err != nil {
+		return api.Locks{}, err
+	}
+	var t fsm.Table
+	srv.replica.View(func(m *fsm.Machine) { t = view.AroundHost(m, r.now, host) })
+	return view.OnHost(t, host), nil
 }
 
 // view calls f with a table that contains everything that was committed before the call.

@@ -1,10 +1,16 @@
 package cluster
 
 import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -87,4 +93,52 @@ func TestSimulatedAgentReadsClaimsWithNamesInAnyEncoding(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The list of one host has the same places and counts as the whole table. An agent fetches that table
+// only from a server that is too old for the cheaper question.
+func TestSimulatedAgentListsOneHost(t *testing.T) {
+	for name, unknown := range map[string]byte{"new server": peerwire.AskTable, "old server": peerwire.AskLocksOn} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSim(t, 1)
+				defer s.close()
+				leader := s.leader()
+				delete(leader.server.answers, unknown)
+				s.configure = simAgent
+				agent := s.start("agent")
+				time.Sleep(10 * time.Second) // until the cluster uses the latest format
+				fillTable(t, leader)
+				table, err := leader.Table(t.Context(), false)
+				must(t, err)
+				for typed, host := range map[string]string{"h0": "h0.example", "H1.example": "h1.example"} {
+					want := view.Locks(table, "")
+					want.Holds = slices.DeleteFunc(want.Holds, func(h api.Hold) bool { return h.Host != host })
+					want.Waiters = slices.DeleteFunc(want.Waiters, func(w api.Waiter) bool { return w.Host != host })
+					got, err := agent.LocksOn(t.Context(), typed)
+					if err != nil || len(got.Holds) == 0 || len(got.Waiters) == 0 || !slices.Equal(mustJSON(got), mustJSON(want)) {
+						t.Errorf("%s: got %v and\n%s\nwant\n%s", typed, err, mustJSON(got), mustJSON(want))
+					}
+				}
+			})
+		})
+	}
+}
+
+// fillTable makes requests of all modes from eight hosts.
+func fillTable(t *testing.T, n *Node) {
+	r := rand.New(rand.NewPCG(1, 1))
+	for i := range 200 {
+		a := fsm.Acquire{Owner: fmt.Sprint("user", i), Block: true, Process: fsm.Process{Host: fmt.Sprintf("h%d.example", i%8), PID: int32(i + 1)}}
+		a.Mode, a.Choice = []fsm.Mode{fsm.Exclusive, fsm.Shared, fsm.Slots}[r.IntN(3)], []fsm.Choice{fsm.Any, fsm.All}[r.IntN(2)]
+		if a.Priority = r.Int32N(3); a.Mode == fsm.Slots {
+			a.Slots = 3
+		}
+		for _, lock := range r.Perm(20)[:1+r.IntN(2)] {
+			a.Locks = append(a.Locks, fmt.Sprint("caf\xe9", a.Mode, "-", lock))
+		}
+		if _, res, err := n.Acquire(t.Context(), a, func(fsm.Event) {}); err != nil || res.Code == fsm.Refused {
+			t.Fatalf("%+v: got %+v, %v", a, res, err)
+		}
+	}
 }

@@ -100,10 +100,12 @@ func (s *Snapshot) Now() Millis { return s.now }
 // Every call sorts anew.
 func (s *Snapshot) Holds() []*Hold {
 	holds := s.holds.values()
-	slices.SortFunc(holds, func(a, b *Hold) int {
-		return cmp.Or(cmp.Compare(a.Locks[0], b.Locks[0]), cmp.Compare(a.Fence, b.Fence))
-	})
+	slices.SortFunc(holds, holdsByName)
 	return holds
+}
+
+func holdsByName(a, b *Hold) int {
+	return cmp.Or(cmp.Compare(a.Locks[0], b.Locks[0]), cmp.Compare(a.Fence, b.Fence))
 }
 
 // Waits returns the waits, sorted by ticket. Every call sorts anew.

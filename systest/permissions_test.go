@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -161,6 +162,14 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 		d.expect(1, "lock rule", "lockctl --key-file client.key why a/x")
 		if strings.Contains(seen, "a/x") {
 			t.Errorf("another team sees the lock:\n%s", seen)
+		}
+		web := must1(admin.New(admin.Options{Addrs: []string{n.HTTP()}, KeyFile: d.path("client.key")}))(t)
+		if l := must1(web.LocksOn(t.Context(), client.FQDN()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
+			t.Errorf("the locks of a host over HTTP: got %+v, want only open", l)
+		}
+		other := must1(client.New(client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("client.key"), User: "bob"}))(t)
+		if l := must1(other.HostTable(t.Context()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
+			t.Errorf("the locks of a host: got %+v, want only open", l)
 		}
 	}
 	if got, err := ask(f.Nodes[2].Client(), "user host_9_ann\nlocks open\nBREAK_LOCK", grantTime); err != nil || !strings.Contains(got, "print_broke host_8_ann") {

@@ -47,7 +47,8 @@ type Extras struct {
 	Inside     []Outer // the holds under which the client runs
 	NoDeadlock bool    // fail if waiting would cause a deadlock
 
-	Exit Exit // for an UNLOCK
+	Exit   Exit   // for an UNLOCK
+	OnHost string // for HOLDS: list only the holds and waiters of this host
 
 	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
 	Probe     bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
@@ -140,6 +141,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.Processes != "" {
 		dst = appendLine(dst, "processes", x.Processes)
+	}
+	if x.OnHost != "" {
+		dst = appendLine(dst, "on_host", x.OnHost)
 	}
 	if x.Instance != "" {
 		dst = appendLine(dst, "instance", x.Instance)
@@ -238,6 +242,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Now = isTrue(rest)
 	case "processes":
 		x.Processes, fault = freeText("processes", rest, MaxProcesses)
+	case "on_host":
+		x.OnHost, fault = host(firstWord(rest))
 	case "instance":
 		x.Instance, fault = name("node's instance", firstWord(rest))
 	case "exit":

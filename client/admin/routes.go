@@ -94,6 +94,12 @@ func (c *Client) Locks(ctx context.Context, q LockQuery) (api.Locks, error) {
 	return call[api.Locks](ctx, c, get("/v1/locks", "lock", q.Lock, "prefix", q.Prefix, "stale", flag(q.Stale)))
 }
 
+// LocksOn lists the holds and waiters of one host. In a large farm, that is much cheaper than
+// [Client.Locks]. An older node answers with all locks.
+func (c *Client) LocksOn(ctx context.Context, host string) (api.Locks, error) {
+	return call[api.Locks](ctx, c, get("/v1/locks", "host", host))
+}
+
 // Why returns the holders, the queue and the last runs of a lock. Of a long queue it lists the front,
 // and the later waiters whose owner names end with user, which may be empty.
 func (c *Client) Why(ctx context.Context, lock, user string) (api.Why, error) {

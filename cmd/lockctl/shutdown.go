@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cmd/lockctl/internal/shutdown"
+	"github.com/lockerd/lockerd/transport"
 )
 
 func (p *program) beforeShutdownCommand() *cobra.Command {
@@ -48,7 +49,7 @@ func (p *program) lockUsersHere(ctx context.Context) (pids []int, err error) {
 			pids = append(pids, int(pid))
 		}
 	}
-	t, err := ask(ctx, p, with((*admin.Client).Locks, admin.LockQuery{}))
+	t, err := ask(ctx, p, with((*admin.Client).LocksOn, transport.ToUTF8(full)))
 	for _, h := range t.Holds {
 		if h.Autounlock && h.Suspended == nil {
 			add(h.Host, h.PID)

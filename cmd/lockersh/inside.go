@@ -112,6 +112,11 @@ func (s *settings) slotsHeldBy(ctx context.Context, h outerHold, name string) (n
 		return numbers, nil
 	}
 	holds, err := holders(ctx, l, []string{name})
+	if err == nil && !slices.ContainsFunc(holds, func(o client.HoldInfo) bool { return o.Fence == h.Fence }) {
+		var table client.Table // the outer job may run on another host
+		table, err = l.Table(ctx)
+		holds = table.Holds
+	}
 	for _, o := range holds {
 		if o.Fence == h.Fence {
 			numbers = transport.SlotsOf(o.Numbers, o.Locks, name)

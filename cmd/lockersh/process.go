@@ -190,12 +190,12 @@ func (s *settings) holdsOf(ctx context.Context, l *client.Locker, shells lineage
 	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.process || !shells.has(h.shell) }), err
 }
 
-// holders returns at least the holds of the locks. It reads the whole table only if it must.
+// holders returns at least this host's holds of the locks.
 func holders(ctx context.Context, l *client.Locker, locks []string) (holds []client.HoldInfo, err error) {
 	for _, name := range locks {
 		why, err := l.Why(ctx, name)
 		if errors.Is(err, client.ErrUnsupported) || why.Holds > len(why.Holders) {
-			table, err := l.Table(ctx)
+			table, err := l.HostTable(ctx)
 			return table.Holds, err
 		}
 		if err != nil {

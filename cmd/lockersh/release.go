@@ -20,7 +20,7 @@ func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
 	}
 	ctx, cancel := context.WithTimeoutCause(context.Background(), releaseTime, fmt.Errorf("%w has answered within %v", client.ErrNoServer, releaseTime))
 	defer cancel()
-	table, err := l.Table(ctx)
+	table, err := l.HostTable(ctx)
 	if err != nil {
 		return exitStatus(err), err
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
@@ -131,6 +132,15 @@ func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
 		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p fsm.Paused) bool { return p.Scope != fsm.ScopeHost && !a.Sees(c, []string{p.Name}) })
 	}
 	return t
+}
+
+// VisibleLocks is like [Control.Visible], for a list without pauses.
+func (a *Control) VisibleLocks(c Caller, l api.Locks) api.Locks {
+	if a.HidesLocks() {
+		l.Holds = slices.DeleteFunc(l.Holds, func(h api.Hold) bool { return !a.Sees(c, transport.ListFromUTF8(h.Locks)) })
+		l.Waiters = slices.DeleteFunc(l.Waiters, func(w api.Waiter) bool { return !a.Sees(c, transport.ListFromUTF8(w.Locks)) })
+	}
+	return l
 }
 
 // limitsBreaks reports whether Config.Break or a lock rule could forbid a break by this caller.

@@ -74,7 +74,7 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, list)
 }
 
-// locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1].
+// locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1], and GET /v1/locks?host=HOST.
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.viewer(w, r)
 	if !ok {
@@ -85,14 +85,27 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
+	q := r.URL.Query()
+	lock, prefix, host := q.Get("lock"), q.Get("prefix"), transport.FromUTF8(q.Get("host"))
+	if host != "" && (stale || lock+prefix != "" || len(host) > fsm.MaxHost) {
+		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes lock, prefix and stale", fsm.MaxHost))
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	t, err := p.node.Table(ctx, stale)
+	var list api.Locks
+	if host != "" {
+		list, err = p.locksOn(ctx, host)
+		list = p.access.VisibleLocks(who, list)
+	} else {
+		var t fsm.Table
+		t, err = p.node.Table(ctx, stale)
+		list = view.Select(p.access.Visible(who, t), lock, prefix)
+	}
 	if err != nil {
 		failNode(w, err)
 		return
 	}
-	list := view.Select(p.access.Visible(who, t), r.URL.Query().Get("lock"), r.URL.Query().Get("prefix"))
 	w.Header().Set("Content-Type", "application/json")
 	// A table may be too long for one buffer, so each element is written by itself, on its own
 	// line.
@@ -109,6 +122,17 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	}
 	io.WriteString(b, "}\n")
 	_ = b.Flush() // an error means that the client has gone, so there is no one to report it to
+}
+
+// locksOn reads the whole table only if the node lacks the optional method LocksOn.
+func (p *webPort) locksOn(ctx context.Context, host string) (api.Locks, error) {
+	if node, ok := p.node.(interface {
+		LocksOn(ctx context.Context, host string) (api.Locks, error)
+	}); ok {
+		return node.LocksOn(ctx, host)
+	}
+	t, err := p.node.Table(ctx, false)
+	return view.OnHost(t, host), err
 }
 
 // why answers GET /v1/why?lock=NAME[&user=USER].

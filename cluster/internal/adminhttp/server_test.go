@@ -126,8 +126,13 @@ func TestHTTPReads(t *testing.T) {
 	if _, body := nodetest.Get(t, s.URL+"/v1/locks?lock=d&stale=1"); strings.Contains(body, "alice") || !strings.Contains(body, "dan") {
 		t.Errorf("lock=d: got %s, want only the hold of dan", body)
 	}
-	if code, _ := nodetest.Get(t, s.URL+"/v1/locks?stale=perhaps"); code != 400 {
-		t.Errorf("stale=perhaps: got %d, want 400", code)
+	if _, body := nodetest.Get(t, s.URL+"/v1/locks?host=h"); !strings.Contains(body, "alice") || !strings.Contains(body, "eve") || strings.Contains(body, "dan") {
+		t.Errorf("host=h: got %s, want all but the hold of dan", body)
+	}
+	for _, query := range []string{"stale=perhaps", "host=h&lock=a", "host=h&stale=1", "host=" + strings.Repeat("h", fsm.MaxHost+1)} {
+		if code, _ := nodetest.Get(t, s.URL+"/v1/locks?"+query); code != 400 {
+			t.Errorf("%s: got %d, want 400", query, code)
+		}
 	}
 	if _, body := nodetest.Get(t, s.URL+"/v1/status"); !strings.Contains(body, `"term":7`) || !strings.Contains(body, `"holds":2`) {
 		t.Errorf("status: got %s, want term 7 and 2 holds", body)

@@ -29,6 +29,7 @@ type Node interface {
 	Status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	Ended(ctx context.Context, fence fsm.Fence) (fsm.Cause, error)
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Dead(ctx context.Context, p fsm.Process) error
 	Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error)

@@ -3,6 +3,7 @@ package clientport
 import (
 	"encoding/json"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -33,19 +34,36 @@ func (s *session) holds(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
+	if q.OnHost != "" {
+		return s.holdsOnHost(q)
+	}
 	t, err := s.visibleTable(q)
 	if err != nil {
 		return s.refuse(fault(err))
 	}
 	v := view.Of(t)
-	for i := range t.Holds {
-		s.out = transport.AppendHold(s.out, encode(v.Hold(i)))
+	return s.sendHolds(len(t.Holds), v.Hold, len(t.Waits), v.Waiter)
+}
+
+func (s *session) holdsOnHost(q *transport.Request) bool {
+	l, err := s.node.LocksOn(s.ctx, q.OnHost)
+	if err != nil {
+		return s.refuse(fault(err))
+	}
+	l = s.cfg.Access.VisibleLocks(s.caller(q), l)
+	return s.sendHolds(len(l.Holds), func(i int) api.Hold { return l.Holds[i] }, len(l.Waiters), func(i int) api.Waiter { return l.Waiters[i] })
+}
+
+// sendHolds describes one entry at a time, because a table may have millions.
+func (s *session) sendHolds(holds int, hold func(int) api.Hold, waiters int, waiter func(int) api.Waiter) bool {
+	for i := range holds {
+		s.out = transport.AppendHold(s.out, encode(hold(i)))
 		if !s.flushIfFull() {
 			return false
 		}
 	}
-	for i := range t.Waits {
-		s.out = transport.AppendWaiter(s.out, encode(v.Waiter(i)))
+	for i := range waiters {
+		s.out = transport.AppendWaiter(s.out, encode(waiter(i)))
 		if !s.flushIfFull() {
 			return false
 		}

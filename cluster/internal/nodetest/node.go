@@ -189,6 +189,14 @@ func (n *Node) Table(context.Context, bool) (fsm.Table, error) {
 	return s.Table(n.m.Now()), nil
 }
 
+// LocksOn lists the holds and waiters of a host.
+func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
+	n.Mu.Lock()
+	t := view.AroundHost(n.m, 0, host)
+	n.Mu.Unlock()
+	return view.OnHost(t, host), n.Failure()
+}
+
 // Why gives every holder the same command line.
 func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	n.Mu.Lock()

@@ -112,6 +112,7 @@ const (
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
+	AskLocksOn     = 'L' // name of a host -> api.Locks
 	AskFormat      = 'a' // -> the format that the cluster uses
 	AskEvents      = 'q' // relay.Query -> relay.Batch
 	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it
