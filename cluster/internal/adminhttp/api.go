@@ -74,6 +74,22 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, list)
 }
 
+// visibleTable returns the part of the table that the caller may list. If ok is false, it has sent an error.
+func (p *webPort) visibleTable(w http.ResponseWriter, r *http.Request) (t fsm.Table, ok bool) {
+	who, ok := p.viewer(w, r)
+	if !ok {
+		return t, false
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
+	defer cancel()
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		failNode(w, err)
+		return t, false
+	}
+	return p.access.Visible(who, t), true
+}
+
 // locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1], and GET /v1/locks?host=HOST.
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.viewer(w, r)

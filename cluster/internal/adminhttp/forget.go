@@ -14,20 +14,12 @@ import (
 
 // listHosts answers GET /v1/hosts.
 func (p *webPort) listHosts(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.viewer(w, r)
-	if !ok {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
-	defer cancel()
-	t, err := p.node.Table(ctx, false)
-	switch {
-	case err != nil:
-		failNode(w, err)
+	switch t, ok := p.visibleTable(w, r); {
+	case !ok:
 	case t.Format < fsm.FormatHosts:
 		failNode(w, fsm.ErrFormat)
 	default:
-		answer(w, http.StatusOK, hosts.List(t.Hosts, p.access.Visible(who, t).Origins()))
+		answer(w, http.StatusOK, hosts.List(t.Hosts, t.Origins()))
 	}
 }
 

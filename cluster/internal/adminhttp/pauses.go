@@ -23,18 +23,9 @@ const formatWait = 3 * time.Second
 
 // pauses answers GET /v1/pauses.
 func (p *webPort) pauses(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.viewer(w, r)
-	if !ok {
-		return
+	if t, ok := p.visibleTable(w, r); ok {
+		answer(w, http.StatusOK, view.Pauses(t))
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
-	defer cancel()
-	t, err := p.node.Table(ctx, false)
-	if err != nil {
-		failNode(w, err)
-		return
-	}
-	answer(w, http.StatusOK, view.Pauses(p.access.Visible(who, t)))
 }
 
 // pause answers POST /v1/pause and POST /v1/resume.

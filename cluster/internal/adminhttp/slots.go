@@ -14,18 +14,9 @@ import (
 
 // pools answers GET /v1/slots.
 func (p *webPort) pools(w http.ResponseWriter, r *http.Request) {
-	who, ok := p.viewer(w, r)
-	if !ok {
-		return
+	if t, ok := p.visibleTable(w, r); ok {
+		answer(w, http.StatusOK, view.Pools(t))
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
-	defer cancel()
-	t, err := p.node.Table(ctx, false)
-	if err != nil {
-		failNode(w, err)
-		return
-	}
-	answer(w, http.StatusOK, view.Pools(p.access.Visible(who, t)))
 }
 
 // setSlots answers POST /v1/slots.
