@@ -57,6 +57,9 @@ more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all 
 func (p *program) printCount(a api.SlotsAnswer) {
 	if a.Stored {
 		fmt.Fprintf(p.out, "%s: %d of %d slots are in use. Waiting: %d.\n", plain(a.Lock), a.Used, a.Count, a.Waiters)
+		if strings.Contains(a.Lock, ":") {
+			fmt.Fprintln(p.errs, "lockctl: this count is for one lock with a colon in its name; lockersh splits names at colons, so store a count for each part")
+		}
 	} else {
 		fmt.Fprintf(p.out, "%s has no stored count.\n", plain(a.Lock))
 	}

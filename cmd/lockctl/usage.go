@@ -17,7 +17,7 @@ func (p *program) usageCommand() *cobra.Command {
 	var when period
 	c := &cobra.Command{
 		Use:   "usage LOCK",
-		Short: "Say how much a lock or a pool was used, by whom, and how long jobs waited",
+		Short: "Sum up the use of a lock or a pool, its users, and their waits",
 		Long:  "usage sums up the history of one lock, to show whether a pool needs more slots.\n\n" + timesHelp,
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -62,6 +62,9 @@ func (p *program) printUsage(u api.Usage) {
 		of = fmt.Sprint(" of ", u.Slots)
 	}
 	line("in use", "%s of the time; on average %.1f%s", share(u.InUse, known), float64(u.Held)/float64(known), of)
+	if u.Slots > 0 && u.Peak > int(u.Slots) {
+		of = " (the count has been lowered since)"
+	}
 	line("peak", "%d%s, for %s of the time", u.Peak, of, share(u.AtPeak, known))
 	line("holds", "%d, of which %d failed", u.Holds, u.Failed)
 	median := ""
