@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import os
 import random
@@ -56,6 +57,9 @@ class Interrupts(Case):
                 if left == 0:
                     raise self.random.choice([KeyboardInterrupt, TimeoutError])
 
+        # CPython ignores an exception in a finalizer, and a collection would run those of earlier tests.
+        gc.disable()
+        self.addCleanup(gc.enable)
         self.usual_time()  # fills the caches, so that all rounds make about the same calls
         for point in itertools.count(1):
             lock, left = self.new_lock(), point
