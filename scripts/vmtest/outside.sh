@@ -26,10 +26,9 @@ show_logs() {
 
 # power_on boots the guest. After a reboot it stays off, so that a step can look at the cluster first.
 power_on() {
-	local accel=tcg fast='cryptomgr.notests mitigations=off norandmaps no_timer_check tsc=reliable audit=0 init_on_alloc=0'
-	[ ! -w /dev/kvm ] || accel=kvm:tcg
+	local fast='cryptomgr.notests mitigations=off norandmaps no_timer_check tsc=reliable audit=0 init_on_alloc=0'
 	rm -f /run/login
-	qemu-system-x86_64 -machine accel=$accel -m 1536 -nodefaults -display none -no-reboot -daemonize -pidfile "$work/pid" \
+	qemu-system-x86_64 -accel "${VM_ACCEL:-tcg}" -m 1536 -nodefaults -display none -no-reboot -daemonize -pidfile "$work/pid" \
 		-kernel "$image/kernel" -initrd "$image/initrd" -serial "file:$work/console.log" \
 		-append "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet $fast" \
 		-drive "file=$work/disk,format=raw,if=virtio,cache=unsafe" -device virtio-rng-pci \
