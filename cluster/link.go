@@ -133,7 +133,7 @@ func (l *link) cluster() string {
 
 // run keeps the link up until ctx ends.
 func (l *link) run(ctx context.Context) {
-	delay := time.Duration(0)
+	delay, atOnce := time.Duration(0), false
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := l.connect(ctx)
@@ -148,7 +148,12 @@ func (l *link) run(ctx context.Context) {
 			// The connection lasted a while, or the dial was slow. Redial at once, to learn quickly
 			// whether the server's process has ended: its port then refuses the connection.
 			delay = 0
+		} else if atOnce && errors.Is(err, syscall.ECONNRESET) {
+			// A process that dies closes its sockets one by one. Its port may just have closed.
+			atOnce = false
+			continue
 		}
+		atOnce = delay == 0
 		timer := time.NewTimer(delay)
 		select {
 		case <-ctx.Done():

@@ -9,6 +9,8 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -121,4 +123,42 @@ func TestSimulatedAgentFinishesASlowGreeting(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The port of a dying leader resets the connections that it has just accepted. That must not delay the
+// election. And a port that resets all connections must not be dialled in a busy loop.
+func TestSimulatedResetByADyingLeader(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		defer s.close()
+		var resetsAll atomic.Bool
+		var resets atomic.Int32
+		var dying atomic.Value
+		s.configure = func(cfg *Config) {
+			dial := cfg.Dial
+			var wasReset atomic.Bool
+			cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				if dying.Load() == addr && (!wasReset.Swap(true) || resetsAll.Load()) && resets.Add(1) < 1000 {
+					return nil, syscall.ECONNRESET
+				}
+				return dial(ctx, addr)
+			}
+		}
+		s.grow(3)
+		s.leader()
+		time.Sleep(10 * time.Second) // until every node is connected to every other
+		addr, follower := s.leader().Name()+":1", s.follower()
+		term := follower.server.raft.CurrentTerm()
+		dying.Store(addr)
+		s.net.Kill(addr)
+		time.Sleep(redialMin - time.Millisecond)
+		if follower.server.raft.CurrentTerm() == term {
+			t.Errorf("no election within %v", redialMin)
+		}
+		resetsAll.Store(true)
+		time.Sleep(10 * time.Second)
+		if n := resets.Load(); n > 200 {
+			t.Errorf("%d connections in 10 s, want at most 200", n)
+		}
+	})
 }
