@@ -39,12 +39,26 @@ func (srv *server) serverDied(id string) {
 	if rank < 0 {
 		return
 	}
-	srv.life.run(func() { srv.standForElection(id, time.Duration(rank)*candidateGap) })
+	srv.life.run(func() {
+		srv.awaitTurn(rank, len(voters))
+		srv.standForElection(id)
+	})
 }
 
-// standForElection waits, and then makes this node a candidate if there is no new leader.
-func (srv *server) standForElection(dead string, delay time.Duration) {
-	pause(srv.life.ctx, delay)
+// awaitTurn gives the voters of lower rank time for their elections. If only two voters are left,
+// each needs the other's vote, so a refusal ends the wait.
+func (srv *server) awaitTurn(rank, voters int) {
+	turn := time.Now().Add(time.Duration(rank) * candidateGap)
+	for srv.life.ctx.Err() == nil && time.Now().Before(turn) {
+		if voters == 2 && srv.elections.RefusedWithin(candidateGap) {
+			return
+		}
+		pause(srv.life.ctx, 2*time.Millisecond)
+	}
+}
+
+// standForElection makes this node a candidate if there is no new leader.
+func (srv *server) standForElection(dead string) {
 	if srv.life.ctx.Err() != nil {
 		return
 	}

@@ -191,12 +191,15 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 	srv.noteLate(o.Events)
 }
 
-// watchLeader passes each new leader that Raft reports to setLeader.
+// watchLeader passes each new leader that Raft reports to setLeader, and each candidate to srv.elections.
 func (srv *server) watchLeader() {
 	ch := make(chan raft.Observation, 64)
 	obs := raft.NewObserver(ch, false, func(o *raft.Observation) bool {
-		_, ok := o.Data.(raft.LeaderObservation)
-		return ok
+		switch o.Data.(type) {
+		case raft.LeaderObservation, raft.RequestVoteRequest:
+			return true
+		}
+		return false
 	})
 	srv.raft.RegisterObserver(obs)
 	defer srv.raft.DeregisterObserver(obs)
@@ -209,7 +212,10 @@ func (srv *server) watchLeader() {
 		select {
 		case <-srv.life.ctx.Done():
 			return
-		case <-ch:
+		case o := <-ch:
+			if req, ok := o.Data.(raft.RequestVoteRequest); ok {
+				srv.elections.NoteCandidate(srv.raft, req)
+			}
 		case <-t.C:
 		}
 	}

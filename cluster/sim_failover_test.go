@@ -161,7 +161,7 @@ func (s *sim) converge() {
 }
 
 // A voter whose log is behind notices the crash of the leader first, and loses its election. The
-// other voter notices the crash after that, and must not wait for the heartbeat timeout.
+// other voter notices the crash after that, and must wait neither for the heartbeat timeout nor for its turn.
 func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 3)
@@ -173,6 +173,7 @@ func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 				others = append(others, n)
 			}
 		}
+		slices.SortFunc(others, func(a, b *Node) int { return strings.Compare(a.self.id, b.self.id) })
 		behind, ahead := others[0], others[1]
 		time.Sleep(10 * time.Second) // until every node is connected to every other
 		s.net.Cut(old.cfg.Name+":1", behind.cfg.Name+":1")
@@ -189,8 +190,8 @@ func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 		for ahead.router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
-		if took := time.Since(died); took > 500*time.Millisecond {
-			t.Errorf("%v from the crash to the next leader, want at most 500 ms", took)
+		if took := time.Since(died); took >= candidateGap {
+			t.Errorf("%v from the crash to the next leader, want less than %v", took, candidateGap)
 		}
 		s.net.Heal()
 		s.converge()

@@ -1,8 +1,11 @@
 package raftnet
 
 import (
+	"strconv"
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // electionEvery is the shortest time between two elections that a node starts because the leader's
@@ -16,6 +19,8 @@ type Elections struct {
 
 	lost   string // id from the latest call of NoteLost
 	lostAt time.Time
+
+	refusedAt time.Time
 }
 
 // NoteLost records that Raft no longer reports a leader. The argument is the former leader's id.
@@ -30,6 +35,22 @@ func (e *Elections) LostWithin(id string, d time.Duration) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.lost == id && time.Since(e.lostAt) < d
+}
+
+// NoteCandidate records whether r refuses its vote because it has more entries of the same leader.
+func (e *Elections) NoteCandidate(r *raft.Raft, req raft.RequestVoteRequest) {
+	if r.LastIndex() > req.LastLogIndex && r.Stats()["last_log_term"] == strconv.FormatUint(req.LastLogTerm, 10) {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.refusedAt = time.Now()
+	}
+}
+
+// RefusedWithin reports whether NoteCandidate recorded a refusal less than d ago.
+func (e *Elections) RefusedWithin(d time.Duration) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return time.Since(e.refusedAt) < d
 }
 
 // Allow reports whether the node may start an election now. After it has returned true, it returns
