@@ -231,7 +231,8 @@ func (r DeathReport) Print(w io.Writer) error {
 	_, err := fmt.Fprintf(w, `
 The holder asks one server, and the next client asks another. All servers run on this
 host, so lockerd sees the end of the holder's process. It cannot see that on a host that
-is down: there, a lock of lockersh stays held until lockctl break, unless it has a --lease.
+is down: there, a lock of lockersh stays held until lockctl forget, unless it has
+--failover or --lease.
 All times include the start of the next command.
 
 %s
