@@ -258,7 +258,7 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node agent1: process 12 cannot be stopped")
 		x.freezeErr = nil
 		s.nodes["n2"].orders.Executor = nil
-		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node n2: executors are off on n2: start lockerd there with --executors")
+		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node n2: executors are off on n2: start lockerd there with --executors, as root; lockctl init --executors writes the files for that")
 		s.nodes["n2"].orders.Executor = s.execs["n2"]
 
 		var no adminhttp.Refusal

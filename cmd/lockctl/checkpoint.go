@@ -21,10 +21,10 @@ func (p *program) checkpointCommand() *cobra.Command {
 	var s executor.CheckpointSpec
 	var run, stop, kill bool
 	c := &cobra.Command{
-		Use:   "checkpoint --node NODE (--pid PID|--lock NAME) --file FILE",
+		Use:   "checkpoint (--lock NAME|--node NODE --pid PID) --file FILE",
 		Short: "Write a job on a node to a file",
 		Long: `checkpoint writes a job, which is a process with all its descendants, to a file on a node.
-Name the process with --pid, or name a lock that it holds with --lock. The job keeps running
+Name a lock that it holds with --lock, or give its --node and --pid. The job keeps running
 afterwards, unless --stop or --kill is given.
 
 With --suspend the job is killed, and the cluster keeps its lock for it. No other process can
@@ -37,7 +37,7 @@ If the checkpoint is refused or fails, the job keeps running. The node must run 
 checkpoint, and needs CRIU. docs/checkpoint.md says what can be saved. To save the command of a
 lockersh, start that lockersh with --checkpointable.`,
 		Example: `  lockctl checkpoint --node n1 --pid 4711 --file /var/jobs/render.ckpt
-  lockctl checkpoint --node n1 --lock render --suspend --file /shared/render.ckpt
+  lockctl checkpoint --lock render --suspend --file /shared/render.ckpt
   lockctl restart --node n2 --file /shared/render.ckpt`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -57,12 +57,12 @@ lockersh, start that lockersh with --checkpointable.`,
 			case kill:
 				s.After = "kill"
 			}
-			return p.runOnNode(cmd, node, executor.ActionCheckpoint, s.File, s, &within)
+			return p.runOnNode(cmd, node, s.Lock, executor.ActionCheckpoint, s.File, s, &within)
 		},
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&node, "node", "", "the `node` on which the job runs, as lockctl members names it")
+	f.StringVar(&node, "node", "", "the `node` on which the job runs, as lockctl members names it (default with --lock: the node of the holder)")
 	f.IntVar(&s.PID, "pid", 0, "the `process` to save, with all its descendants")
 	f.StringVar(&s.Lock, "lock", "", "save the process that holds the lock of this `name`")
 	f.StringVar(&s.File, "file", "", "absolute path of the `file` on the node; an existing file is replaced, but with --suspend the file must be new")
@@ -111,7 +111,7 @@ needs CRIU.`,
 				}
 				s.Relocations = append(s.Relocations, r)
 			}
-			return p.runOnNode(cmd, node, executor.ActionRestart, s.File, s, &within)
+			return p.runOnNode(cmd, node, "", executor.ActionRestart, s.File, s, &within)
 		},
 	}
 	f := c.Flags()
@@ -127,9 +127,10 @@ needs CRIU.`,
 }
 
 // runOnNode orders a checkpoint or a restart on one node, and returns when that is done.
-func (p *program) runOnNode(cmd *cobra.Command, node, action, file string, spec any, within *workTime) error {
+// Without a node, the order goes to the node of the holder of lock.
+func (p *program) runOnNode(cmd *cobra.Command, node, lock, action, file string, spec any, within *workTime) error {
 	switch {
-	case node == "":
+	case node == "" && lock == "":
 		return errors.New("give the node with --node")
 	case file == "":
 		return errors.New("give the file with --file")
@@ -142,6 +143,12 @@ func (p *program) runOnNode(cmd *cobra.Command, node, action, file string, spec 
 	text, err := json.Marshal(spec)
 	if err != nil {
 		return err
+	}
+	if node == "" {
+		node, err = p.holderNode(cmd.Context(), lock)
+		if err != nil {
+			return err
+		}
 	}
 	req := api.OrderRequest{
 		Action: action, Spec: text, Nodes: []string{node}, TimeoutMS: -1, WithinMS: uint64(within.milliseconds()), Attached: true,

@@ -9,13 +9,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cmd/internal/sitefiles"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
 func (p *program) initCommand() *cobra.Command {
 	var site sitefiles.Site
-	var dir string
+	var dir, failover string
+	var executors []string
 	c := &cobra.Command{
 		Use:   "init SERVER...",
 		Short: "Write the keys and the configuration of a new cluster",
@@ -24,12 +26,25 @@ all hosts of that role, and a script that installs them. Name the hosts of the s
 or five. init needs no node, and never overwrites a file.
 
 In the new cluster, other hosts need a key for everything but health probes and metrics.
-With --key-file, init uses that server key instead of a new one.`,
+With --key-file, init uses that server key instead of a new one.
+
+With --executors, administrators can freeze and checkpoint on all servers and agents. These nodes
+then run as root. To add executors to a cluster, give its --key-file and a new --dir, and install
+the new folders on the hosts that need them.`,
 		Example: `  lockctl init lock1 lock2 lock3
+  lockctl init --executors procs,fs --failover 10m lock1 lock2 lock3
   lockctl init --ipc-locker --dir farm 192.0.2.1 192.0.2.2 192.0.2.3`,
 		RunE: func(_ *cobra.Command, args []string) (err error) {
 			if site.Servers, err = sitefiles.ParseServers(args); err != nil {
 				return err
+			}
+			site.Failover, err = sitefiles.ParseFailover(failover)
+			if err != nil {
+				return fmt.Errorf("--failover %s %w", getopt.Quote(failover), err)
+			}
+			site.Executors, err = sitefiles.ParseExecutors(executors)
+			if err != nil {
+				return fmt.Errorf("--executors %w", err)
 			}
 			if site.Keys = []keys.Key{keys.New()}; p.keyFile != "" {
 				if site.Keys, err = keys.ReadFile(p.keyFile); err != nil {
@@ -48,6 +63,9 @@ With --key-file, init uses that server key instead of a new one.`,
 			if site.IPCLocker {
 				fmt.Fprintln(p.errs, "lockctl: warning: with --ipc-locker, everybody who reaches port 1751 or 1752 can free locks: use a firewall")
 			}
+			if len(site.Executors) > 0 {
+				fmt.Fprintln(p.errs, "lockctl: warning: with --executors, the servers and agents run as root: treat their keys like root's password")
+			}
 			if p.json {
 				return json.NewEncoder(p.out).Encode(map[string]any{"dir": dir, "servers": site.Servers, "key": site.Keys[0].ID()})
 			}
@@ -57,6 +75,8 @@ With --key-file, init uses that server key instead of a new one.`,
 	}
 	c.Flags().StringVar(&dir, "dir", "lockerd-cluster", "`directory` for the three folders")
 	c.Flags().BoolVar(&site.IPCLocker, "ipc-locker", false, "admit clients without a key, such as those of IPC::Locker, and turn pidstat on")
+	c.Flags().StringVar(&failover, "failover", sitefiles.DefaultFailover, "the default of lockersh --failover: a silent host's locks move on after this `time`; or off")
+	c.Flags().StringArrayVar(&executors, "executors", nil, "`list` of what orders may do on the nodes: procs (freeze processes), fs (freeze file systems), checkpoint")
 	return c
 }
 

@@ -23,7 +23,7 @@ type executors struct {
 	closing     chan struct{}      // closed when Close begins
 }
 
-var errNoCheckpoints = errors.New("this node makes no checkpoints: start its lockerd with --executors checkpoint")
+var errNoCheckpoints = errors.New("this node makes no checkpoints: start its lockerd with --executors checkpoint; lockctl init --executors writes the files for that")
 
 func (x executors) Prepare(ctx context.Context, t cluster.Task) (cluster.Prepared, error) {
 	if strings.HasSuffix(t.Action, freezer.ActionDryRun) {

@@ -251,27 +251,37 @@ step_slurm() {
 	systemctl stop slurmd slurmctld munge
 }
 
-# use_executors EXECUTORS DROP-IN...
-use_executors() {
-	mkdir -p $units/lockerd.service.d /etc/lockerd/hooks.d
-	(cd /usr/share/lockerd && cp "${@:2}" $units/lockerd.service.d/)
-	sed -i -e "1i executors = [$1]\nhooks = \"/etc/lockerd/hooks.d\"" -e '/^executors\|^hooks/d' /etc/lockerd.toml
-	systemctl daemon-reload
+# reinstall OPTION... gives the agent new files from lockctl init, with the same key.
+reinstall() {
+	rm -rf again
+	lockctl init --dir again --key-file lockerd-cluster/server/server.key "$@" lock1 lock2 lock3 >/dev/null
+	sh again/agent/install
+}
+
+# restart_as USER restarts the agent, which must then run as this user.
+restart_as() {
 	systemctl restart lockerd
 	await lockctl status --admin /run/lockerd/admin.sock
+	prints "$1" ps -o user= -p "$(main_pid lockerd)"
+}
+
+use_executors() {
+	reinstall --executors "$1"
+	mkdir -p /etc/lockerd/hooks.d
+	echo 'hooks = "/etc/lockerd/hooks.d"' >>/etc/lockerd.toml
+	restart_as root
 }
 
 drop_executors() {
-	rm -r $units/lockerd.service.d /etc/lockerd/hooks.d
-	sed -i '/^executors\|^hooks/d' /etc/lockerd.toml
-	systemctl daemon-reload
-	systemctl restart lockerd
-	await lockctl status --admin /run/lockerd/admin.sock
+	reinstall
+	rm -r /etc/lockerd/hooks.d
+	restart_as lockerd
+	rm -r $units/lockerd.service.d # only backups are left
 }
 
 step_freeze() {
 	mount -o loop /media/volume /mnt
-	use_executors '"procs", "fs"' executors.conf
+	use_executors procs,fs
 	printf '#!/bin/sh\nenv >/run/lockerd/hook.$1\n' >/etc/lockerd/hooks.d/record
 	chmod 755 /etc/lockerd/hooks.d/record
 	hold frozen
@@ -292,11 +302,11 @@ step_freeze() {
 
 # The restarted job outlives a restart of lockerd. It still runs in the step "reboot".
 step_checkpoint() {
-	use_executors '"checkpoint"' executors.conf jobs.conf
+	use_executors checkpoint
 	fresh moved
 	setsid -f lockersh --lock moved --checkpointable -- job </dev/null >>/srv/moved.log 2>&1
 	await runs moved 1
-	lockctl checkpoint --node guest --lock moved --suspend --file /root/moved.ckpt
+	lockctl checkpoint --lock moved --suspend --file /root/moved.ckpt
 	await not lives moved
 	lockctl restart --node guest --file /root/moved.ckpt
 	systemctl restart lockerd

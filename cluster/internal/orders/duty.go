@@ -233,7 +233,7 @@ func causeOf(s string) fsm.ThawCause {
 func (d *duty) prepare() (Prepared, error) {
 	s := d.orders
 	if s.Executor == nil {
-		return nil, fmt.Errorf("executors are off on %s: start lockerd there with --executors", s.Name)
+		return nil, fmt.Errorf("executors are off on %s: start lockerd there with --executors, as root; lockctl init --executors writes the files for that", s.Name)
 	}
 	return s.Executor.Prepare(d.ctx, d.task)
 }

@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"text/template"
-	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/atomicfile"
@@ -35,12 +34,13 @@ type Site struct {
 	Servers   []string   // from ParseServers
 	Keys      []keys.Key // server keys
 	IPCLocker bool       // admit clients without a key, and use pidstat
+	Failover  string     // from ParseFailover
+	Executors []string   // from ParseExecutors
 }
 
 // ParseServers returns the host names and addresses in args. An argument may be a list, as in
 // IPCLOCKER_HOST. The results need no quoting in TOML strings and shell commands.
 func ParseServers(args []string) (hosts []string, err error) {
-	separates := func(r rune) bool { return r == ',' || r == '\ufeff' || unicode.IsSpace(r) }
 	for _, word := range strings.FieldsFunc(strings.Join(args, " "), separates) {
 		for _, entry := range clientconfig.SplitHosts(word) {
 			host, err := parseHost(entry)
@@ -144,6 +144,17 @@ func (f folder) Asked() []string {
 	return f.Servers
 }
 
+// dropIns returns the names of the files that lockerd.service needs for the executors.
+func (f folder) dropIns() []string {
+	switch {
+	case !f.IsNode() || len(f.Executors) == 0:
+		return nil
+	case slices.Contains(f.Executors, "checkpoint"):
+		return []string{"executors.conf", "jobs.conf"}
+	}
+	return []string{"executors.conf"}
+}
+
 // files returns the content of the folder, by file name.
 func (f folder) files() (files map[string][]byte, err error) {
 	files = make(map[string][]byte)
@@ -159,8 +170,14 @@ func (f folder) files() (files map[string][]byte, err error) {
 	if files["client.pem"], err = keys.Export(f.Keys, "client"); err != nil {
 		return nil, err
 	}
+	for _, name := range f.dropIns() {
+		files[name], err = templates.ReadFile("templates/" + name)
+		if err != nil {
+			return nil, err
+		}
+	}
 	list := func(items []string) string { return `["` + strings.Join(items, `", "`) + `"]` }
-	all := template.Must(template.New("").Funcs(template.FuncMap{"list": list}).ParseFS(templates, "templates/*"))
+	all := template.Must(template.New("").Funcs(template.FuncMap{"list": list}).ParseFS(templates, "templates/*.tmpl"))
 	names := []string{"install", "client.toml"}
 	if f.IsNode() {
 		names = append(names, "lockerd.toml")
