@@ -121,6 +121,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskFollow:    inJSON(srv.follow),
 
 		peerwire.AskForget: inJSON(srv.forget),
+		peerwire.AskSigns:  inJSON(srv.answerSigns),
 
 		peerwire.AskHistory: inJSON(srv.readHistory),
 		peerwire.AskRecords: inJSON(srv.history.Scan),

@@ -17,6 +17,7 @@ func (n *Node) openClients() {
 		MaxClients: n.cfg.MaxClients,
 		Idle:       n.cfg.ClientIdle,
 		Reachable:  n.acceptsClients,
+		Elsewhere:  n.elsewhere,
 		HTTP:       n.cfg.HTTP,
 		Access:     n.access,
 		Holders:    &n.holders,
@@ -81,3 +82,11 @@ const refuseClientsAfter = 3 * time.Second
 // acceptsClients reports whether this node accepts new clients. It refuses them when it has had
 // no leader for refuseClientsAfter.
 func (n *Node) acceptsClients() bool { return n.pending.Leaderless() < refuseClientsAfter }
+
+// elsewhere implements clientport.Config.Elsewhere.
+func (n *Node) elsewhere() (others []string, cutOff bool) {
+	if n.pending.Leaderless() <= n.cfg.NoLeaderGrace {
+		return nil, false
+	}
+	return n.roster.otherNodes(), true
+}

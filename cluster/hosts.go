@@ -36,7 +36,7 @@ type PowerOff = hosts.PowerOff
 
 func (lead *leaderTerm) newHostWatch() *hosts.Watch {
 	return hosts.New(hosts.Config{
-		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, PowerOff: lead.cfg.PowerOff,
+		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, Signs: lead.askSigns, PowerOff: lead.cfg.PowerOff,
 		Confirm: func(ctx context.Context) error { _, err := lead.readIndex(ctx); return err },
 		Nodes: func() []hosts.Node {
 			return append(lead.peers.hostNodes(), hosts.Node{

@@ -89,6 +89,7 @@ func (s *session) awaitHeadStart(h *sessionHold) bool {
 
 // standIn answers a RENEW that leaves the hold's notices with their connection.
 func (s *session) standIn(q *transport.Request, c fsm.Renew) bool {
+	s.cfg.Holders.noteStandIn(s, c.Fence)
 	res, err := s.node.Submit(s.ctx, c)
 	switch {
 	case err != nil:

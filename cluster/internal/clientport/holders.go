@@ -10,10 +10,13 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Holders knows the connections that have holds. The zero value is ready for use, by any goroutine.
+// Holders knows the connections that have holds, renew them, or wait for them. The zero value is ready
+// for use, by any goroutine.
 type Holders struct {
 	mu       sync.Mutex
 	sessions map[fsm.Fence]*session
+	standIns sessionsBy[fsm.Fence]
+	waiters  sessionsBy[fsm.Origin]
 }
 
 // Ages returns how long ago each holder sent its last request. It leaves out those that are not connected.
@@ -23,7 +26,12 @@ func (hs *Holders) Ages(fences []fsm.Fence) map[fsm.Fence]time.Duration {
 	ages := make(map[fsm.Fence]time.Duration)
 	for _, f := range fences {
 		if s := hs.sessions[f]; s != nil {
-			ages[f] = time.Since(s.began) - time.Duration(s.spoke.Load())
+			ages[f] = s.quiet()
+		}
+		for s := range hs.standIns[f] {
+			if age, ok := ages[f]; !ok || s.quiet() < age {
+				ages[f] = s.quiet()
+			}
 		}
 	}
 	return ages

@@ -230,6 +230,8 @@ func (s *session) endWatch(over <-chan struct{}) {
 // a proto 2 client, which hangs up and repeats its request at another server. The original
 // request stays in the queue, so that the client keeps its place.
 func (s *session) await(h *sessionHold) bool {
+	s.cfg.Holders.noteWaiting(s, &h.request, true)
+	defer s.cfg.Holders.noteWaiting(s, &h.request, false)
 	defer s.endRollCall()
 	toldToMove := false
 	for {

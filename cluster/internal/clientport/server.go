@@ -41,6 +41,10 @@ type Config struct {
 	// nil, the listeners always stay open. The function must not block.
 	Reachable func() bool
 
+	// Elsewhere reports whether this node has had no leader for so long that its holders should leave,
+	// and names other nodes for them. It may be nil, and must not block.
+	Elsewhere func() (others []string, cutOff bool)
+
 	// HTTP is the address of the node's HTTP port. A client that speaks HTTP to the client
 	// port is told this address. It is empty if the node has no HTTP port.
 	HTTP string

@@ -79,6 +79,7 @@ type session struct {
 	rollCall  *rollCall                  // nil unless the waiting client owes a sign of life
 	hangup    *hangupWatch               // nil until it is needed: see armWatch
 	client    *access.Caller             // nil until it is needed: see caller
+	standsIn  fsm.Fence                  // see Holders.noteStandIn
 	detached  []fsm.Fence                // see detach
 
 	began time.Time
@@ -187,6 +188,7 @@ func (s *session) endOnError(err error) {
 // but send no more notices. A grant that was not reported is cancelled.
 func (s *session) end() {
 	s.in.Release()
+	s.cfg.Holders.noteStandIn(s, 0)
 	if s.hangup != nil {
 		s.hangup.cancel(nil)
 	}

@@ -26,6 +26,10 @@ func (s *session) execute(q *transport.Request) bool {
 		s.out = transport.AppendProto(s.out, s.node.Name())
 		return s.flushIfFull()
 	case transport.VerbPing:
+		sent := s.sendHolderElsewhere()
+		if sent {
+			return false
+		}
 		s.tellDetached()
 		s.out = transport.AppendPong(s.out)
 		return s.flushIfFull()

@@ -127,6 +127,10 @@ func (h *host) voice() string {
 	switch {
 	case h.connected:
 		return "its node is connected"
+	case h.elsewhere.Equal(h.heard()):
+		return "its node reaches another server"
+	case h.waiter.Equal(h.heard()):
+		return "a waiter there does"
 	case h.pidstatd.After(h.client):
 		return "its pidstatd does"
 	}

@@ -9,6 +9,7 @@
 //   - Silence alone ends no hold. That takes an operator (forget.go), a program that has switched
 //     the host off (poweroff.go), or a later boot of the same computer (reboot.go).
 //   - None of these ends a hold whose node is connected.
+//   - A host that any server hears is neither forgotten nor switched off (signs.go).
 //   - A silence counts only from the start of the leader's term.
 //   - The name of a host to switch off comes from its node, never from a client.
 //   - A record lasts only while its node is connected, its origin has claims, or a clone of it is connected.

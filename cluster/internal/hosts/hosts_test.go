@@ -25,17 +25,19 @@ type site struct {
 	watch *Watch
 	stop  func()
 
-	mu       sync.Mutex // the test holds it, except while time passes
-	m        *fsm.Machine
-	entries  int
-	nodes    map[string]Node // by boot
-	speaking map[string]bool // the boots whose holders ping
-	pidstatd map[string]bool // by host: whether it answers
-	off      []string        // the calls of the power-off command
-	offError error
-	offBusy  bool
-	deposed  error
-	askError error // of Config.Holders
+	mu         sync.Mutex // the test holds it, except while time passes
+	m          *fsm.Machine
+	entries    int
+	nodes      map[string]Node // by boot
+	speaking   map[string]bool // the boots whose holders ping
+	pidstatd   map[string]bool // by host: whether it answers
+	off        []string        // the calls of the power-off command
+	offError   error
+	offBusy    bool
+	deposed    error
+	afar       map[string]Voice // by boot: the program that another server hears
+	signsError error            // of Config.Signs
+	askError   error            // of Config.Holders
 }
 
 func scene(t *testing.T, name string, play func(*site)) {
@@ -97,6 +99,15 @@ func (s *site) elect() {
 				}
 			}
 			return ages, s.askError
+		},
+		Signs: func(_ context.Context, sought []Sought) (signs []Sign, _ error) {
+			defer s.lock()()
+			for i, h := range sought {
+				if v := s.afar[h.Origins[0].Boot]; v != "" {
+					signs = append(signs, Sign{Host: i, Voice: v})
+				}
+			}
+			return signs, s.signsError
 		},
 		PowerOff: PowerOff{After: time.Minute, Run: s.powerOff},
 	})
@@ -239,6 +250,11 @@ func TestForgetFreesOnlyAHostThatIsDown(t *testing.T) {
 		s.speaking["1/77"], s.pidstatd["n.example"] = false, true
 		s.forget(n, "its pidstatd")
 		clear(s.pidstatd)
+		s.afar = map[string]Voice{"": VoiceNode}
+		s.forget(n, "its node reaches another server")
+		s.afar[""] = VoiceWaiter
+		s.forget(n, "a waiter there")
+		clear(s.afar)
 		s.forget(api.ForgetRequest{Host: "pod", DryRun: true}, "1 holds, 0 waiters, <nil>")
 		s.forget(api.ForgetRequest{Host: "typo"}, "0 holds, 0 waiters, <nil>")
 		s.want("a:silent b:silent c")
@@ -328,12 +344,22 @@ func TestPowerOff(t *testing.T) {
 				s.pass(10)
 			}
 		}, "", "a b c d"},
-		"deposed leader": {func(s *site) { die(s, "a"); s.deposed = errors.New("no quorum") }, "", "a:silent"},
-		"nobody waits":   {func(s *site) { die(s, "a"); s.apply(fsm.Release{Locks: []string{"a"}}) }, "", "a:silent"},
-		"lease":          {func(s *site) { die(s, "a", leased) }, "", "a:silent"},
-		"holder speaks":  {func(s *site) { die(s, "a"); s.speaking["a"] = true }, "", "a:unwatched"},
-		"odd name":       {func(s *site) { die(s, "a ,up0") }, "", "a:silent"},
-		"name in use":    {func(s *site) { die(s, "a"); s.boot("a", "2", fsm.Computer{}) }, "", "a:silent"},
+		"long after many": {func(s *site) {
+			crowd(s)
+			s.pass(100)
+			s.elect()
+			die(s, "e")
+		}, "e", "a:silent b:silent c:silent d:silent e"},
+		"node at another server":   {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceNode} }, "", "a:unwatched"},
+		"holder at another server": {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceHolder} }, "", "a:unwatched"},
+		"waiter at another server": {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceWaiter} }, "", "a:unwatched"},
+		"a server does not answer": {func(s *site) { die(s, "a"); s.signsError = context.DeadlineExceeded }, "", "a:silent"},
+		"deposed leader":           {func(s *site) { die(s, "a"); s.deposed = errors.New("no quorum") }, "", "a:silent"},
+		"nobody waits":             {func(s *site) { die(s, "a"); s.apply(fsm.Release{Locks: []string{"a"}}) }, "", "a:silent"},
+		"lease":                    {func(s *site) { die(s, "a", leased) }, "", "a:silent"},
+		"holder speaks":            {func(s *site) { die(s, "a"); s.speaking["a"] = true }, "", "a:unwatched"},
+		"odd name":                 {func(s *site) { die(s, "a ,up0") }, "", "a:silent"},
+		"name in use":              {func(s *site) { die(s, "a"); s.boot("a", "2", fsm.Computer{}) }, "", "a:silent"},
 		"answers meanwhile": {func(s *site) {
 			die(s, "a")
 			s.pass(65)

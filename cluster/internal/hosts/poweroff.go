@@ -20,7 +20,7 @@ type PowerOff struct {
 	After time.Duration
 }
 
-// maxSilent is the largest number of silent hosts with which one is still switched off. More than
+// maxSilent is the largest number of hosts that are lost together and still switched off. More than
 // that, or more than a third of all hosts, point to a fault of the network.
 const maxSilent = 3
 
@@ -113,32 +113,35 @@ func (w *Watch) stillSilent(ctx context.Context, h *host, since time.Time) error
 // nextToSwitchOff returns a host that is due, or nil. It notes why it spares other silent hosts.
 func (w *Watch) nextToSwitchOff() (next *host) {
 	var silent []*host
-	nodes, missing := 0, 0
+	var losses []time.Time // of the nodes whose hosts have holds
+	others := 0            // the remaining nodes
 	for _, h := range w.hosts {
 		holds := h.total().Holds > 0
 		if holds && h.Record.State == fsm.HostSilent {
 			silent = append(silent, h)
 		}
-		if h.Record.Node {
-			nodes++
-			if holds && !h.connected {
-				missing++
-			}
+		switch {
+		case !h.Record.Node:
+		case holds && !h.connected:
+			losses = append(losses, h.lost())
+		default:
+			others++
 		}
 	}
-	many := missing > maxSilent || missing > 1 && 3*missing > nodes
-	if many {
-		w.crowded = time.Now() // when the network returns, the slowest host gets the whole time again
-	}
+	slices.SortFunc(losses, time.Time.Compare)
 	for _, h := range silent {
-		reason := fmt.Sprintf("%d hosts with holds are disconnected together", missing)
-		if !many {
+		var reason string
+		missing := countNear(losses, h.lost(), w.PowerOff.After+SilentAfter)
+		if missing > maxSilent || missing > 1 && 3*missing > missing+others {
+			h.crowded = time.Now() // when the network returns, the slowest host gets the whole time again
+			reason = fmt.Sprintf("%d hosts with holds are disconnected together", missing)
+		} else {
 			reason = w.spares(h)
 		}
 		switch {
 		case reason != "":
 			h.note = "not switched off, because " + reason
-		case min(h.quiet(), time.Since(latest(w.crowded, h.tried))) < w.PowerOff.After:
+		case min(h.quiet(), time.Since(latest(h.crowded, h.tried))) < w.PowerOff.After:
 			if h.tried.IsZero() {
 				h.note = ""
 			}
@@ -147,6 +150,21 @@ func (w *Watch) nextToSwitchOff() (next *host) {
 		}
 	}
 	return next
+}
+
+// lost returns when a disconnected host was lost. The time of a silent host outlasts an election.
+func (h *host) lost() time.Time {
+	if h.Record.State == fsm.HostSilent {
+		return time.UnixMilli(int64(h.Record.Heard))
+	}
+	return h.since
+}
+
+// countNear counts the sorted times that are within span of t.
+func countNear(times []time.Time, t time.Time, span time.Duration) int {
+	first, _ := slices.BinarySearchFunc(times, t.Add(-span), time.Time.Compare)
+	end, _ := slices.BinarySearchFunc(times, t.Add(span), time.Time.Compare)
+	return end - first
 }
 
 // spares returns why a silent host must not be switched off, or "".

@@ -57,7 +57,9 @@ type Config struct {
 	Polled func(fsm.Origin) polls.Contact
 	// Holders returns how long ago each connected holder last spoke to its node. The error says that a
 	// node has not answered.
-	Holders  func(context.Context, []*fsm.Hold) (map[fsm.Fence]time.Duration, error)
+	Holders func(context.Context, []*fsm.Hold) (map[fsm.Fence]time.Duration, error)
+	// Signs asks all servers about some hosts. The error says that a connected server has not answered.
+	Signs    func(context.Context, []Sought) ([]Sign, error)
 	PowerOff PowerOff
 }
 
@@ -69,7 +71,6 @@ type Watch struct {
 	records fsm.Hosts // what the table should have; before fsm.FormatHosts it cannot store them
 	hosts   map[fsm.Origin]*host
 	nodes   []Node
-	crowded time.Time // when too many hosts were last silent together
 }
 
 // host is a group, with what this leader has heard of it.
@@ -78,16 +79,19 @@ type host struct {
 	connected bool
 	since     time.Time // when a round first saw the host, or last saw it connected
 	node      time.Time // the last message of its node
+	elsewhere time.Time // the same, as the servers have told it: see askServers
+	waiter    time.Time // the last sign of life from a waiter
 	client    time.Time // the last sign of life from a holder
 	pidstatd  time.Time // the last answer of its pidstatd
 	newest    fsm.Fence // the highest fence in the samples so far
 	tried     time.Time // the end of the last attempt to switch it off
+	crowded   time.Time // when it was last one of too many hosts that are missing together
 	note      string    // for fsm.Host.Note
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
-func (h *host) heard() time.Time { return latest(h.node, h.client, h.pidstatd) }
+func (h *host) heard() time.Time { return latest(h.node, h.client, h.waiter, h.pidstatd) }
 
 // quiet returns for how long this leader has listened in vain.
 func (h *host) quiet() time.Duration { return time.Since(latest(h.since, h.heard())) }
@@ -205,7 +209,7 @@ func (w *Watch) regroup() {
 	w.hosts = hosts
 }
 
-// listen looks for signs of life from the holders on some hosts: a message to a node, or a new hold.
+// listen looks for signs of life from some hosts: a message to a node, or a new hold.
 // For each origin, it looks at up to limit attended holds, and as many others.
 func (w *Watch) listen(ctx context.Context, hosts []*host, limit int) error {
 	samples := make(map[*host][]*fsm.Hold)
@@ -232,7 +236,7 @@ func (w *Watch) listen(ctx context.Context, hosts []*host, limit int) error {
 			h.client = now
 		}
 	}
-	return err
+	return errors.Join(err, w.askServers(ctx, hosts, samples))
 }
 
 func sample(m *fsm.Machine, u fsm.Tally, limit int) (holds []*fsm.Hold) {
@@ -283,7 +287,7 @@ func (w *Watch) stateOf(h *host) fsm.HostState {
 	}
 	h.pidstatd = latest(h.pidstatd, poll.Heard)
 	was, patience := h.Record.State, SilentAfter+2*poll.Round
-	speaks := time.Since(h.client) < SilentAfter
+	speaks := time.Since(latest(h.client, h.waiter, h.elsewhere)) < SilentAfter
 	switch {
 	case time.Since(poll.Heard) < patience:
 		return fsm.HostPolled

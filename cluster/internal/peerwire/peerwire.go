@@ -120,6 +120,7 @@ const (
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
 	AskForget   = 'F' // forgetQuery -> forgetReply; answered by the leader
+	AskSigns    = 'S' // []hosts.Sought -> []hosts.Sign
 	AskMembers  = 'm' // -> []Member
 	AskGoodbye  = 'B' // id of the asking agent, which stops now
 

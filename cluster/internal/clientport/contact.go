@@ -1,0 +1,107 @@
+package clientport
+
+import (
+	"net"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// soughtProbe replaces clientProbe for the waiters of a host that the leader seeks. It must
+	// be below rollCallTime, because a roll call may be under way.
+	soughtProbe = time.Second
+	// maxProbed is how many waiters of an origin one call of ProbeWaiters looks at.
+	maxProbed = 8
+)
+
+// sessionsBy has a set of sessions for each key.
+type sessionsBy[K comparable] map[K]map[*session]struct{}
+
+func (by *sessionsBy[K]) set(key K, s *session, member bool) {
+	switch set := (*by)[key]; {
+	case !member:
+		delete(set, s)
+		if len(set) == 0 {
+			delete(*by, key)
+		}
+	case *by == nil:
+		*by = sessionsBy[K]{key: {s: {}}}
+	case set == nil:
+		(*by)[key] = map[*session]struct{}{s: {}}
+	default:
+		set[s] = struct{}{}
+	}
+}
+
+// quiet returns the time since the client's last request. Any goroutine may call it.
+func (s *session) quiet() time.Duration { return time.Since(s.began) - time.Duration(s.spoke.Load()) }
+
+// noteWaiting records the start or the end of a session's wait.
+func (hs *Holders) noteWaiting(s *session, q *transport.Request, waits bool) {
+	if hs == nil {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.waiters.set(processOf(q).Origin(), s, waits)
+}
+
+// noteStandIn records which hold a session renews for its holder; 0 means none.
+func (hs *Holders) noteStandIn(s *session, f fsm.Fence) {
+	if hs == nil || s.standsIn == f {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.standIns.set(s.standsIn, s, false)
+	hs.standIns.set(f, s, f != 0)
+	s.standsIn = f
+}
+
+// ProbeWaiters returns how long ago a waiter from this origin has shown a sign of life. A waiter sends
+// nothing, so its kernel answers for it. ProbeWaiters makes the kernel's probes more frequent, for the
+// sake of later calls.
+func (hs *Holders) ProbeWaiters(o fsm.Origin) (age time.Duration, found bool) {
+	for _, s := range hs.someWaiters(o) {
+		quiet := s.quiet()
+		if tcp, ok := transport.Find[*net.TCPConn](s.conn); ok {
+			silence := transport.Silence(tcp)
+			err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: soughtProbe, Interval: time.Second, Count: -1})
+			if err == nil { // otherwise the connection has ended, and its silence is unknown
+				quiet = silence
+			}
+		}
+		if !found || quiet < age {
+			age, found = quiet, true
+		}
+	}
+	return age, found
+}
+
+func (hs *Holders) someWaiters(o fsm.Origin) (list []*session) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	for s := range hs.waiters[o] {
+		list = append(list, s)
+		if len(list) == maxProbed {
+			break
+		}
+	}
+	return list
+}
+
+// sendHolderElsewhere ends the session of a holder if this node is cut off, and reports whether it has.
+// The leader could take the holder's host for dead, and the holder would miss the end of its hold.
+func (s *session) sendHolderElsewhere() bool {
+	if len(s.held) == 0 || s.cfg.Elsewhere == nil {
+		return false
+	}
+	others, cutOff := s.cfg.Elsewhere()
+	if cutOff {
+		s.out = transport.AppendMoved(s.out, others)
+		s.closeGracefully()
+	}
+	return cutOff
+}
