@@ -10,6 +10,7 @@
 // be cut off: all its packets are dropped, and the other nodes are not told. With [Options].Named,
 // nodes share a network, but each has a host name of its own. In both cases, all nodes see all
 // processes. With [Options].Machines, a node sees only the processes of its own host.
+// [Options].Init sets such hosts up as the README does.
 //
 // [Farm.Close] ends and removes everything. If the program that runs the farm is killed, the
 // kernel ends the nodes, and with them their namespaces.

@@ -29,6 +29,11 @@ type Options struct {
 	Machines bool
 	// Bare is the number of further hosts, which have no node. It needs Machines.
 	Bare int
+	// Init sets the hosts up with the folders of lockctl init, which gets InitArgs. Each host has its own
+	// /etc, and nodes run as the user lockerd. Init implies Machines, and replaces Key and AgentKey.
+	// lockctl and lockersh must be beside Binary.
+	Init     bool
+	InitArgs []string
 
 	Args      []string // further arguments of every node
 	AgentArgs []string // further arguments of the agents, after Args
@@ -68,6 +73,7 @@ func New(ctx context.Context, o Options) (*Farm, error) {
 	if o.Servers < 0 || o.Agents < 0 || o.Servers+o.Agents > maxNodes {
 		return nil, fmt.Errorf("a farm has 1 to %d nodes", maxNodes)
 	}
+	o.Machines = o.Machines || o.Init
 	if o.Bare != 0 && !o.Machines {
 		return nil, errors.New("hosts without a node need Options.Machines")
 	}
@@ -86,6 +92,12 @@ func New(ctx context.Context, o Options) (*Farm, error) {
 	}
 	if o.Machines {
 		if err := f.boot(); err != nil {
+			return nil, errors.Join(err, f.Close())
+		}
+	}
+	if o.Init {
+		err := f.install(ctx, o, binary)
+		if err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
 	}
@@ -156,6 +168,8 @@ func (f *Farm) build(o Options, binary string) error {
 			n.args = append(n.args, "--advertise", a.Host)
 		}
 		switch {
+		case o.Init:
+			n.useInstalled()
 		case o.AgentKey != "" && i >= o.Servers:
 			n.SetAccess("--key-file", o.AgentKey)
 		case o.Key != "":
@@ -164,10 +178,10 @@ func (f *Farm) build(o Options, binary string) error {
 			n.SetAccess("--insecure")
 		}
 		if o.Wrap != nil {
-			n.command = append(o.Wrap(n.Name), binary)
+			n.command = append(o.Wrap(n.Name), n.command...)
 		}
 		if o.Run != "" {
-			n.env = []string{"FREEZER_RUN=" + filepath.Join(o.Run, n.Name)}
+			n.env = append(n.env, "FREEZER_RUN="+filepath.Join(o.Run, n.Name))
 		}
 		n.named = o.Hosts || o.Named
 		n.args = append(n.args, o.Args...)

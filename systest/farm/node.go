@@ -34,6 +34,8 @@ type Node struct {
 	named   bool   // its host has a name of its own; always true if host is not nil
 	files   uint64 // limit on open files: see Options.Files
 
+	installed bool // see Options.Init
+
 	cmd  *exec.Cmd
 	done chan struct{} // closed once the process has been reaped
 }
@@ -42,7 +44,12 @@ type Node struct {
 func (n *Node) DataDir() string { return n.dir }
 
 // Admin is the node's admin socket.
-func (n *Node) Admin() string { return n.dir + ".admin" }
+func (n *Node) Admin() string {
+	if n.installed {
+		return n.dir + ".run/admin.sock"
+	}
+	return n.dir + ".admin"
+}
 
 // SetBinary makes the next Start run the lockerd binary at path.
 func (n *Node) SetBinary(path string) { n.command[len(n.command)-1] = path }

@@ -14,8 +14,14 @@ import (
 // answerTime limits a request for a node's status.
 const answerTime = 3 * time.Second
 
-// API returns a client of the node's HTTP port. It has no key.
-func (n *Node) API() *admin.Client { return newClient(admin.Options{Addrs: []string{n.HTTP()}}) }
+// API returns a client of the node's HTTP port. It has no key. With [Options].Init, that port is
+// private, so the client uses the admin socket.
+func (n *Node) API() *admin.Client {
+	if n.installed {
+		return n.AdminAPI()
+	}
+	return newClient(admin.Options{Addrs: []string{n.HTTP()}})
+}
 
 // AdminAPI returns a client of the node's admin socket.
 func (n *Node) AdminAPI() *admin.Client { return newClient(admin.Options{Socket: n.Admin()}) }
