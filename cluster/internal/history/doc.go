@@ -9,6 +9,7 @@
 // # Invariants
 //
 //   - Store.Apply never waits for the disk, and no error of this package stops a server.
+//   - bbolt only writes, and only to undamaged files of this process. Reads check every length.
 //   - A record has the same [Position] on all servers, and after a replay of the log.
 //   - A query moves through the positions in one direction. So it returns no record twice, even where
 //     blocks overlap.

@@ -76,7 +76,8 @@ func (w *writer) load() {
 		}
 		g := w.addSegment(number)
 		blocks, err := g.list()
-		if g.closed = err != nil; g.closed {
+		g.closed = true
+		if err != nil {
 			w.cfg.Log.Warn("cannot read a part of the history; queries ask the other servers for it", "error", err)
 		}
 		w.note(g, blocks)
@@ -166,7 +167,7 @@ func (w *writer) write(blocks []*block) (left int, err error) {
 		}
 		stored, err := g.write(blocks[:n])
 		switch {
-		case err != nil && isNew:
+		case err != nil && isNew && !errors.Is(err, fs.ErrExist):
 			w.remove(g)
 			return len(blocks), err
 		case err != nil:
