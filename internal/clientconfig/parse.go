@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/tomlfile"
 )
 
 const lockershTable = "lockersh"
@@ -40,7 +41,8 @@ func parse(path, text string) (c Config, err error) {
 	d := document{path: path}
 	var root toml.Primitive
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(text, "\ufeff"))
-	if d.meta, err = toml.Decode(text, &root); err != nil {
+	d.meta, err = tomlfile.Decode(text, &root)
+	if err != nil {
 		return c, d.syntaxError(text, err)
 	}
 	c.Source = path
