@@ -9,8 +9,10 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/resolve"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // Access configures a node's keys, and who may do what.
@@ -27,6 +29,10 @@ func (n *Node) openAccess() (err error) {
 	n.access, err = access.New(n.life.ctx, n.cfg.Access, id, access.Cluster{Submit: n.Submit, Holds: n.role.holds, Token: n.role.token}, n.log)
 	if err == nil {
 		n.policy.Store(access.Policy(n.cfg.Access.Break, n.cfg.Access.Rules))
+		if n.cfg.Dial == nil {
+			byName := &resolve.Dialer{Context: n.life.ctx, Lookup: net.DefaultResolver.LookupHost, Connect: new(transport.Dialer).Dial}
+			n.cfg.Dial = byName.Dial
+		}
 		n.cfg.dialSoon = n.access.Dialer(withDialTimeout(n.cfg.Dial))
 		n.cfg.Dial = n.access.Dialer(n.cfg.Dial)
 		n.life.run(func() { n.access.KeepLookingUp(n.life.ctx) })

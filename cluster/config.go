@@ -224,9 +224,6 @@ func (c Config) withDefaults() (Config, error) {
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 64 << 20
 	}
-	if c.Dial == nil {
-		c.Dial = (&transport.Dialer{}).Dial
-	}
 	if c.wallClock == nil {
 		c.wallClock = time.Now
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -8,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // chooseAdvertised sets --advertise for a node that listens on all addresses, so that all nodes can
@@ -24,15 +24,18 @@ func (o *options) chooseAdvertised(ctx context.Context) error {
 			return nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	routes := make([][]route, len(o.join))
+	// The look-ups have only the timeouts of resolv.conf. A shorter one would keep a second name server from answering.
+	routes, errs := make([][]route, len(o.join)), make([]error, len(o.join))
 	var lookups sync.WaitGroup
 	for i, addr := range o.join {
-		lookups.Go(func() { routes[i] = routesTo(ctx, addr) })
+		lookups.Go(func() { routes[i], errs[i] = routesTo(ctx, addr) })
 	}
 	lookups.Wait()
-	if o.advertise = ownAddress(o.join, routes); o.advertise == "" {
+	o.advertise = ownAddress(o.join, routes)
+	if err := cmp.Or(errs...); o.advertise == "" && err != nil { // one name that resolves is enough
+		return fmt.Errorf("cannot find this host's address, because a name of --join does not resolve: %w; check the name and the name servers, or give --advertise", err)
+	}
+	if o.advertise == "" {
 		return fmt.Errorf("cannot find this host's address, because no route leads to another host of --join %s: check these names and the network, or give --advertise", strings.Join(o.join, ","))
 	}
 	return nil
@@ -51,9 +54,9 @@ type route struct {
 }
 
 // routesTo returns a route for each usable address of host:port. It sends no packet to that host.
-func routesTo(ctx context.Context, addr string) (routes []route) {
+func routesTo(ctx context.Context, addr string) (routes []route, err error) {
 	host, port, _ := splitAddress(addr)
-	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // one name that resolves is enough
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	own, _ := net.InterfaceAddrs()
 	for _, ip := range ips {
 		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, port)))
@@ -67,7 +70,7 @@ func routesTo(ctx context.Context, addr string) (routes []route) {
 		routes = append(routes, route{conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), local})
 		_ = conn.Close()
 	}
-	return routes
+	return routes, err
 }
 
 // ownAddress returns the host in join that means only this host. That includes a name that resolves to

@@ -23,10 +23,11 @@ import (
 func (o *options) runCheck(ctx context.Context, out io.Writer, log hclog.Logger) error {
 	node := cluster.Config{Name: o.name, Agent: o.agent, DataDir: o.dataDir, Access: o.access, Logger: log}
 	if err := errors.Join(o.checkAddresses(ctx), o.checkDirectories(), node.CheckFiles(ctx)); err != nil {
-		return usageError{err}
+		return usagef("%v", err) // with the same status for causes that may pass
 	}
 	for _, addr := range o.join {
-		if len(routesTo(ctx, addr)) == 0 {
+		routes, _ := routesTo(ctx, addr)
+		if len(routes) == 0 {
 			log.Warn("a host of --join has no address, or no route leads to it", "address", addr)
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/services"
 	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/tomlfile"
 )
 
 const (
@@ -51,7 +52,8 @@ func fromFile(o *options, fs *pflag.FlagSet, path string) error {
 
 func fromText(o *options, fs *pflag.FlagSet, path string, text []byte) error {
 	var doc map[string]any
-	if _, err := toml.Decode(string(text), &doc); err != nil {
+	_, err := tomlfile.Decode(string(text), &doc)
+	if err != nil {
 		var pe toml.ParseError
 		if errors.As(err, &pe) {
 			return usagef("%s, line %d: %s", path, pe.Position.Line, pe.Message)
@@ -274,7 +276,6 @@ const maxHookTimeout = 30 * time.Second
 // advertise an address like 0.0.0.0, to which other nodes cannot connect. It also returns an error if
 // other hosts could connect and the node has neither a key nor --insecure.
 func (o *options) validateReach(ctx context.Context) error {
-	mayOpen := o.secured() || o.access.Insecure
 	ports := []struct{ flag, addr string }{{"peer", o.peer}, {"gossip", o.gossip}}
 	for _, p := range ports {
 		if p.flag == "peer" && o.agent || p.addr == off && p.flag == "gossip" {
@@ -284,8 +285,9 @@ func (o *options) validateReach(ctx context.Context) error {
 		if err != nil {
 			return usagef("--%s %s: %w", p.flag, p.addr, err)
 		}
-		if !mayOpen && !loopback(ctx, host) {
-			return usagef("--%s %s is open to other hosts, and the node has no key: %s; or give --insecure if you trust everyone on the network", p.flag, p.addr, makeKey)
+		err = o.checkKeyless(ctx, host, "--"+p.flag+" "+p.addr, "is open to other hosts")
+		if err != nil {
+			return err
 		}
 		if o.advertise == "" && len(o.join) == 0 && isWildcard(p.addr) { // with --join, see chooseAdvertised
 			return usagef("--%s %s means all addresses of this host, but other nodes need a single one to connect to: name it with --advertise", p.flag, p.addr)
@@ -301,10 +303,22 @@ func (o *options) validateReach(ctx context.Context) error {
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 		return usagef("--advertise %s is not an address that other nodes can connect to", o.advertise)
 	}
-	if !mayOpen && !loopback(ctx, host) {
-		return usagef("--advertise %s is for other hosts, and the node has no key: %s; or give --insecure if you trust everyone on the network", o.advertise, makeKey)
+	return o.checkKeyless(ctx, host, "--advertise "+o.advertise, "is for other hosts")
+}
+
+// checkKeyless refuses an option that opens a node without a key to other hosts.
+func (o *options) checkKeyless(ctx context.Context, host, option, problem string) error {
+	if o.secured() || o.access.Insecure {
+		return nil
 	}
-	return nil
+	local, err := lookUpLoopback(ctx, host)
+	switch {
+	case local:
+		return nil
+	case mayPass(err):
+		return fmt.Errorf("%s: the node has no key, and cannot tell whether this name %s: %w; check the name servers", option, problem, err)
+	}
+	return usagef("%s %s, and the node has no key: %s; or give --insecure if you trust everyone on the network", option, problem, makeKey)
 }
 
 // splitAddress parses host:port. The host may be empty, and the port must be a number.
@@ -322,19 +336,17 @@ func splitAddress(addr string) (host string, port uint16, err error) {
 
 // loopback says whether host is a loopback address, or a name that has only such addresses.
 func loopback(ctx context.Context, host string) bool {
+	local, _ := lookUpLoopback(ctx, host)
+	return local
+}
+
+// lookUpLoopback is loopback, with the error of the look-up.
+func lookUpLoopback(ctx context.Context, host string) (bool, error) {
 	if host == "" {
-		return false
+		return false, nil
 	}
-	if ip := net.ParseIP(host); ip != nil {
-		return ip.IsLoopback()
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
 	addrs, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	if err != nil || len(addrs) == 0 {
-		return false
-	}
-	return !slices.ContainsFunc(addrs, func(a net.IPAddr) bool { return !a.IP.IsLoopback() })
+	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a net.IPAddr) bool { return !a.IP.IsLoopback() }), err
 }
 
 // clientPort returns the number of the client port. If no port was given, it is the port of

@@ -117,6 +117,8 @@ var flagOnly = map[string]bool{"help": true, "version": true, "nofork": true, "c
 // usageError is an error in the options. lockerd then exits with exitUsage.
 type usageError struct{ error }
 
+func (e usageError) Unwrap() error { return e.error }
+
 func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 // parse reads the command line, then the LOCKERD_* variables, then the file. Each source sets
@@ -398,7 +400,8 @@ file of --config.
 Exit status:
    0  stopped by a signal, idle with --local, or --check found no error
   64  wrong option, variable or file
-  69  cannot serve, for example because the data directory cannot be used
+  69  cannot serve, for example because the disk is full or no name server
+      answers; a later start may succeed
   70  internal error, or lockerd did not stop cleanly
   74  the disk failed
   78  this server must not run with its present data. It was removed, or its

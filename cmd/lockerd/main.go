@@ -310,6 +310,9 @@ func (o *options) awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed 
 			return exitServe
 		case <-node.Done():
 			// The node has logged why.
+			if mayPass(node.Err()) {
+				return exitServe
+			}
 			if diskFailed(node.Err()) {
 				return exitDisk
 			}
@@ -326,6 +329,8 @@ func printError(w io.Writer, err error) int {
 	fmt.Fprintf(w, "lockerd: %s\n", oneLine(err))
 	var usage usageError
 	switch {
+	case mayPass(err):
+		return exitServe
 	case errors.As(err, &usage), errors.Is(err, cluster.ErrAccess):
 		return exitUsage
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -351,8 +356,7 @@ func oneLine(err error) string {
 
 // diskFailed says whether err is an error of the disk.
 func diskFailed(err error) bool {
-	return errors.Is(err, cluster.ErrDisk) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) ||
-		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EDQUOT)
+	return errors.Is(err, cluster.ErrDisk) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
 }
 
 // tellSystemd notifies systemd, and logs a warning if that fails.

@@ -94,6 +94,7 @@ var ErrConfig = errors.New("wrong setting")
 type configError struct{ error }
 
 func (configError) Is(target error) bool { return target == ErrConfig }
+func (e configError) Unwrap() error      { return e.error }
 
 // New loads the key and certificate files that c names, and sets the lock rules. The identity goes
 // into the certificates that the node issues for itself.

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	lookupTime  = 10 * time.Second // for one host name
+	lookupTime  = 10 * time.Second // for one host name, at a start or a reload
 	lookupEvery = 30 * time.Second
 
 	// lookupPace is how long a lookup delays the next one at most. It spares the name server a burst.
@@ -89,10 +89,10 @@ func (a *Control) UnknownHosts() []string {
 
 // lookUp looks up the names side by side. Each answer takes effect at once. After a failure, a name
 // keeps its addresses.
-func (a *Control) lookUp(ctx context.Context, names hostNames) {
+func (a *Control) lookUp(ctx context.Context, names hostNames, limit time.Duration) {
 	var all sync.WaitGroup
 	for name, h := range names {
-		one, done := context.WithTimeout(ctx, lookupTime)
+		one, done := context.WithTimeout(ctx, limit)
 		all.Go(func() {
 			defer done()
 			if found, err := a.lookup(one, "ip", name); err == nil && len(found) > 0 {
@@ -118,7 +118,7 @@ func (a *Control) KeepLookingUp(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		a.lookUp(ctx, a.names.Load().withoutAddress())
+		a.lookUp(ctx, a.names.Load().withoutAddress(), lookupEvery) // nobody waits, so slow name servers get more time
 	}
 }
 

@@ -80,7 +80,7 @@ func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 	if err != nil {
 		return err
 	}
-	a.lookUp(ctx, names)
+	a.lookUp(ctx, names, lookupTime)
 	a.rules.Store(r)
 	a.names.Store(&names)
 	if missing := a.UnknownHosts(); len(missing) > 0 {

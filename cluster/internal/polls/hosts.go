@@ -15,7 +15,7 @@ const (
 	// A name is looked up again after lookupKeep, whether it was found or not. At most
 	// maxLookups lookups run at a time, and each takes at most lookupLimit.
 	lookupKeep  = 30 * time.Second
-	lookupLimit = 5 * time.Second
+	lookupLimit = 30 * time.Second // a dead name server costs 5 s for each search domain
 	maxLookups  = 8
 
 	// maxRemotes limits the size of Polls.hosts. When this limit is reached, the leader does not
