@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"syscall"
@@ -79,35 +80,64 @@ func TestADiskErrorEndsTheNode(t *testing.T) {
 	wantDiskError(t, n, "write log: input/output error")
 }
 
-func TestAHungDiskEndsTheNode(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSim(t, 0)
-		log := &faultyLog{LogStore: raft.NewInmemStore()}
-		s.configure = func(c *Config) {
-			if c.Name == "n1" {
-				c.Stores.Log = log
-			}
-		}
-		s.grow(3)
-		s.leader()
-		n := s.nodes["n1"]
-		hang := make(chan struct{})
-		log.set(nil, hang)
-		began := time.Now()
-		go func() {
-			_, _ = n.Submit(context.Background(), fsm.Release{Owner: "amy", Locks: []string{"a"}})
-		}()
-		wantDiskError(t, n, "has hung for")
-		if took := time.Since(began); took > raftstore.HangTime+5*time.Second {
-			t.Errorf("the node ended after %v, want at most %v", took, raftstore.HangTime+5*time.Second)
-		}
-		delete(s.nodes, "n1")
-		if _, err := s.leader().Submit(context.Background(), fsm.Release{Owner: "bob", Locks: []string{"a"}}); err != nil {
-			t.Errorf("release on the other servers: %v", err)
-		}
-		close(hang)
-		s.close()
-	})
+// TestServersReturnWithTheirDisks lets disks hang for over a minute. The other servers serve if they are a
+// majority. Afterwards all servers serve, and the hold from before is still there.
+func TestServersReturnWithTheirDisks(t *testing.T) {
+	for name, tt := range map[string]struct {
+		servers, from, to int // the disks from:to hang; the leader has disk 0
+	}{
+		"leader": {3, 0, 1}, "follower": {3, 1, 2}, "followers": {3, 1, 3}, "all": {3, 0, 3}, "single": {1, 0, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSim(t, 0)
+				s.configure = func(c *Config) { c.Stores.Log = &faultyLog{LogStore: c.Stores.Log} }
+				s.grow(tt.servers)
+				defer s.close()
+				nodes := []*Node{s.leader()}
+				for _, n := range s.nodes {
+					if n != nodes[0] {
+						nodes = append(nodes, n)
+					}
+				}
+				ask := func(n *Node, owner string) (fsm.Code, error) {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					res, err := n.Submit(ctx, fsm.Acquire{Owner: owner, Locks: []string{"a"}})
+					return res.Code, err
+				}
+				_, _ = ask(nodes[0], "amy")
+				time.Sleep(5 * time.Second)
+				hang := make(chan struct{})
+				for _, n := range nodes[tt.from:tt.to] {
+					s.disks[n.Name()].Log.(*faultyLog).set(nil, hang)
+				}
+				_, _ = ask(nodes[0], "bob")
+				time.Sleep(raftstore.HangTime + 15*time.Second)
+				for i, n := range nodes {
+					serves := (i < tt.from || i >= tt.to) && 2*(tt.to-tt.from) < tt.servers
+					code, err := ask(n, "bob")
+					if serves && code != fsm.Busy || !serves && !errors.Is(err, ErrNoLeader) {
+						t.Errorf("server %d during the hang: got %v, %v; want it to serve: %v", i, code, err, serves)
+					}
+					status, _ := n.Report(t.Context(), false)
+					if status.Ready != serves || !serves && status.Role == "leader" || !strings.Contains(fmt.Sprint(status.Problems), " hangs") {
+						t.Errorf("server %d during the hang has the status %+v", i, status)
+					}
+				}
+				time.Sleep(time.Minute)
+				close(hang)
+				time.Sleep(15 * time.Second)
+				for i, n := range nodes {
+					code, err := ask(n, "bob")
+					err = errors.Join(err, n.Ready(t.Context()))
+					if code != fsm.Busy || err != nil {
+						t.Errorf("server %d after the hang: got %v, %v; want busy", i, code, err)
+					}
+				}
+			})
+		})
+	}
 }
 
 // TestTruncationDoesNotHideAHungAppend truncates the log while an append hangs. The truncation

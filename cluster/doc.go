@@ -120,7 +120,8 @@
 //	admin.go                           code that remove.go and transfer.go share
 //	retire.go                          how a removed server learns of its removal, and stops
 //	format.go                          switching to a newer format after all nodes are upgraded
-//	space.go                           a disk that hangs or is nearly full
+//	space.go                           a disk that is nearly full
+//	hang.go                            a disk that hangs
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
 //	watchers.go                        the nodes at which a client can open an anchor
 //	hosts.go, internal/hosts           silent hosts, reboots and clones, forget and power-off

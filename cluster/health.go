@@ -54,6 +54,7 @@ func (n *Node) localFacts() health.Local {
 	l := health.Local{Stopped: n.Err(), ClosedPort: n.clients.ClosedPort(), DataDir: n.cfg.DataDir}
 	l.Clients, l.Now, l.Certificate = n.clients.Usage(), time.Now(), n.access.Validity()
 	l.DiskLow, l.DiskFree = n.role.diskSpace()
+	l.DiskHangs = n.server != nil && n.server.diskHangs()
 	if l.Stopped == nil && n.life.ctx.Err() != nil {
 		l.Stopped = clientport.ErrClosed
 	}
@@ -65,7 +66,7 @@ func (n *Node) localFacts() health.Local {
 
 // ownReport returns the health report that this node sends to others.
 func (srv *server) ownReport() health.Report {
-	return health.Report{DiskLow: srv.space.IsLow(), DiskWrite: srv.diskWrites.Value()}
+	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value()}
 }
 
 // facts returns the input of the health checks that every node has. It asks no other node.

@@ -102,7 +102,7 @@ func (srv *server) serveTerms(notices <-chan bool) {
 		for leads := next(); leads; {
 			ctx, cancel := context.WithCancel(srv.life.ctx)
 			var term sync.WaitGroup
-			term.Go(func() { srv.serveTerm(ctx) })
+			term.Go(func() { srv.serveUntilHang(ctx) })
 			leads = next()
 			cancel()
 			term.Wait()

@@ -39,7 +39,7 @@ var (
 	// or because its cluster must give way to another one after a restore or a recovery.
 	ErrRemoved = errors.New("this server was removed from the cluster")
 
-	// ErrDisk is the error of a node that stopped because its disk failed or hung.
+	// ErrDisk is the error of a node that stopped because its disk failed.
 	ErrDisk = raftstore.ErrDisk
 
 	// ErrClosed is returned for requests to a node that is stopping.

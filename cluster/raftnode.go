@@ -68,7 +68,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		Context: srv.life.ctx, Log: raftnet.Logger{Logger: srv.log.Named("raft-net")},
 		Listener: srv.access.OnlyServers(mux.Listen(HeaderRaft), "take part in Raft"),
 		Dial:     srv.dialRaft, First: HeaderRaft,
-		ID: raft.ServerID(srv.self.id), Advertise: srv.self.addr, Place: place,
+		ID: raft.ServerID(srv.self.id), Advertise: srv.self.addr, Place: place, DiskWorks: srv.disk.Working,
 	})
 	notify := make(chan bool, 16)
 	conf := srv.raftConfig(notify)
@@ -208,6 +208,9 @@ func (srv *server) watchLeader() {
 	defer t.Stop()
 	for {
 		leader, term := raftnet.Leader(srv.raft)
+		if srv.diskHangs() {
+			leader = raft.Server{}
+		}
 		srv.setLeader(peerwire.Leader{ID: string(leader.ID), Addr: string(leader.Address), Term: term})
 		select {
 		case <-srv.life.ctx.Done():

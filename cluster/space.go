@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -11,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 )
 
-// watchDisk stops the node when its disk hangs. While the disk is nearly full, a leader
+// watchDisk measures the free space. While the disk is nearly full, a leader
 // refuses new holds and tries to hand leadership to another server.
 func (srv *server) watchDisk() {
 	t := time.NewTicker(raftstore.CheckEvery)
@@ -21,10 +20,6 @@ func (srv *server) watchDisk() {
 		case <-srv.life.ctx.Done():
 			return
 		case <-t.C:
-		}
-		if srv.disk.Hung() {
-			srv.life.fail(fmt.Errorf("%w: a write to the log has hung for %v (the node stops: check the disk, then restart the node)", raftstore.ErrDisk, raftstore.HangTime))
-			return
 		}
 		if srv.cfg.DataDir != "" {
 			srv.measureSpace()
@@ -59,8 +54,7 @@ func (srv *server) tryHandOver() {
 	if !srv.space.BeginHandOver(srv.router.leading.Load() != nil, len(candidates) > 0) {
 		return
 	}
-	// Use a new goroutine. If the disk hangs, the call into Raft hangs too, and watchDisk must keep
-	// running to notice that.
+	// Use a new goroutine, so that watchDisk goes on measuring.
 	srv.life.run(func() {
 		defer srv.space.EndHandOver()
 		for _, s := range candidates {

@@ -48,6 +48,9 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 // describe adds what only a server knows to a status, and to the input of the health checks.
 func (srv *server) describe(s *api.Status, f *health.Facts) {
 	s.Role = strings.ToLower(srv.raft.State().String())
+	if f.DiskHangs {
+		s.Role = "follower" // Raft learns of the next term only when the disk returns
+	}
 	s.Format = srv.format()
 	if s.Format < fsm.LatestFormat {
 		_, s.Outdated = srv.sharedFormat()

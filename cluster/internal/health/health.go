@@ -41,6 +41,7 @@ type Local struct {
 	ClosedPort net.Addr // a client port that is not open
 	DataDir    string
 	DiskLow    bool
+	DiskHangs  bool
 	DiskFree   int64 // bytes
 
 	Clients     fsm.Usage
@@ -112,6 +113,8 @@ func (l Local) Ready() error {
 	switch {
 	case l.Stopped != nil:
 		return l.Stopped
+	case l.DiskHangs:
+		return fmt.Errorf("the disk of %s hangs: %s", l.DataDir, checkStorage)
 	case l.NoLeader != nil:
 		return l.NoLeader
 	case l.DiskLow:
@@ -123,6 +126,8 @@ func (l Local) Ready() error {
 	}
 	return l.badCertificate()
 }
+
+const checkStorage = "check the storage; the server returns by itself when its disk answers"
 
 const makeRoom = "make room, because a leader with a full disk refuses new locks"
 
@@ -162,6 +167,8 @@ func (f *Facts) checkNode(p *findings) {
 	switch {
 	case f.Stopped != nil:
 		p.add(api.Critical, "stopped", "see the log of lockerd", "%v", f.Stopped)
+	case f.DiskHangs:
+		p.add(api.Critical, "disk", checkStorage, "the disk of %s hangs", f.DataDir)
 	case f.NoLeader != nil && f.Bootstrap != "":
 		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
 			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(true)))
@@ -215,6 +222,9 @@ func (f *Facts) checkServers(p *findings) {
 		}
 		if r.DiskLow && s.ID != f.ID { // checkNode reports this node's disk
 			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
+		}
+		if r.DiskHangs && s.ID != f.ID {
+			p.add(api.Warning, "disk", checkStorage, "the disk of server %s hangs", name)
 		}
 		if r.DiskWrite >= slowDisk {
 			p.add(api.Warning, "slow-disk", "give its data directory a disk that other programs do not keep busy",

@@ -10,15 +10,19 @@ import (
 // Report is what a server tells other nodes about itself, in each answer to a ping.
 type Report struct {
 	DiskLow   bool
+	DiskHangs bool
 	DiskWrite time.Duration // recent average
 	Ahead     time.Duration // how far the server's clock is ahead of the receiver's; the receiver computes it
 }
 
-// Append encodes a report. The first byte is 1 if the disk is nearly full, and otherwise 0. Two
+// Append encodes a report. The first byte has DiskLow in bit 0, and DiskHangs in bit 1. Two
 // varints follow: DiskWrite and the Unix time, both in milliseconds.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
 		b[len(b)-1] = 1
+	}
+	if r.DiskHangs {
+		b[len(b)-1] |= 2
 	}
 	return binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
 }
@@ -50,7 +54,7 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.latest = Report{DiskLow: b[0]&1 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
+	h.latest = Report{DiskLow: b[0]&1 != 0, DiskHangs: b[0]&2 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }
 

@@ -18,7 +18,7 @@ func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 func (t *Transport) answerHeartbeats(r *raft.Raft) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		req, ok := rpc.Command.(*raft.AppendEntriesRequest)
-		if !ok || r.State() != raft.Follower || req.Term != r.CurrentTerm() {
+		if !ok || r.State() != raft.Follower || req.Term != r.CurrentTerm() || t.diskWorks().Err() != nil {
 			t.deliver(rpc)
 			return
 		}

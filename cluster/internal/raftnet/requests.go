@@ -41,8 +41,14 @@ func (t *Transport) Serve(r *raft.Raft, log raft.LogStore) error {
 }
 
 func (t *Transport) deliver(rpc raft.RPC) {
+	disk, requests := t.diskWorks(), t.requests
+	if disk.Err() != nil {
+		requests = nil
+	}
 	select {
-	case t.requests <- rpc:
+	case requests <- rpc:
+	case <-disk.Done():
+		rpc.Respond(nil, errDiskHangs)
 	case <-t.layer.ctx.Done():
 	}
 }

@@ -42,6 +42,7 @@ type Transport struct {
 	requests    chan raft.RPC             // read by Raft's main loop; buffered so that one heartbeat can wait
 	raft        atomic.Pointer[raft.Raft] // set by Serve
 	early       *earlyAppends
+	diskWorks   func() context.Context
 
 	*Confirmations
 }
@@ -68,7 +69,13 @@ type Config struct {
 
 	// Place returns the current address of a server, given its id and its earlier address.
 	Place func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+
+	// DiskWorks returns a context that has ended while the server's disk hangs. The transport then sends
+	// no heartbeats, and refuses all requests. DiskWorks may be nil.
+	DiskWorks func() context.Context
 }
+
+var errDiskHangs = errors.New("the server's disk hangs")
 
 // New makes a Transport for Raft. Call Serve when Raft has started, and Close when it has ended.
 func New(c Config) *Transport {
@@ -81,7 +88,10 @@ func New(c Config) *Transport {
 			Logger:  c.Log,
 		}),
 		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),
-		requests: make(chan raft.RPC, 1),
+		requests: make(chan raft.RPC, 1), diskWorks: c.DiskWorks,
+	}
+	if t.diskWorks == nil {
+		t.diskWorks = context.Background
 	}
 	t.early = newEarlyAppends(t.sendAppend, l.ctx.Done())
 	return t
@@ -111,6 +121,9 @@ func (*Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft
 }
 
 func (t *Transport) sendAppend(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if t.diskWorks().Err() != nil {
+		return errDiskHangs
+	}
 	sent := t.latestCheck()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, addr), req, resp)
 	if err == nil && resp.Success {

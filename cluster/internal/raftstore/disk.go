@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -10,7 +11,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// ErrDisk is the error with which a node stops because its disk has failed or hung.
+// ErrDisk is the error with which a node stops because its disk has failed.
 var ErrDisk = errors.New("disk")
 
 // HangTime is how long one write may take before the disk counts as hung. Raft's heartbeats do
@@ -39,13 +40,38 @@ type Disk struct {
 	// writing maps the id of each write in progress to the number of calls of Hung since the
 	// write began. Writes can overlap: Raft may delete log entries while it appends others.
 	writing map[uint64]int
+	working context.Context // see Working
+	hang    context.CancelFunc
 }
 
 // NewDisk returns a Disk for the stores of a node. For every error of the stores, the Disk
 // calls fail(err), possibly from several goroutines. The function must therefore ignore all
 // errors after the first.
 func NewDisk(s *Stores, fail func(error)) *Disk {
-	return &Disk{log: s.Log, stable: s.Stable, fail: fail, writing: make(map[uint64]int)}
+	d := &Disk{log: s.Log, stable: s.Stable, fail: fail, writing: make(map[uint64]int)}
+	d.working, d.hang = context.WithCancel(context.Background())
+	return d
+}
+
+// Working returns a context that ends when [Disk.Hung] finds a hang. Once the hung writes have
+// returned, Working returns a new context.
+func (d *Disk) Working() context.Context {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.working.Err() != nil && !d.overdue() {
+		d.working, d.hang = context.WithCancel(context.Background())
+	}
+	return d.working
+}
+
+// overdue reports whether a write has taken longer than HangTime. The caller holds d.mu.
+func (d *Disk) overdue() bool {
+	for _, checks := range d.writing {
+		if checks > int(HangTime/CheckEvery) {
+			return true
+		}
+	}
+	return false
 }
 
 // Hung reports whether a write has taken longer than HangTime. The node must call Hung at intervals
@@ -57,7 +83,10 @@ func (d *Disk) Hung() (hung bool) {
 	defer d.mu.Unlock()
 	for id := range d.writing {
 		d.writing[id]++
-		hung = hung || d.writing[id] > int(HangTime/CheckEvery)
+	}
+	hung = d.overdue()
+	if hung {
+		d.hang()
 	}
 	return hung
 }
