@@ -165,8 +165,8 @@ func (srv *server) forget(ctx context.Context, q forgetQuery) (reply forgetReply
 		pause(ctx, forgetAgain)
 	default:
 		ended.Now = max(ended.Now, lead.now())
-		l := view.Locks(ended, "")
-		reply.Ended = api.Locks{Holds: append([]api.Hold{}, l.Holds...), Waiters: append([]api.Waiter{}, l.Waiters...)}
+		l := view.Locks(ended.Table, "")
+		reply.Ended = api.Locks{Holds: append([]api.Hold{}, l.Holds...), Waiters: append([]api.Waiter{}, l.Waiters...), Boots: ended.Boots}
 	}
 	return reply, nil
 }

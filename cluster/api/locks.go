@@ -5,6 +5,7 @@ type Locks struct {
 	Holds   []Hold   `json:"holds"`
 	Waiters []Waiter `json:"waiters"`
 	Paused  *Pauses  `json:"paused,omitempty"` // the pauses that may apply to these locks, and the remaining settle time
+	Boots   int      `json:"boots,omitempty"`  // from POST /v1/forget: how many boots are over, so that their processes count as ended
 }
 
 // Hold is one grant of one or more locks. Its times, and those of a Suspension and a Waiter,

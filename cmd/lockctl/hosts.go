@@ -95,7 +95,7 @@ func (p *program) forgetCommand() *cobra.Command {
 		Use:   "forget HOST",
 		Short: "Free all locks of a host that is down",
 		Long: `forget says that this boot of HOST is over. It ends the host's holds and waiters in one step, and
-lists them. It refuses a host that still answers.
+lists them. It refuses a host that still answers. For pidwatch, the host's processes have ended.
 
 Make sure that the host is down. If it is only cut off, its jobs run beside the next ones until it
 returns. lockersh then ends them.`,
@@ -108,7 +108,7 @@ returns. lockersh then ends them.`,
 			}
 			p.findAdminSocket(cmd, sameCluster)
 			t, err := show(cmd, p, with((*admin.Client).Forget, req), func(t api.Locks) { p.printForgotten(t, req) })
-			if err == nil && len(t.Holds)+len(t.Waiters) == 0 {
+			if err == nil && len(t.Holds)+len(t.Waiters)+t.Boots == 0 {
 				err = fmt.Errorf("%w: %s has no holds and no waiters: see lockctl hosts", errRefused, strings.TrimSpace(plain(req.Host+" "+req.Boot)))
 			}
 			return err
@@ -120,11 +120,15 @@ returns. lockersh then ends them.`,
 }
 
 func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
-	if len(t.Holds)+len(t.Waiters) == 0 {
+	if len(t.Holds)+len(t.Waiters)+t.Boots == 0 {
 		return
 	}
 	w := p.columns()
-	fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tPROCESS\tTIME")
+	gap := ""
+	if len(t.Holds)+len(t.Waiters) > 0 {
+		gap = "\n"
+		fmt.Fprintln(w, "LOCK\tOWNER\tFENCE\tPROCESS\tTIME")
+	}
 	for _, h := range t.Holds {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", names(h.Locks), plain(h.Owner), h.Fence, process(h.Host, h.PID), duration(h.GrantedAgo))
 	}
@@ -136,5 +140,5 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 	if req.DryRun {
 		verb = "Would forget"
 	}
-	fmt.Fprintf(p.out, "\n%s: %s (holds: %d, waiters: %d)\n", verb, plain(req.Host), len(t.Holds), len(t.Waiters))
+	fmt.Fprintf(p.out, "%s%s: %s (holds: %d, waiters: %d)\n", gap, verb, plain(req.Host), len(t.Holds), len(t.Waiters))
 }

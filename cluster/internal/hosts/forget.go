@@ -18,9 +18,15 @@ import (
 // The caller should ask again in a moment.
 var ErrTooEarly = errors.New("the host has answered a moment ago")
 
+// Forgotten is the result of [Watch.Forget].
+type Forgotten struct {
+	fsm.Table     // the claims that have ended
+	Boots     int // how many boots are over
+}
+
 // Forget ends the claims of a host that is down, and returns them. If the host has answered after the
 // time asked, or the request is not clear, the error is an [api.Refusal].
-func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, asked time.Time) (ended fsm.Table, err error) {
+func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, asked time.Time) (ended Forgotten, err error) {
 	name := transport.FromUTF8(req.Host)
 	err = w.locked(ctx, func() error {
 		if err := w.Confirm(ctx); err != nil {
@@ -31,6 +37,9 @@ func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, as
 			return err
 		}
 		named := w.named(name, req.Boot)
+		if len(named) == 0 {
+			named = w.departedNamed(name, req.Boot)
+		}
 		if err := w.listen(ctx, slices.DeleteFunc(slices.Clone(named), func(h *host) bool { return h.connected }), fsm.MaxNamed); err != nil {
 			return err
 		}
@@ -43,15 +52,23 @@ func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, as
 			origins = append(origins, slices.DeleteFunc(h.Origins(), func(o fsm.Origin) bool { return !h.isHost(name) && !fsm.MeansHost(name, o.Host) })...)
 		}
 		w.View(func(m *fsm.Machine) {
-			ended = fsm.Table{Now: m.Now(), Clock: m.Clock(), Format: m.Format(), Hosts: m.Hosts()}
+			ended.Table = fsm.Table{Now: m.Now(), Clock: m.Clock(), Format: m.Format(), Hosts: m.Hosts()}
 			ended.Holds, ended.Waits = m.From(origins)
 		})
 		ended.Holds = slices.DeleteFunc(ended.Holds, func(h *fsm.Hold) bool { return h.Fence > fence })
+		// The name may mean only a container of a host. And without a node, only the name tells boots apart.
+		over := slices.DeleteFunc(slices.Clone(down), func(h *host) bool {
+			return !h.isHost(name) || !h.Record.Node && w.departed[h.Record.Origin] == nil && (req.Boot != "" || len(down) < len(named))
+		})
+		ended.Boots = len(over)
 		switch {
 		case ended.Format < fsm.FormatHosts:
 			return api.Refusal(fsm.ErrFormat.Error() + "; until then, use lockctl break --host")
 		case req.DryRun:
 			return nil
+		}
+		for _, h := range over {
+			w.declareOver(h)
 		}
 		return w.forget(ctx, origins, fence, by)
 	})

@@ -13,6 +13,7 @@
 //   - A silence counts only from the start of the leader's term.
 //   - The name of a host to switch off comes from its node, never from a client.
 //   - A record lasts only while its node is connected, its origin has claims, or a clone of it is connected.
+//     Then a bounded list remembers the node's departure, and whether its boot is over (departed.go).
 package hosts
 
 import (

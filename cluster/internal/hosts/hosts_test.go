@@ -229,8 +229,8 @@ func TestHoldsInDoubtAreMarked(t *testing.T) {
 			s.boot(fmt.Sprint("n", i), fmt.Sprint(i), fsm.Computer{})
 		}
 		clear(s.nodes)
-		if s.pass(10); len(s.m.Hosts())+len(s.watch.hosts) > 0 {
-			s.Errorf("%d records and %d hosts are left", len(s.m.Hosts()), len(s.watch.hosts))
+		if s.pass(10); s.listedRecords()+len(s.watch.hosts) > 0 {
+			s.Errorf("%d records and %d hosts are left", s.listedRecords(), len(s.watch.hosts))
 		}
 	})
 }

@@ -81,12 +81,16 @@ func (w *Watch) forgetWhenSilent(ctx context.Context, h *host) error {
 	for {
 		err := w.locked(ctx, func() error {
 			current := w.hosts[h.Record.Origin]
+			if d := w.departed[h.Record.Origin]; current == nil && d != nil {
+				current = d.host // it has no claims left
+			}
 			if current == nil {
-				return nil // it has no claims left
+				return nil
 			}
 			if err := w.stillSilent(ctx, current, off); err != nil {
 				return err
 			}
+			w.declareOver(current)
 			return w.forget(ctx, current.Origins(), fence, "power-off")
 		})
 		if err == nil || errors.Is(err, errAnswered) || time.Since(off) > offPatience || !sleep(ctx, roundEvery) {

@@ -34,7 +34,7 @@ type Sign struct {
 // the leader alone. Hosts that have just spoken need no question.
 func (w *Watch) askServers(ctx context.Context, hosts []*host, holds map[*host][]*fsm.Hold) error {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool {
-		return len(h.Tallies) == 0 || time.Since(h.heard()) < SilentAfter/2
+		return len(h.Tallies) == 0 && !h.Record.Node || time.Since(h.heard()) < SilentAfter/2
 	})
 	if len(hosts) == 0 {
 		return nil

@@ -71,6 +71,8 @@ type Watch struct {
 	records fsm.Hosts // what the table should have; before fsm.FormatHosts it cannot store them
 	hosts   map[fsm.Origin]*host
 	nodes   []Node
+
+	departed map[fsm.Origin]*departure
 }
 
 // host is a group, with what this leader has heard of it.
@@ -99,7 +101,7 @@ func (h *host) quiet() time.Duration { return time.Since(latest(h.since, h.heard
 // New returns a Watch that does nothing yet: see [Watch.Run].
 func New(c Config) *Watch {
 	w := &Watch{Config: c, turn: make(chan struct{}, 1)}
-	c.View(func(m *fsm.Machine) { w.records = m.Hosts() })
+	c.View(func(m *fsm.Machine) { w.restore(m.Hosts()) })
 	return w
 }
 
@@ -165,6 +167,7 @@ func (w *Watch) round(ctx context.Context) error {
 		w.addRecords(next, h, boots)
 	}
 	w.records = sorted(next)
+	w.noteDepartures(boots)
 	return errors.Join(w.endReboots(ctx, absent, boots), w.store(ctx))
 }
 
@@ -330,7 +333,7 @@ func (w *Watch) store(ctx context.Context) error {
 	if format < fsm.FormatHosts {
 		return nil
 	}
-	wanted := w.records[:min(len(w.records), fsm.MaxHosts)]
+	wanted := w.allRecords()
 	var drop []fsm.Origin
 	var set []fsm.Host
 	for _, r := range stored {
