@@ -127,3 +127,23 @@ tests:
         exp_samples:
           - {labels: '{lock="missed"}', value: 1}
           - {labels: '{lock="failing"}', value: 1}
+  - name: jobs of office hours, on a weekend
+    interval: 5m
+    input_series:
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="resting"}', values: '60x800'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="resting"}', values: '60x800'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="resting"}', values: '223200x800'}
+      - {series: 'lockerd_once_recent_period_seconds{job="lockerd",instance="a",lock="resting"}', values: '900x800'}
+      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '60x800'}
+      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '3660x800'}
+      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '223200x800'}
+      - {series: 'lockerd_once_recent_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '900x800'}
+    promql_expr_test:
+      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{lock="failing"}', value: 1}
+      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
+        eval_time: 62h
+        exp_samples:
+          - {labels: '{lock="failing"}', value: 1}

@@ -125,11 +125,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused a request: {{ $labels.reason }}"
           description: "The log of that node names the sender."
-      # The period comes from the job's last runs. A job that is no longer started stops alerting after a week.
+      # The period covers the job's nights and weekends. Runs that fail are judged by the recent period.
+      # A job that is no longer started stops alerting after a week.
       - alert: LockerdJobMissed
         expr: |
-          time() - max by (job, lock) (lockerd_once_last_success_time_seconds)
-            > 1.1 * max by (job, lock) (lockerd_once_period_seconds) + 1800
+          (
+            time() - max by (job, lock) (lockerd_once_last_success_time_seconds)
+              > 1.1 * max by (job, lock) (lockerd_once_period_seconds) + 1800
+            or max by (job, lock) (lockerd_once_last_run_time_seconds) - max by (job, lock) (lockerd_once_last_success_time_seconds)
+              > 1.1 * max by (job, lock) (lockerd_once_recent_period_seconds) + 1800
+          )
           and time() - max by (job, lock) (lockerd_once_last_run_time_seconds)
             < 1.1 * max by (job, lock) (lockerd_once_period_seconds) + 7 * 86400
         for: 10m

@@ -19,7 +19,11 @@ import (
 // It also adds Extras.Failover, with Renew.Pin, [Vouch], [Reprieve] and their events.
 // And it adds [NoteHosts], [Forget] and [ByName]. Its snapshots include the records of hosts.
 // Finally, it adds [Terms], [Detail], Hold.Began, [Note], [SetSlots], [Reserve] and [Unreserve].
-const LatestFormat = 6
+// Format 7 adds the periods of schedules to snapshots.
+const LatestFormat = 7
+
+// FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
+const FormatPeriods = 7
 
 // FormatTokens is the first format in which tokens can be revoked.
 const FormatTokens = 3

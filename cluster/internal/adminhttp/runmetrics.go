@@ -24,7 +24,8 @@ var (
 	holdSeconds = runSeries("hold_seconds", "How long ended holds have lasted, since this server started. Every server counts all holds.")
 	onceSuccess = runSeries("once_last_success_time_seconds", "When the last successful run of lockersh --once ended, in seconds since 1970; 0 if none has succeeded.", "lock")
 	onceRun     = runSeries("once_last_run_time_seconds", "When the last run of lockersh --once ended, in seconds since 1970.", "lock")
-	oncePeriod  = runSeries("once_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
+	oncePeriod  = runSeries("once_period_seconds", "Like lockerd_once_recent_period_seconds, but over at least eight days, so that it covers nights and weekends.", "lock")
+	onceRecent  = runSeries("once_recent_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
 	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
 )
 
@@ -75,6 +76,7 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 		seconds(onceSuccess, s.Succeeded)
 		if seconds(onceRun, s.Ended); s.Runs > 1 {
 			seconds(oncePeriod, s.Period)
+			seconds(onceRecent, s.Recent)
 		}
 	}
 }
