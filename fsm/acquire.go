@@ -16,6 +16,8 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}
 	a.Process = m.intern(a.Process)
+	returned := a.Returned
+	a.Returned = false // a waiter keeps the time instead
 	if a.Wants().Pass.Fence != 0 {
 		return m.admitGuest(ask, a)
 	}
@@ -39,6 +41,9 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	}
 
 	if len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a) {
+		if returned {
+			m.markReturned(waits[0])
+		}
 		return m.rejoin(ask, a, waits[0])
 	}
 	var asked Moment
@@ -59,6 +64,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		return Result{Code: Skipped, Owner: owner}
 	}
 	next := Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: asked}
+	next.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1) // such a repeat has lost its place
 	if a.Wants().Newest {
 		if owner, found := m.successor(&a); found {
 			return Result{Code: Replaced, Owner: owner}
@@ -73,6 +79,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		return h.granted(m.blocker(a.Locks), checks)
 	}
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
+	m.respiteUnwanted(&next)
 	m.want(&a)
 	if a.Block {
 		m.enqueue(&next, &r)
@@ -146,7 +153,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	updated.Granted = m.now
 	updated.refresh(m.now)
 	if updated.Failover = a.Failover; a.Failover == 0 {
-		updated.Pin = Pin{}
+		updated.setPin(Pin{}, "")
 	}
 	updated.Process, updated.Autounlock = a.Process, a.Autounlock
 	updated.Notice = a.Notice
@@ -171,6 +178,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 	case !drained && c.aside:
 		// The new request came through a connected node, so the waiter returns to its queues.
 		// If a lock is free by now, it is granted at once.
+		m.noteMissedFailovers(c)
 		m.requeue(c)
 		if locks := m.ready(c); locks != nil {
 			checks := m.checks(a, locks[0])
@@ -190,7 +198,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 // enqueue adds a waiter like next, and turns the Busy result r into Queued or Deadlocked.
 func (m *Machine) enqueue(next *Wait, r *Result) {
 	m.ticket++
-	w := &Wait{Ticket: m.ticket, Ask: next.Ask, Since: next.Since, Missed: next.Missed, Request: next.Request, Asked: next.Asked}
+	w := &Wait{Ticket: m.ticket, Ask: next.Ask, Since: next.Since, Missed: next.Missed, Request: next.Request, Asked: next.Asked, Returned: next.Returned}
 	a := &w.Request
 	c := m.addWait(w)
 	cycle := m.closedCycle(c)

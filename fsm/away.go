@@ -33,7 +33,9 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
-	m.requeue(slices.DeleteFunc(claims, func(c *claim) bool { return m.belongsAside(c.wait) })...)
+	claims = slices.DeleteFunc(claims, func(c *claim) bool { return m.belongsAside(c.wait) })
+	m.noteMissedFailovers(claims...)
+	m.requeue(claims...)
 	m.grantWaiters()
 	return Result{}
 }

@@ -54,6 +54,14 @@ const (
 	kindNote
 )
 
+const (
+	kindAcquireReturned byte = iota + 80
+	kindNodeReturned
+	kindRenewPinnedBy
+	kindForgetWait
+	kindReclaim
+)
+
 // Flags of requests and of holds.
 const (
 	flagBlock = 1 << iota
@@ -147,7 +155,8 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) {
+	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
+		(kind < kindAcquireReturned || kind > kindReclaim) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -163,6 +172,9 @@ func (r *reader) proposal() Proposal {
 func kindOf(c Command) byte {
 	switch v := c.(type) {
 	case Acquire:
+		if v.Returned {
+			return kindAcquireReturned
+		}
 		if v.needsNotice() {
 			return kindAcquireNotice
 		}
@@ -192,6 +204,9 @@ func kindOf(c Command) byte {
 	case KeptBy:
 		return kindKeptBy
 	case Renew:
+		if v.PinnedBy != "" {
+			return kindRenewPinnedBy
+		}
 		if v.Pin != (Pin{}) {
 			return kindRenewPin
 		}
@@ -205,7 +220,14 @@ func kindOf(c Command) byte {
 	case NoteHosts:
 		return kindNoteHosts
 	case Forget:
+		if v.Wait {
+			return kindForgetWait
+		}
 		return kindForget
+	case NodeReturned:
+		return kindNodeReturned
+	case Reclaim:
+		return kindReclaim
 	case SetSlots:
 		return kindSetSlots
 	case Reserve:
@@ -251,7 +273,7 @@ func kindOf(c Command) byte {
 func appendCommand(b []byte, c Command) []byte {
 	switch c := c.(type) {
 	case Acquire:
-		if b = appendAcquire(b, c); !c.isZero() {
+		if b = appendAcquire(b, c); !c.isZero() || c.Returned {
 			b = appendExtras(b, c.Extras)
 		}
 	case Release:
@@ -274,9 +296,14 @@ func appendCommand(b []byte, c Command) []byte {
 	case Renew:
 		b = appendString(b, c.Owner)
 		b = binary.AppendUvarint(b, uint64(c.Fence))
-		if b = appendBool(b, c.Attach); c.Pin != (Pin{}) {
+		if b = appendBool(b, c.Attach); c.Pin != (Pin{}) || c.PinnedBy != "" {
 			b = appendPin(b, c.Pin)
 		}
+		if c.PinnedBy != "" {
+			b = appendString(b, c.PinnedBy)
+		}
+	case Reclaim:
+		b = appendCommand(b, Unpause(c))
 	case Vouch:
 		b = appendBool(appendNumbers(b, c.Fences), c.Lost)
 	case Move:
@@ -338,6 +365,14 @@ func (r *reader) command(kind byte) Command {
 			r.fail("a request without the extras that its kind announces")
 		}
 		return c
+	case kindAcquireReturned:
+		c := r.acquire()
+		c.Extras, c.Returned = r.extras(), true
+		return c
+	case kindNodeReturned:
+		return NodeReturned{}
+	case kindReclaim:
+		return Reclaim(r.unpause())
 	case kindRelease, kindReleaseExit:
 		c := Release{Owner: r.text(MaxOwner, "owner"), ID: r.id(), Locks: r.names(), Fence: Fence(r.uvarint())}
 		if kind == kindReleaseExit {
@@ -355,8 +390,14 @@ func (r *reader) command(kind byte) Command {
 			Process: r.process(), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
 			Unwatched: kind == kindProcessGoneUnwatched,
 		}
-	case kindRenew, kindRenewPin:
+	case kindRenew, kindRenewPin, kindRenewPinnedBy:
 		c := Renew{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Attach: r.bool()}
+		if kind == kindRenewPinnedBy {
+			c.Pin, c.PinnedBy = r.pin(), r.text(MaxKeptBy, "list of processes")
+			if c.PinnedBy == "" {
+				r.fail("a renewal without the processes that its kind announces")
+			}
+		}
 		if kind == kindRenewPin {
 			if c.Pin = r.pin(); c.Pin == (Pin{}) {
 				r.fail("a renewal without the pin that its kind announces")
@@ -371,8 +412,8 @@ func (r *reader) command(kind byte) Command {
 		return Reprieve{}
 	case kindNoteHosts:
 		return r.noteHosts()
-	case kindForget:
-		return Forget{Origins: r.origins(MaxForgotten), Fence: Fence(r.uvarint()), By: r.text(MaxOwner, "user name")}
+	case kindForget, kindForgetWait:
+		return Forget{Origins: r.origins(MaxForgotten), Fence: Fence(r.uvarint()), By: r.text(MaxOwner, "user name"), Wait: kind == kindForgetWait}
 	case kindMove:
 		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
 	case kindKeptBy:

@@ -87,6 +87,11 @@ func fullCommands() []Command {
 		Reserve{Pass{300, Seal(id)}},
 		Unreserve{Pass: Pass{300, Seal(id)}, Locks: []string{"a"}, By: "ann"},
 		Note{Action: "pause", By: "ann", Lock: "db/", Prefix: true, Host: "h", Text: "why"},
+		Acquire{Locks: []string{"a"}, Returned: true},
+		NodeReturned{},
+		Renew{Owner: "ann", Fence: 5, Pin: Pin{Turn: 300, Pinned: true}, PinnedBy: "sudo (pid 4711)"},
+		Forget{Origins: []Origin{{"n1", "b1"}}, Fence: 300, By: "root", Wait: true},
+		Reclaim{Scope: ScopeHost, Name: "h1"},
 	}
 }
 
@@ -142,6 +147,7 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("result with slots", AppendResult(nil, Result{Code: Granted, Slots: []uint32{0, 300}}))
 	line("event with slots", AppendEvent(nil, Event{Kind: EventGranted, Slots: []uint32{0, 300}}))
 	line("snapshot with pools", encode(t, tableWithPools(t)))
+	line("snapshot after an outage", encode(t, tableAfterOutage(t)))
 
 	const path = "testdata/golden.txt"
 	if *update {

@@ -84,6 +84,7 @@ type Acquire struct {
 	Lease      Millis // the hold ends unless it is renewed within this time; 0 = none
 	Process    Process
 	Autounlock bool // the hold or the waiter ends when Process ends
+	Returned   bool `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
 	Extras
 }
 
@@ -147,6 +148,9 @@ type Renew struct {
 	Fence  Fence
 	Attach bool
 	Pin    Pin // for a hold with Failover; needs [FormatNotice]
+
+	// PinnedBy names the processes that cause Pin, in at most MaxKeptBy bytes. It is dropped below [FormatOutages].
+	PinnedBy string `json:",omitempty"`
 }
 
 // Tick does nothing by itself. But the log entry that carries it advances the table's time,

@@ -171,10 +171,16 @@
 // to return after an outage. So the holder gets a head start of 3/10 of its time, from 3 to 6 s. A hold
 // is late for the roll call and one head start, and fresh for at least half of its time.
 //
+// From format 7 on, only a request that was in contact itself can show that a holder is silent. If all
+// waiters have returned from an outage since the last renewal, the hold's time starts again at the first
+// of these returns. A request has returned if it says so (Acquire.Returned), if its node does
+// ([NodeReturned]), if it is a repeat whose waiter is gone, or if it was passed over while the hold
+// became unwanted.
+//
 // A forfeit hold blocks no request. A request for [Any] still prefers a lock that has room, and a grant
 // ends only as many holds as it needs. A pinned hold ([Pin]) stays fresh. The leader takes a hold out
 // of these states while its host is alive ([Vouch]), and puts it back to late after an election
-// ([Reprieve]). A suspended hold loses its Failover.
+// ([Reprieve]). A suspended hold loses its Failover. Under a pause, [Reclaim] stands for a request.
 //
 // # Disconnected nodes
 //
@@ -357,7 +363,8 @@
 //	     table with a format below 6.
 //	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
 //	     forfeit before its time is over. The queues of an unwanted hold are empty. A
-//	     Failover excludes a lease, and is allowed where I22 allows a Notice.
+//	     Failover excludes a lease, and is allowed where I22 allows a Notice. Only a pinned hold
+//	     has a PinnedBy. No Returned is in the future. Both need format 7.
 //	I24  The records of hosts are sorted and unique. A table with a format below 6 has none.
 //	I25  Stored counts are sorted and unique. From format 6 on, exactly the holds in slots
 //	     mode have numbers. Every waiter would fit if its locks were free.

@@ -59,12 +59,26 @@ type Vouch struct {
 // leader, because no holder could renew while the cluster had none.
 type Reprieve struct{}
 
+// Reclaim acts like a request for all holds under a pause. Forfeit holds end, and unwanted ones get their
+// head start, so the caller must repeat it. The result is NotHeld if there is no such pause.
+// Reclaim needs [FormatOutages].
+type Reclaim struct {
+	Scope Scope
+	Name  string
+}
+
+func (Reclaim) isCommand()  {}
 func (Vouch) isCommand()    {}
 func (Reprieve) isCommand() {}
 
 // Overdue reports whether the hold's host has been silent for longer than Failover.
 func (h *Hold) Overdue(now Millis) bool {
 	return h.Contact >= ContactLate && now-min(now, h.Renewed) > h.Failover
+}
+
+// MayWork reports whether the hold has a Failover that has not certainly paused its job yet.
+func (h *Hold) MayWork(now Millis) bool {
+	return h.Failover != 0 && now-min(now, h.Renewed) <= h.Failover
 }
 
 // headStart is how long a silent holder has to return after a request has reached the cluster.
@@ -109,6 +123,8 @@ func (m *Machine) loseContact(c *claim) {
 		m.markLate(c)
 	case h.Contact == ContactLate && !slices.ContainsFunc(c.seats(), hasQueue):
 		m.setContact(c, ContactUnwanted, 0)
+	case m.deservesRespite(&h, c.firstReturn()):
+		m.respite(c, c.firstReturn())
 	default:
 		// The end of this hold would count as a run. Requests that it would skip must not end it.
 		h.Contact, h.Run = ContactForfeit, m.confirm(h.Run)
@@ -204,10 +220,32 @@ func (m *Machine) vouch(c Vouch) Result {
 	return Result{}
 }
 
-func (m *Machine) reprieve() Result {
+func (m *Machine) reclaim(c Reclaim) Result {
+	i, found := m.pauses.find(c.Scope, c.Name)
+	if !found {
+		return Result{Code: NotHeld}
+	}
+	for _, h := range m.unrenewedByFence() {
+		switch cl := m.unrenewed[h.Fence]; {
+		case cl == nil, m.pauses[i:i+1].Covering(h.Locks, h.Process.Host) == nil: // it may have ended with an earlier hold
+		case h.Contact == ContactUnwanted:
+			m.setContact(cl, ContactWanted, h.headStart())
+		case h.Contact == ContactForfeit:
+			m.endHold(cl, CauseFailover, "")
+		}
+	}
+	m.grantWaiters()
+	return Result{}
+}
+
+func (m *Machine) unrenewedByFence() []*Hold {
 	holds := m.Unrenewed()
 	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
-	for _, h := range holds {
+	return holds
+}
+
+func (m *Machine) reprieve() Result {
+	for _, h := range m.unrenewedByFence() {
 		if h.Contact >= ContactLate {
 			m.markLate(m.unrenewed[h.Fence])
 		}
@@ -239,6 +277,8 @@ func (m *Machine) checkFailover() error {
 			return fmt.Errorf("I23: fence %d has too long a failover time, or also a lease", h.Fence)
 		case h.Contact != ContactFresh && (h.Failover == 0 || h.Pin.Pinned), h.Due() != 0 && !timed:
 			return fmt.Errorf("I23: fence %d cannot be %v", h.Fence, h.Contact)
+		case h.PinnedBy() != "" && (!h.Pin.Pinned || m.format < FormatOutages):
+			return fmt.Errorf("I23: fence %d names the cause of a pin, but has no pin or is of format %d", h.Fence, m.format)
 		case h.Contact >= ContactLate && (!timed || h.Due() != 0) && !h.Overdue(max(m.now, h.Due())):
 			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
 		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats(), func(s seat) bool { return s.lock.queue.head != nil }):
@@ -248,7 +288,7 @@ func (m *Machine) checkFailover() error {
 	if unrenewed != len(m.unrenewed) {
 		return fmt.Errorf("I8: %d holds are unrenewed, but their index has %d", unrenewed, len(m.unrenewed))
 	}
-	return nil
+	return m.checkReturns()
 }
 
 func appendPin(b []byte, p Pin) []byte { return appendBool(appendUvarints(b, p.Turn), p.Pinned) }

@@ -20,6 +20,8 @@ import (
 // And it adds [NoteHosts], [Forget] and [ByName]. Its snapshots include the records of hosts.
 // Finally, it adds [Terms], [Detail], Hold.Began, [Note], [SetSlots], [Reserve] and [Unreserve].
 // Format 7 adds the periods of schedules to snapshots.
+// It also adds Renew.PinnedBy, Forget.Wait, Acquire.Returned, [NodeReturned] and [Reclaim]. Its snapshots
+// include Wait.Returned and Node.Returned.
 const LatestFormat = 7
 
 // FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
@@ -47,7 +49,10 @@ const FormatPools = 6
 // that may be as long as the schedule's period.
 const FormatQueues = 6
 
-// ErrFormat is the error of [ForFormat] for a command that cannot do without [FormatNotice]. Its text
+// FormatOutages is the first format that knows which waiters were out of contact.
+const FormatOutages = 7
+
+// ErrFormat is the error of [ForFormat] for a command that cannot do without format 6 or 7. Its text
 // is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
 
@@ -55,10 +60,12 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
-	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) {
+	if a, ok := c.(Acquire); ok && !a.Returned && strings.HasSuffix(a.Process.Boot, ByName) {
 		return FormatHosts
 	}
 	switch kindOf(c) {
+	case kindAcquireReturned, kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
+		return FormatOutages
 	case kindNoteHosts, kindForget:
 		return FormatHosts
 	case kindSetSlots, kindReserve, kindUnreserve, kindNote:
@@ -76,6 +83,18 @@ func FormatOf(c Command) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if format < FormatOutages && FormatOf(c) == FormatOutages {
+		switch v := c.(type) {
+		case Acquire:
+			v.Returned = false
+			c = v
+		case Renew:
+			v.PinnedBy = ""
+			c = v
+		default:
+			return nil, ErrFormat
+		}
+	}
 	if format >= FormatNotice || format >= FormatOf(c) {
 		return c, nil
 	}

@@ -91,6 +91,10 @@ type Forget struct {
 	Origins []Origin
 	Fence   Fence // a later hold may belong to a new boot, if its origin has only a name
 	By      string
+
+	// With Wait, a hold whose job may still work by its Failover gets notice instead, as after a
+	// [Break]. That keeps the job of a host that is only cut off apart from the next. It needs [FormatOutages].
+	Wait bool `json:",omitempty"`
 }
 
 func (NoteHosts) isCommand() {}
@@ -123,6 +127,11 @@ func (m *Machine) forget(c Forget) Result {
 		case h.Fence > c.Fence, m.Hold(h.Fence) == nil: // an order may have ended it with an earlier hold
 		case h.Resumed != nil && h.Ending == nil:
 			m.suspendHold(cl, h.Resumed, CauseProcessGone)
+		case c.Wait && h.MayWork(m.now):
+			updated := *h
+			updated.Notice = max(h.Notice, 1) // only a hold with a Notice can be ending
+			m.replaceHold(cl, &updated)
+			m.giveNotice(cl, CauseBroken, c.By)
 		default:
 			m.endHold(cl, CauseBroken, c.By)
 		}

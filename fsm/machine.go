@@ -47,6 +47,8 @@ type Wait struct {
 	Request Acquire
 	Asked   Moment // the request's arrival minus its Age; below [FormatPools], zero without Request.Once
 	Missed  Millis // the time that the table had not counted before Since: see Clock
+
+	Returned Millis `json:",omitempty"` // when the client was last back from an outage; 0 = never
 }
 
 // Waited returns how long the client has been asking.
@@ -62,7 +64,8 @@ type Node struct {
 	Incarnation Incarnation
 	Name        string
 	Nonce       [16]byte
-	Away        bool // disconnected from the leader: its waiters are passed over
+	Away        bool   // disconnected from the leader: its waiters are passed over
+	Returned    Millis `json:",omitempty"` // the time of its latest [NodeReturned]; 0 = none
 }
 
 // Machine is the lock table. It is not safe for concurrent use; the values that
@@ -220,6 +223,10 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.findDeadlocks()
 	case Reprieve:
 		return m.reprieve()
+	case NodeReturned:
+		m.nodeReturned(ask.Node)
+	case Reclaim:
+		return m.reclaim(c)
 	case NoteHosts:
 		return m.noteHosts(c)
 	case Forget:

@@ -165,11 +165,13 @@ const (
 	holdOrphaned
 	holdKeptBy
 	holdFailover
+	holdPinnedBy // needs FormatOutages
 )
 
 func (h *Hold) noticeFlags() byte {
 	return flagIf(h.Notice != 0, holdNotice) | flagIf(h.Ending != nil, holdEnding) |
-		flagIf(h.Orphaned() != nil, holdOrphaned) | flagIf(h.KeptBy() != "", holdKeptBy) | flagIf(h.Failover != 0, holdFailover)
+		flagIf(h.Orphaned() != nil, holdOrphaned) | flagIf(h.KeptBy() != "", holdKeptBy) | flagIf(h.Failover != 0, holdFailover) |
+		flagIf(h.PinnedBy() != "", holdPinnedBy)
 }
 
 // appendNotice writes the flags as a uvarint, and then the fields that are set.
@@ -190,6 +192,9 @@ func appendNotice(b []byte, h *Hold) []byte {
 	if h.Failover != 0 {
 		b = appendFailover(b, h)
 	}
+	if h.PinnedBy() != "" {
+		b = appendString(b, h.PinnedBy())
+	}
 	return b
 }
 
@@ -209,6 +214,9 @@ func (r *reader) notice(h *Hold) {
 	}
 	if flags&holdFailover != 0 {
 		r.failover(h)
+	}
+	if flags&holdPinnedBy != 0 {
+		h.setPin(h.Pin, r.text(MaxKeptBy, "list of processes"))
 	}
 	if flags == 0 || flags != uint64(h.noticeFlags()) {
 		r.fail("a hold without the fields that its flags %#x announce", flags)

@@ -42,6 +42,8 @@ type Tally struct {
 	Holds, Waits int
 	Bound        int // the holds that end with their process, and do not end by silence
 	Attended     int // see [Hold.Attended]
+	SelfFreeing  int // see [Hold.EndsBySilence]
+	Overdue      int // the holds that are unwanted or beyond: see [Contact]
 }
 
 // Attended reports whether the holder stays connected to a node. It has to, if it wants notice or failover.
@@ -61,6 +63,12 @@ func (u *Tally) count(c *claim, n int) {
 	u.Holds += n
 	if c.hold.bound() {
 		u.Bound += n
+	}
+	if c.hold.EndsBySilence() {
+		u.SelfFreeing += n
+	}
+	if c.hold.Contact >= ContactUnwanted {
+		u.Overdue += n
 	}
 	if c.hold.Attended() {
 		u.Attended += n

@@ -159,7 +159,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	updated := *cl.hold
 	updated.refresh(m.now)
 	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn {
-		updated.Pin = c.Pin
+		updated.setPin(c.Pin, c.PinnedBy)
 	}
 	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
 	confirmed := updated.Run != cl.hold.Run

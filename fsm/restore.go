@@ -74,6 +74,11 @@ func restore(b []byte) (*Machine, error) {
 		m.clock = r.clock()
 		r.knownCycles(m)
 	}
+	if m.format >= FormatOutages {
+		for _, s := range m.sessions {
+			s.node.Returned = r.millis()
+		}
+	}
 	r.turns(m)
 	r.away(m)
 	r.removed(m)
@@ -182,6 +187,9 @@ func (r *reader) waits(m *Machine) {
 		}
 		if m.format >= FormatQueues {
 			w.Missed = r.millis()
+		}
+		if m.format >= FormatOutages {
+			w.Returned = r.millis()
 		}
 		if r.err == nil && w.Ticket <= last {
 			r.fail("ticket %d after %d", w.Ticket, last)

@@ -219,7 +219,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		c := Acquire{
 			Owner: owner, ID: a.id("id"), Turn: a.number("turn"), Locks: a.locks(), Block: !a.has("try"), Slots: uint32(a.number("slots")),
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
-			Process: a.process(), Autounlock: a.has("auto"),
+			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"),
 		}
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
@@ -263,6 +263,12 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":
 		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach"), Pin: Pin{a.number("turn"), a.has("pinned")}}
+	case "returned":
+		p.Command = NodeReturned{}
+	case "reclaim":
+		p.Command = Reclaim{Scope: map[string]Scope{"lock": ScopeLock, "host": ScopeHost}[a.word(0)], Name: a.word(1)}
+	case "forget":
+		p.Command = Forget{Origins: []Origin{{Host: a.word(0)}}, Fence: fence, By: "root", Wait: a.has("wait")}
 	case "vouch":
 		p.Command = Vouch{Fences: numbers[Fence](a, "fences"), Lost: a.has("lost")}
 	case "find":

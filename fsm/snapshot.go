@@ -152,8 +152,9 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
 //	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked,
-//	    and from format 6 on with Missed
+//	    from format 6 on with Missed, and from format 7 on with Returned
 //	the Clock, uvarint count, known deadlocks by ticket; only from format 6 on
+//	uvarint Node.Returned of each session; only from format 7 on
 //	uvarint count, turns by time
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
@@ -193,6 +194,11 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	if s.format >= FormatQueues {
 		w.b = appendClock(w.b, s.clock)
 		writeList(w, s.knownCycles, appendCycle)
+	}
+	if s.format >= FormatOutages {
+		for _, o := range s.sessions {
+			w.b = appendUvarints(w.b, o.node.Returned)
+		}
 	}
 	writeList(w, s.turns, appendTurn)
 
@@ -275,6 +281,9 @@ func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
 	}
 	if s.format >= FormatQueues {
 		b = appendUvarints(b, w.Missed)
+	}
+	if s.format >= FormatOutages {
+		b = appendUvarints(b, w.Returned)
 	}
 	return b
 }

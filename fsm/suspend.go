@@ -124,7 +124,8 @@ func (h *Hold) detach() {
 	h.Lease, h.Autounlock = 0, false
 	h.Notice = 0
 	h.forgetDeath()
-	h.Failover, h.Pin, h.Contact = 0, Pin{}, ContactFresh
+	h.Failover, h.Contact = 0, ContactFresh
+	h.setPin(Pin{}, "")
 	h.setDue(0)
 }
 

@@ -6,6 +6,7 @@ type trouble struct {
 	orphaned *Millis
 	keptBy   string
 	due      Millis
+	pinnedBy string
 }
 
 // Orphaned returns when the death of Process was reported, or nil: see [ProcessGone].Unwatched.
@@ -17,12 +18,26 @@ func (h *Hold) KeptBy() string { return h.troubles().keptBy }
 // Due returns when ContactLate or ContactWanted ends, or else 0.
 func (h *Hold) Due() Millis { return h.troubles().due }
 
-func (h *Hold) setOrphaned(at *Millis) { h.setTrouble(trouble{at, h.KeptBy(), h.Due()}) }
-func (h *Hold) setKeptBy(text string)  { h.setTrouble(trouble{h.Orphaned(), text, h.Due()}) }
-func (h *Hold) setDue(at Millis)       { h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), at}) }
+// PinnedBy names the processes that pin the hold, if its holder has said so. It is only shown to people.
+func (h *Hold) PinnedBy() string { return h.troubles().pinnedBy }
+
+func (h *Hold) setOrphaned(at *Millis) { h.setTrouble(trouble{at, h.KeptBy(), h.Due(), h.PinnedBy()}) }
+func (h *Hold) setKeptBy(text string) {
+	h.setTrouble(trouble{h.Orphaned(), text, h.Due(), h.PinnedBy()})
+}
+
+func (h *Hold) setDue(at Millis) { h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), at, h.PinnedBy()}) }
+
+func (h *Hold) setPin(p Pin, by string) {
+	if !p.Pinned {
+		by = ""
+	}
+	h.Pin = p
+	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
+}
 
 // forgetDeath clears Orphaned and KeptBy.
-func (h *Hold) forgetDeath() { h.setTrouble(trouble{due: h.Due()}) }
+func (h *Hold) forgetDeath() { h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()}) }
 
 func (h *Hold) troubles() trouble {
 	if h.trouble == nil {

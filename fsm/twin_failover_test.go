@@ -42,9 +42,12 @@ func (t *twin) queuedLocks() (names []string) {
 }
 
 func (t *twin) loseContact(h *Hold) {
-	switch {
+	switch spared, ok := t.sparedByWaiters(*h); {
 	case h.Contact == ContactFresh:
 		t.markLate(h)
+	case ok:
+		*h = spared
+		t.respites++
 	case h.Contact == ContactLate && !meet(h.Locks, t.queuedLocks()):
 		h.Contact = ContactUnwanted
 		h.setDue(0)

@@ -35,6 +35,7 @@ type twin struct {
 	unix        Millis
 	ahead       *int // of the Unix time over now, when the clocks were last compared
 	missed      Millis
+	respites    int // how often waiters that had returned have spared a hold
 	warned      []Ticket
 	runs        map[string][]Run
 	counts      []SetSlots // all such commands
@@ -91,6 +92,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 	switch c := c.(type) {
 	case FindDeadlocks:
 		return t.findDeadlocks()
+	case NodeReturned, Reclaim, Forget:
+		return t.outageCommand(ask, c)
 	case Vouch, Reprieve:
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:
@@ -235,7 +238,10 @@ func (t *twin) run(ask Ask, c Command) Result {
 				t.holds[i].Contact = ContactFresh
 				t.holds[i].setDue(0)
 				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn {
-					t.holds[i].Pin = c.Pin
+					if t.format < 7 {
+						c.PinnedBy = ""
+					}
+					t.holds[i].setPin(c.Pin, c.PinnedBy)
 				}
 				if h.Run != nil && h.Run.Once && t.now >= h.Run.At.Table+500 {
 					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true, Late: h.Run.Late}
@@ -354,7 +360,8 @@ func (t *twin) suspend(i int, s Suspension, cause Cause) {
 	h.Suspended, h.Resumed = &s, nil
 	h.Notice = 0
 	h.forgetDeath()
-	h.Failover, h.Contact, h.Pin = 0, ContactFresh, Pin{}
+	h.Failover, h.Contact = 0, ContactFresh
+	h.setPin(Pin{}, "")
 	h.setDue(0)
 	t.holds[i] = h
 }
@@ -407,6 +414,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 			t.nodes[i].Away, changed[n.Incarnation] = away, true
 		}
 	}
+	t.comeBack(func(w Wait) bool { return changed[w.Ask.Node] })
 	for _, w := range t.waits {
 		if changed[w.Ask.Node] && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
@@ -490,6 +498,8 @@ func (t *twin) away(w Wait) bool {
 
 func (t *twin) acquire(ask Ask, a Acquire) Result {
 	who := claimant{a.Owner, a.ID}
+	returned := a.Returned && t.format >= 7
+	a.Returned = false
 	if a.Turn != 0 && (t.over[who] || a.Turn < t.turns[who]) {
 		return Result{Code: Superseded}
 	}
@@ -523,7 +533,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			h.forgetDeath()
 			h.setDue(0)
 			if h.Failover, h.Contact = a.Failover, ContactFresh; a.Failover == 0 {
-				h.Pin = Pin{}
+				h.setPin(Pin{}, "")
 			}
 			d := h.Details()
 			d.Reason, d.Replace = cmp.Or(terms.Reason, d.Reason), terms.Replace
@@ -563,8 +573,13 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
-				t.want(Wait{Request: a}, t.queuedLocks())
+				queued := t.queuedLocks()
 				t.waits[i].Ask, t.waits[i].Request = ask, a
+				if returned {
+					t.waits[i].Returned = t.now
+				}
+				t.comeBack(func(o Wait) bool { return o.Ticket == w.Ticket })
+				t.want(Wait{Request: a}, queued)
 				t.event(EventRenewed, waitEvent(t.waits[i]))
 				t.noteAway(t.away(w), t.waits[i])
 				again := t.waits[i]
@@ -585,6 +600,11 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	}
 	t.settle()
 	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Missed: t.missed, Request: a}
+	node, _ := t.find(ask.Node)
+	w.Returned = node.Returned
+	if returned || t.format >= 7 && a.Block && a.Turn > 1 {
+		w.Returned = t.now
+	}
 	if a.Once != 0 || t.format >= 6 {
 		w.Asked = Moment{Table: t.now - min(t.now, a.Age), Unix: t.unix - min(t.unix, a.Age)}
 	}
@@ -602,6 +622,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		return Result{Code: Granted, Fence: h.Fence, Slots: h.Details().Numbers, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
+	t.spareUnwanted(w)
 	t.want(w, t.queuedLocks())
 	if !a.Block && t.readyWithout(w, ContactWanted, ContactForfeit) != nil {
 		r.Reason = ReasonHeadStart
@@ -831,7 +852,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(460) {
+	for seed := range int64(520) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -843,6 +864,11 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		s.failover, s.pools = seed >= 320 && seed < 405, seed >= 380
 		if seed >= 280 && !s.pools {
 			m.format, simple.format = FormatNotice, FormatNotice
+		}
+		if seed >= 460 {
+			s.failover, s.outages, s.pools = true, true, seed >= 510
+			m.format = min(FormatNotice+uint64(seed%10), FormatOutages)
+			simple.format = m.format
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -919,6 +945,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		}
 		compareTables(t, m, simple)
 		revoked += len(simple.revoked)
+		extras["respite"] += simple.respites
 	}
 	if granted < 3_000 || queued < 3_000 || reconnected < 500 {
 		t.Errorf("got %d grants, %d waits and %d waiters that were connected again: too few for a useful test", granted, queued, reconnected)
@@ -929,7 +956,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

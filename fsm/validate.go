@@ -65,7 +65,11 @@ func Validate(c Command) error {
 		if c.Fence == 0 {
 			return errFence
 		}
-		return checkText("owner", c.Owner, MaxOwner)
+		return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy))
+	case Reclaim:
+		return Unpause(c).validate()
+	case NodeReturned:
+		return nil
 	case NodeJoin:
 		switch {
 		case c.Name == "":

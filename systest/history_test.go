@@ -14,7 +14,7 @@ func TestHistoryTellsWhoHeldAndWhoBrokeALock(t *testing.T) {
 	}
 	f := start(t, farm.Options{Servers: 1, Agents: 1, Hosts: true})
 	server, agent, u := f.Nodes[0], f.Nodes[1], newUser(t, f)
-	u.until(server, "lockctl status --json", `"format": 6`)
+	u.until(server, "lockctl status --json", `"format": 7`)
 	u.start(agent, "echo exit 3 >job.sh; lockersh --lock db/a -- sh job.sh secret").want(3, "")
 	u.start(server, "lockersh --lock db/b --for $$ && lockctl break db/b --by =eve >/dev/null && lockctl runs db/b").
 		want(0, `HOST .*\n.* lost: broken .*_ann +=eve\n`)
