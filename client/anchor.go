@@ -68,6 +68,9 @@ func (l *Locker) anchorVia(ctx context.Context, c *conn, fence uint64, p process
 		// The failure is not wrapped: errAgain would make the caller ask the other servers in vain.
 		err = fmt.Errorf("%w: %v, and the node of this host gave no anchor: %v", ErrElsewhere, c.at, failure)
 	}
+	if errors.Is(err, ErrElsewhere) && l.isAway(c.at) {
+		return fmt.Errorf("%w, and %w", ErrNodeDown, err)
+	}
 	return err
 }
 

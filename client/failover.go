@@ -25,6 +25,14 @@ func (o *Options) pin() transport.Pin {
 	return transport.Pin{Turn: uint64(bootTime().Microseconds()), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
 }
 
+// pinnedBy asks Hooks.PinnedBy.
+func (o *Options) pinnedBy(p transport.Pin) string {
+	if !p.Pinned || o.Hooks.PinnedBy == nil {
+		return ""
+	}
+	return oneLine(o.Hooks.PinnedBy(), '?', transport.MaxProcesses)
+}
+
 // StandIn renews a hold with Options.Failover for a Locker that cannot, for example because its
 // process is stopped. It must run on the same host. Pass that Locker's options as o, with the hooks
 // Renewed and Pinned of the caller. Unlike with [Adopt], a loss is still reported to that Locker.

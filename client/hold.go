@@ -1,12 +1,14 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -72,6 +74,7 @@ type hold struct {
 	conn    *conn
 	renewed time.Duration // start of the current lease, on CLOCK_BOOTTIME
 	last    endpoint      // the server of the latest connection; only the monitor uses it
+	refused bool          // Hooks.KeyRefused has been called since the latest connection
 	standIn bool          // another Locker has the hold: see StandIn
 
 	lost chan Loss // closed after the first loss, or when the monitor has ended
@@ -184,6 +187,7 @@ func (h *hold) renewal() *transport.Request {
 	q := h.l.newRequest(transport.VerbRenew)
 	q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
+	q.Processes = h.l.opts.pinnedBy(q.Pin)
 	return &q
 }
 
@@ -232,7 +236,15 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) (loss *Loss) {
 	ctx, cancel := context.WithTimeout(ctx, min(limit, answerTime))
 	defer cancel()
-	_ = h.l.tryEachFrom(ctx, first, connect, func(c *conn) error {
+	var refusal atomic.Pointer[error] // the error of a server that is down would hide it
+	open := func(ctx context.Context, at endpoint, o *Options) (*conn, error) {
+		c, err := connect(ctx, at, o)
+		if keys.Refused(err) {
+			refusal.Store(&err)
+		}
+		return c, err
+	}
+	err := h.l.tryEachFrom(ctx, first, open, func(c *conn) error {
 		ctx, cancel := context.WithTimeout(ctx, pingAnswer)
 		defer cancel()
 		asked := bootTime()
@@ -249,11 +261,26 @@ func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) 
 			return nil
 		}
 		if c.close(); loss == nil {
-			return errAgain
+			return &againError{cmp.Or(err, errAgain)}
 		}
 		return nil
 	})
+	if r := refusal.Load(); r != nil && err != nil {
+		err = *r
+	}
+	h.reportRefusal(err)
 	return loss
+}
+
+// reportRefusal passes the result of an attempt to reconnect to Hooks.KeyRefused, if it is news.
+func (h *hold) reportRefusal(err error) {
+	switch {
+	case err == nil:
+		h.refused = false
+	case keys.Refused(err) && !h.refused:
+		h.refused = true
+		h.l.opts.Hooks.KeyRefused(err)
+	}
 }
 
 // left returns how much longer the client may rely on the hold if no server can be reached.

@@ -61,7 +61,12 @@ func (l *Locker) Lock(ctx context.Context) error {
 	ask := func(c *conn) error { return a.try(ctx, c) }
 	err := errAgain
 	if c := l.takeIdle(); c != nil {
-		err = ask(c)
+		leave := l.seekHome(c.at)
+		if leave {
+			c.close()
+		} else {
+			err = ask(c)
+		}
 	}
 	if errors.Is(err, errAgain) {
 		err = l.tryServers(ctx, a.retries, connect, ask)
@@ -131,6 +136,7 @@ func (a *attempt) try(ctx context.Context, c *conn) error {
 	a.queued, a.asking = false, c
 	err := a.ask(ctx, c)
 	a.asking = nil
+	a.retries.loseContact(c.overdue.failing)
 	if !errors.Is(err, ErrTimeout) {
 		a.inQueue.Store(false)
 	}
@@ -169,10 +175,16 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		r, err := c.next(ctx, deadline)
 		switch {
 		case errors.Is(err, errSilent) && answered:
+			leave := a.queued && a.seekHome(c.at)
+			if leave {
+				a.noteUnanswered(c)
+				return again("lock server %v: %w", c.at, errOvertaken)
+			}
 			if left := transport.ServerSilence - transport.Silence(c.nc); left > 0 {
 				deadline = time.Now().Add(left)
 				continue
 			}
+			a.retries.loseContact(time.Now().Add(-transport.ServerSilence))
 			a.queued = true
 			a.noteUnanswered(c)
 			return again("lock server %v: %w", c.at, errHostSilent)
@@ -208,6 +220,7 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 		default:
 			if a.noteProgress(r); a.queued {
 				c.overdue.expect(time.Duration(max(a.place, 1)) * placePause)
+				c.overdue.queued = true
 			}
 		}
 	}
@@ -232,6 +245,7 @@ func (a *attempt) noteProgress(r transport.Reply) {
 	case transport.ReplyWaiting:
 		a.queued = true
 		a.inQueue.Store(true)
+		a.retries.lost = time.Time{}
 		a.closeSilent()
 		if !a.waited {
 			owner := r.Owner
@@ -259,7 +273,7 @@ func (a *attempt) request() *transport.Request {
 	q.Lease = a.opts.Lease
 	o := &a.opts
 	q.Extras = transport.Extras{Priority: o.Priority, Record: o.Record, Once: o.Once, Retry: o.Retry, Inside: o.Inside, NoDeadlock: o.FailOnDeadlock}
-	q.Failover = o.Failover
+	q.Failover, q.Returned = o.Failover, a.retries.hadOutage()
 	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 || o.Failover > 0)
 	q.Take, q.Newest, q.Replace, q.Ticket = o.Take, o.Newest, o.Replace, o.ticket
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)

@@ -41,6 +41,7 @@ type Locker struct {
 // commons is the part of a Locker that all Lockers of a Client share.
 type commons struct {
 	servers   servers
+	home      home
 	host      string               // this host's name: see FQDN
 	boot      string               // the scope in which Options.PID is valid: see pidprobe.Here
 	start     uint64               // start time of the process Options.PID, to detect a reused pid; 0 if unknown
@@ -72,6 +73,9 @@ func New(o Options) (*Locker, error) {
 		return nil, err
 	}
 	c := &commons{servers: servers{seek.NewList(list)}, host: FQDN(), boot: pidprobe.Here()}
+	if first := c.servers.first(); first.IsLocal() {
+		c.home.name = first.Name
+	}
 	if p, err := pidprobe.Lookup(int32(o.PID)); err == nil {
 		c.start = p.Start
 	}

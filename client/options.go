@@ -178,7 +178,7 @@ type Options struct {
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and
-// BreakLock. Except for Renewed and Pinned, a hook runs in the goroutine that called the method of the
+// BreakLock. Except for Renewed and the hooks below it, a hook runs in the goroutine that called the method of the
 // Locker. The method continues when the hook returns. If several goroutines use the Locker,
 // several hooks can run at the same time. Any hook may be nil. With the default retries, Retry is
 // called after an outage of 1 s, and then every 30 s.
@@ -199,6 +199,13 @@ type Hooks struct {
 	// True means that the work cannot be paused. The hold then does not fail over until a later renewal
 	// says otherwise.
 	Pinned func() bool
+	// PinnedBy is asked after Pinned has returned true. It names the cause for people, such as
+	// "sudo (pid 4711)". A long text is cut.
+	PinnedBy func() string
+	// KeyRefused reports that a holder cannot reconnect, because the servers refuse its key or
+	// certificate. It is called once for each loss of contact, and must return soon. The client keeps
+	// trying, and reads its key files again each time.
+	KeyRefused func(err error)
 }
 
 func (o *Options) setDefaults() error {
@@ -329,6 +336,9 @@ func (h *Hooks) printTo(w io.Writer) {
 	}
 	if h.Broke == nil {
 		h.Broke = func(owner string) { printEvent("Broke lock from %s", transport.Printable(owner)) }
+	}
+	if h.KeyRefused == nil {
+		h.KeyRefused = func(err error) { printEvent("Unable to reconnect (%v)", err) }
 	}
 	if h.Retry == nil {
 		h.Retry = func(delay time.Duration, _ error) {

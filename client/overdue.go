@@ -40,6 +40,9 @@ type overdue struct {
 	pause  time.Duration
 	check  *check
 
+	queued  bool      // the client waits for a busy lock, so the answer is not late yet
+	failing time.Time // since when the checks have found no working server; zero after a successful one
+
 	// conn.next waits for both. At most one is set.
 	due     time.Time
 	checked <-chan struct{}
@@ -48,7 +51,7 @@ type overdue struct {
 // expect starts checks unless a reply comes within pause.
 func (o *overdue) expect(pause time.Duration) {
 	if o.locker != nil {
-		o.since, o.pause = time.Now(), pause
+		o.since, o.pause, o.queued = time.Now(), pause, false
 		o.schedule(o.since)
 	}
 }
@@ -62,12 +65,22 @@ func (o *overdue) schedule(now time.Time) {
 func (o *overdue) stop() { o.due, o.checked = time.Time{}, nil }
 
 func (o *overdue) startCheck(at endpoint) {
-	o.check = o.locker.check(at)
+	var patience time.Duration
+	if o.queued {
+		patience = at.Patience()
+	}
+	o.check = o.locker.check(at, patience)
 	o.due, o.checked = time.Time{}, o.check.done
 }
 
 // finishCheck returns an error if the client should leave the server.
 func (o *overdue) finishCheck(at endpoint) error {
+	switch {
+	case o.check.failed && o.failing.IsZero():
+		o.failing = o.check.began
+	case !o.check.failed && o.check.best == at:
+		o.failing = time.Time{}
+	}
 	if o.check.best == at {
 		o.schedule(time.Now())
 		return nil
@@ -82,6 +95,9 @@ func (o *overdue) finishCheck(at endpoint) error {
 type check struct {
 	done chan struct{}
 	best endpoint // the checked server, unless another one has answered sooner
+
+	began  time.Time
+	failed bool // no server has answered
 }
 
 // clusterKey is equal for Lockers that reach the same servers in the same way.
@@ -98,17 +114,18 @@ func (l *Locker) cluster() clusterKey {
 }
 
 type checkKey struct {
-	cluster clusterKey
-	at      endpoint
+	cluster  clusterKey
+	at       endpoint
+	patience time.Duration
 }
 
 // checks has the running and the very recent *check for each checkKey. All Lockers of the process
 // share them.
 var checks sync.Map
 
-// check returns a check of a server, which ends within answerTime.
-func (l *Locker) check(at endpoint) *check {
-	key, k := checkKey{l.cluster(), at}, &check{done: make(chan struct{}), best: at}
+// check returns a check of a server, which ends within answerTime. For patience, see seek.Race.
+func (l *Locker) check(at endpoint, patience time.Duration) *check {
+	key, k := checkKey{l.cluster(), at, patience}, &check{done: make(chan struct{}), best: at, began: time.Now()}
 	if shared, ok := checks.LoadOrStore(key, k); ok {
 		return shared.(*check)
 	}
@@ -116,7 +133,7 @@ func (l *Locker) check(at endpoint) *check {
 		ctx, cancel := context.WithTimeout(context.Background(), answerTime)
 		defer cancel()
 		race := seek.Race[struct{}]{
-			List: seek.NewList(l.servers.Names()), First: at, Discard: func(struct{}) {},
+			List: seek.NewList(l.servers.Names()), First: at, Patience: patience, Discard: func(struct{}) {},
 			Open: func(ctx context.Context, s endpoint) (_ struct{}, err error) {
 				if err = l.readAt(ctx, s); err == nil && s.Addr != at.Addr {
 					err = sleep(ctx, checkLead)
@@ -124,7 +141,9 @@ func (l *Locker) check(at endpoint) *check {
 				return
 			},
 		}
-		if _, best, err := race.Run(ctx); err == nil && best.Addr != at.Addr {
+		_, best, err := race.Run(ctx)
+		k.failed = err != nil
+		if err == nil && best.Addr != at.Addr {
 			k.best = best
 		}
 		close(k.done)

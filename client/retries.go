@@ -34,6 +34,20 @@ type retries struct {
 
 	failed           int // the rounds that count
 	giveUp, reportAt time.Time
+
+	lost time.Time // since when no server has worked; zero while one does
+}
+
+// loseContact notes that no server has worked since a time, unless that time is zero.
+func (r *retries) loseContact(since time.Time) {
+	if r.lost.IsZero() {
+		r.lost = since
+	}
+}
+
+// hadOutage reports whether the client has been without a working server for longer than an election takes.
+func (r *retries) hadOutage() bool {
+	return !r.lost.IsZero() && time.Since(r.lost) > seek.LocalPatience
 }
 
 func (l *Locker) retries() *retries {

@@ -41,10 +41,12 @@ type connector func(context.Context, endpoint, *Options) (*conn, error)
 // tryServers repeats tryEachOnce as long as r allows.
 func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f func(*conn) error) error {
 	for {
+		began := time.Now()
 		err := l.tryEachOnce(ctx, open, f)
 		if !errors.Is(err, errAgain) {
 			return err
 		}
+		r.loseContact(began)
 		if isNoLeader(err) && !r.hadNoLeader {
 			r.hadNoLeader = true
 			r.hurry() // an election is usually over soon
@@ -94,9 +96,11 @@ func (l *Locker) tryEachFrom(ctx context.Context, first endpoint, open connector
 // raceServers is tryEachOnce for several servers. Only handshakes race: a request goes to one server
 // at a time.
 func (l *Locker) raceServers(ctx context.Context, first endpoint, open connector, f func(*conn) error) error {
+	l.seekHome(l.servers.first())
 	race := seek.Race[*conn]{
 		List:       l.servers.List,
 		First:      first,
+		Patience:   l.homePatience(ctx),
 		Open:       func(ctx context.Context, at endpoint) (*conn, error) { return l.greet(ctx, open, at) },
 		Discard:    (*conn).close,
 		Tried:      make(map[endpoint]bool),

@@ -27,6 +27,10 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 			h.l.servers.Demote(h.conn.at)
 			return nil
 		case fired:
+			leave := h.l.seekHome(h.conn.at)
+			if leave {
+				return nil
+			}
 			if p.ping(now) != nil {
 				return nil
 			}

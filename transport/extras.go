@@ -15,7 +15,7 @@ const (
 	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
 	FeatureWhy      = "why"
 	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
-	FeatureFailover = "failover" // the settings failover, pinned and stand_in
+	FeatureFailover = "failover" // the settings failover, pinned and stand_in; early servers ignore returned
 	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 )
 
@@ -53,11 +53,12 @@ type Extras struct {
 	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
 	Probe     bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
 	Now       bool          // for a BREAK_LOCK: give no notice
-	Processes string        // for KEPT_BY: one line of text
+	Processes string        // for KEPT_BY, and for a RENEW that pins: one line of text
 	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
 
 	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
 	Pin      Pin           // for a RENEW of such a hold
+	Returned bool          // for a LOCK: the client has been out of contact with the cluster until now
 	StandIn  bool          // for a RENEW: the hold's notices stay with their connection
 
 	Take    uint32 // for a LOCK: the number of slots, or of names
@@ -158,6 +159,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 		}
 		dst = appendLine(dst, "pinned", pinned, strconv.FormatUint(x.Pin.Turn, 10))
 	}
+	if x.Returned {
+		dst = appendBool(dst, "returned", true)
+	}
 	if x.StandIn {
 		dst = appendBool(dst, "stand_in", true)
 	}
@@ -234,6 +238,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 			return Faultf(WordBadRequest, "pinned needs 0 or 1, and then a turn of 1 or more")
 		}
 		x.Pin = Pin{Turn: n, Pinned: isTrue(rest)}
+	case "returned":
+		x.Returned = isTrue(rest)
 	case "stand_in":
 		x.StandIn = isTrue(rest)
 	case "probe":

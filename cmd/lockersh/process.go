@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -54,9 +56,11 @@ func lockForProcess(s *settings) (code int, err error) {
 	// come too late, so check here too. Ignore errors other than ErrElsewhere: awaitLock retries,
 	// and reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
-		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
-		defer cancel()
-		if err := l.CheckAnchor(ctx, earlier[0]); errors.Is(err, client.ErrElsewhere) {
+		err := s.awaitNode(signals, func(ctx context.Context) error { return l.CheckAnchor(ctx, earlier[0]) })
+		switch {
+		case errors.As(err, new(signalled)):
+			return exitStatus(err), err
+		case errors.Is(err, client.ErrElsewhere):
 			return exitUnavailable, unwatched(s.process, err)
 		}
 	}
@@ -80,12 +84,17 @@ func lockForProcess(s *settings) (code int, err error) {
 	// Check that a node on this host watches the process, by asking for an anchor (see takeAnchor),
 	// which only such a node grants. A node on another host cannot see the process exit, and would
 	// never release the lock.
-	ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
-	defer cancel()
-	anchor, anchorErr := l.Anchor(ctx)
+	anchorErr := s.awaitNode(signals, func(ctx context.Context) error {
+		anchor, err := l.Anchor(ctx)
+		if err == nil {
+			anchor.Close()
+		}
+		return err
+	})
 	switch {
 	case anchorErr == nil:
-		anchor.Close()
+	case errors.As(anchorErr, new(signalled)):
+		return exitStatus(anchorErr), anchorErr
 	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit:
 		// The lock then ends when the time of --hold has passed.
 	default:
@@ -109,6 +118,30 @@ func lockForProcess(s *settings) (code int, err error) {
 		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.process, showNames(got))
 	}
 	return 0, nil
+}
+
+// nodeRestartTime is how long --for waits for the node of this host.
+const nodeRestartTime = 30 * time.Second
+
+// awaitNode repeats a request for an anchor while the node of this host may be restarting. A hold with
+// a time limit needs no node, so it does not wait.
+func (s *settings) awaitNode(signals <-chan os.Signal, ask func(context.Context) error) error {
+	giveUp := time.Now().Add(min(nodeRestartTime, cmp.Or(s.locker.WaitLimit, nodeRestartTime)))
+	var backoff seek.Backoff
+	for {
+		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
+		err := ask(ctx)
+		cancel()
+		down := errors.Is(err, client.ErrNodeDown) || errors.Is(err, syscall.ECONNREFUSED)
+		if !down || s.locker.HoldLimit != client.NoLimit || time.Now().After(giveUp) {
+			return err
+		}
+		select {
+		case <-time.After(backoff.Next()):
+		case sig := <-signals:
+			return signalled(sig.(syscall.Signal))
+		}
+	}
 }
 
 // reportChoice tells the caller of --for what the cluster has chosen.

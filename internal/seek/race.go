@@ -17,11 +17,14 @@ const LocalPatience = 5 * time.Second
 // The node of the client's own host gets more time. It is late when the whole cluster is, and the TLS
 // handshakes of all jobs of a farm would then keep the servers from recovering.
 func (s Server) Patience() time.Duration {
-	if strings.HasPrefix(s.Name, "localhost:") {
+	if s.IsLocal() {
 		return LocalPatience
 	}
 	return Stagger
 }
+
+// IsLocal reports whether the server is listed as the node of the client's own host.
+func (s Server) IsLocal() bool { return strings.HasPrefix(s.Name, "localhost:") }
 
 // lookupTime limits the lookup of a name. It allows for one name server that does not answer.
 const lookupTime = 10 * time.Second
@@ -38,6 +41,9 @@ type Race[T any] struct {
 
 	// First, if not zero, is tried before the list.
 	First Server
+	// Patience applies if the race begins with a local server. Unless that server fails, no other
+	// host is tried for so long.
+	Patience time.Duration
 	// Tried, if not nil, lets the caller go on with the other servers when the winner has failed it.
 	// Run adds the servers that fail, are overtaken, or win. It fails when no other server is left.
 	Tried map[Server]bool
@@ -122,6 +128,10 @@ func (h *heat[T]) run(ctx context.Context, staggered bool) (won outcome[T], over
 	defer cancel()
 	timer := time.NewTimer(Stagger)
 	defer timer.Stop()
+	var patientUntil time.Time
+	if len(h.fresh) > 0 && h.fresh[0].IsLocal() {
+		patientUntil = time.Now().Add(h.Patience)
+	}
 	start := func(queue *[]Server) {
 		s := (*queue)[0]
 		*queue, h.running = (*queue)[1:], append(h.running, s)
@@ -131,6 +141,8 @@ func (h *heat[T]) run(ctx context.Context, staggered bool) (won outcome[T], over
 	for due := false; len(h.fresh) > 0 || slices.ContainsFunc(h.running, h.isUntried); {
 		switch {
 		case due && !staggered:
+		case len(h.fresh) > 0 && !h.fresh[0].IsLocal() && slices.ContainsFunc(h.running, Server.IsLocal) && time.Now().Before(patientUntil):
+			timer.Reset(time.Until(patientUntil))
 		case len(h.fresh) > 0:
 			start(&h.fresh)
 		case due && len(h.spare) > 0:

@@ -19,7 +19,7 @@ func raceOf(names string, open *atomic.Int32) Race[string] {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		for ip := range strings.FieldsSeq(map[string]string{"three": "192.0.2.1 192.0.2.2 192.0.2.3", "dual": "2001:db8::1 2001:db8::2 192.0.2.2"}[host]) {
+		for ip := range strings.FieldsSeq(map[string]string{"localhost": "192.0.2.1", "three": "192.0.2.1 192.0.2.2 192.0.2.3", "dual": "2001:db8::1 2001:db8::2 192.0.2.2"}[host]) {
 			ips = append(ips, net.IPAddr{IP: net.ParseIP(ip)})
 		}
 		return ips, nil
@@ -98,4 +98,18 @@ func TestRoundEndsWithoutWaitingForAHungServer(t *testing.T) {
 			t.Errorf("got the winners %s after %v", winners, time.Since(began))
 		}
 	})
+}
+
+func TestRaceIsPatientOnlyWithALocalServerAtTheFront(t *testing.T) {
+	const patience = 4 * time.Second
+	for names, want := range map[string]time.Duration{"localhost:1 /up": patience, "/hung /up": Stagger, "/off localhost:1 /up": Stagger} {
+		synctest.Test(t, func(t *testing.T) {
+			race, began := raceOf(names, new(atomic.Int32)), time.Now()
+			race.Patience = patience
+			got, _, err := race.Run(t.Context())
+			if got != "/up" || time.Since(began) != want {
+				t.Errorf("%s: got %q and %v after %v, want /up after %v", names, got, err, time.Since(began), want)
+			}
+		})
+	}
 }

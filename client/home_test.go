@@ -1,0 +1,47 @@
+package client
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+func TestBusyLockerReturnsHome(t *testing.T) {
+	agent := newFake(t, 2, nil)
+	server := newFake(t, 2, agent.table)
+	l := newLocker(t, Options{}, agent, server)
+	l.home.name = agent.addr()
+	lockOnce := func() {
+		err := l.Lock(t.Context())
+		if err == nil {
+			err = l.Unlock(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	agent.setDown(true)
+	lockOnce()
+	agent.setDown(false)
+	until(t, "a request at the agent", func() bool {
+		l.home.due = time.Unix(1, 0)
+		lockOnce()
+		return len(agent.requests(transport.VerbLock)) > 0
+	})
+}
+
+func TestChecksOfTheHomeAreSpreadOut(t *testing.T) {
+	seconds := make(map[time.Duration]bool)
+	for range 200 {
+		var h home
+		due := h.checkIsDue(true)
+		if due || time.Until(h.due) > maxHomePause {
+			t.Fatalf("due at once: %v; next check in %v", due, time.Until(h.due))
+		}
+		seconds[time.Until(h.due)/time.Second] = true
+	}
+	if len(seconds) < 10 {
+		t.Errorf("200 clients check in only %d different seconds", len(seconds))
+	}
+}
