@@ -159,6 +159,7 @@ func (n *Node) open() error {
 		n.life.run(n.roster.gossip.Run) // only now, because it reads Raft's configuration
 	}
 	n.life.run(n.resync.recoverClaims)
+	n.life.run(n.reportReturns)
 	if x, ok := n.cfg.Executor.(Recoverer); ok {
 		n.life.run(func() { x.Recover(n.life.ctx, &TaskLocks{Table: tableForTasks{n}}) })
 	}

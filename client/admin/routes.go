@@ -76,12 +76,6 @@ func (c *Client) Hosts(ctx context.Context) ([]api.Host, error) {
 	return call[[]api.Host](ctx, c, get("/v1/hosts"))
 }
 
-// Forget ends the holds and waiters of a host that is down, and returns them. It refuses a host that
-// still answers. It is for administrators.
-func (c *Client) Forget(ctx context.Context, r api.ForgetRequest) (api.Locks, error) {
-	return call[api.Locks](ctx, c, post("/v1/forget", r))
-}
-
 // LockQuery selects locks. The zero value selects all.
 type LockQuery struct {
 	Lock   string // only the lock with this name
@@ -157,6 +151,13 @@ func (c *Client) Pauses(ctx context.Context) (api.Pauses, error) {
 // Pause stops new grants of locks, or to a host, until [Client.Resume]. It is for administrators.
 func (c *Client) Pause(ctx context.Context, r api.PauseRequest) (api.Pause, error) {
 	return call[api.Pause](ctx, c, post("/v1/pause", r))
+}
+
+// Reclaim treats the overdue holds under a pause as a request for their locks would: they get a few
+// seconds to return, and a later call ends them. Call it while you wait for Pause.Holds to reach 0, as
+// long as Pause.Overdue is above 0. It is for administrators.
+func (c *Client) Reclaim(ctx context.Context, r api.PauseRequest) (api.Pauses, error) {
+	return call[api.Pauses](ctx, c, post("/v1/reclaim", r))
 }
 
 // Resume ends a pause. It is for administrators.

@@ -64,8 +64,9 @@ type Pause struct {
 	By      string `json:"by"`
 	Reason  string `json:"reason,omitempty"`
 	Ago     int64  `json:"ms_ago"`
-	Holds   int    `json:"holds"`   // number of holds of the paused locks, or on the paused host; suspended holds do not count
-	Waiters int    `json:"waiters"` // number of waiters for the paused locks, or on the paused host
+	Holds   int    `json:"holds"`             // number of holds of the paused locks, or on the paused host; suspended holds do not count
+	Overdue int    `json:"overdue,omitempty"` // how many of Holds POST /v1/reclaim can end
+	Waiters int    `json:"waiters"`           // number of waiters for the paused locks, or on the paused host
 }
 
 // Pauses is the answer to GET /v1/pauses.

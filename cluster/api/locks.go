@@ -29,9 +29,11 @@ type Hold struct {
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
-	Failover int64 `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
-	Overdue  bool  `json:"overdue,omitempty"`     // its host has been silent for longer than that
-	Pinned   bool  `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over
+	Failover int64  `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
+	Overdue  bool   `json:"overdue,omitempty"`     // its host has been silent for longer than that
+	Pinned   bool   `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over
+	PinnedBy string `json:"pinned_by,omitempty"`   // names that process
+	Vouched  bool   `json:"vouched,omitempty"`     // its holder has stopped renewing it; it stays because its host's node sees the process
 
 	Used     uint32   `json:"used,omitempty"`    // how many slots of Lock all holders have together
 	Numbers  []uint32 `json:"numbers,omitempty"` // this hold's slots, from 0: the same amount for each of Locks

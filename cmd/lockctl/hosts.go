@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -47,7 +48,7 @@ func (p *program) printHosts(list []api.Host) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\n", plain(h.Name), orDash(h.Boot), plain(h.State), contact, h.Holds, h.Waiters)
 		if h.Holds > 0 && (h.State == api.HostSilent || h.State == api.HostUnwatched) {
 			state := strings.TrimSuffix(plain(h.State+"; "+h.Note), "; ")
-			advice = append(advice, fmt.Sprintf("%s is %s; if it is down, run %s", plain(h.Name), state, explain.ForgetCommand(h.Name)))
+			advice = append(advice, fmt.Sprintf("%s is %s; %s", plain(h.Name), state, explain.HostAdvice(h)))
 		}
 	}
 	w.Flush()
@@ -94,11 +95,11 @@ func (p *program) forgetCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "forget HOST",
 		Short: "Free all locks of a host that is down",
-		Long: `forget says that this boot of HOST is over. It ends the host's holds and waiters in one step, and
-lists them. It refuses a host that still answers. For pidwatch, the host's processes have ended.
+		Long: `forget says that this boot of HOST is over. It ends the host's holds and waiters, and lists them. It
+refuses a host that still answers. It waits until jobs with --failover must have paused. For pidwatch, the host's processes have ended.
 
-Make sure that the host is down. If it is only cut off, its jobs run beside the next ones until it
-returns. lockersh then ends them.`,
+Make sure that the host is down. If it is only cut off, its other jobs run beside the next ones until
+it returns. lockersh then ends them.`,
 		Example: `  lockctl forget n7 --dry-run
   lockctl forget n7`,
 		Args: cobra.ExactArgs(1),
@@ -107,7 +108,7 @@ returns. lockersh then ends them.`,
 				return errors.New("the name of the host is empty")
 			}
 			p.findAdminSocket(cmd, sameCluster)
-			t, err := show(cmd, p, with((*admin.Client).Forget, req), func(t api.Locks) { p.printForgotten(t, req) })
+			t, err := show(cmd, p, p.forget(req), func(t api.Locks) { p.printForgotten(t, req) })
 			if err == nil && len(t.Holds)+len(t.Waiters)+t.Boots == 0 {
 				err = fmt.Errorf("%w: %s has no holds and no waiters: see lockctl hosts", errRefused, strings.TrimSpace(plain(req.Host+" "+req.Boot)))
 			}
@@ -115,8 +116,29 @@ returns. lockersh then ends them.`,
 		},
 	}
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be freed")
+	c.Flags().BoolVar(&req.Now, "now", false, "do not wait until jobs with --failover must have paused")
 	c.Flags().StringVar(&req.Boot, "boot", "", "the `boot` that is over, as lockctl hosts shows it, if several have this name")
 	return c
+}
+
+// forget is like admin.Client.Forget, but announces its wait.
+func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
+	return func(c *admin.Client, ctx context.Context) (api.Locks, error) {
+		t, err := c.BeginForget(ctx, req)
+		if err != nil || req.DryRun {
+			return t, err
+		}
+		var longest int64
+		for _, h := range t.Holds {
+			if h.Ending != nil {
+				longest = max(longest, h.Ending.Left)
+			}
+		}
+		if longest > 0 {
+			fmt.Fprintf(p.errs, "lockctl: waiting up to %s, until the jobs with --failover must have paused; if %s is certainly down, use --now\n", duration(longest), plain(req.Host))
+		}
+		return t, c.AwaitForgotten(ctx, t)
+	}
 }
 
 func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {

@@ -156,6 +156,12 @@ func holdMode(h api.Hold) string {
 	if h.Doubt != nil {
 		mode += ", " + h.Doubt.State
 	}
+	if h.Pinned {
+		mode += ", pinned"
+	}
+	if h.Vouched {
+		mode += ", vouched"
+	}
 	if h.Ending != nil {
 		mode += ", ending"
 	}

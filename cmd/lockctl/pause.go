@@ -80,7 +80,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 	}
-	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended")
+	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended; ends overdue ones")
 	return c
 }
 
@@ -142,6 +142,12 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 			// Holds == 0 alone is not enough. A restored or recovered cluster may have lost some holds, and
 			// their jobs may still run while the cluster settles (SettleMS > 0).
 			return nil
+		case all.Pauses[i].Overdue > 0:
+			// Such a hold must end. Otherwise its job would go on when its host returns.
+			_, err := ask(ctx, p, with((*admin.Client).Reclaim, api.PauseRequest{Scope: pause.Scope, Name: pause.Name}))
+			if err != nil {
+				return err
+			}
 		}
 		select {
 		case <-ctx.Done():

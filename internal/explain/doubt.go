@@ -21,7 +21,26 @@ func Doubt(h api.Hold) string {
 	if !Stuck(h) {
 		return text + "; the lock comes free by itself"
 	}
+	if h.Pinned {
+		text += ", and the hold is " + Pin(h.PinnedBy)
+	}
 	return text + "; if it is down, run " + ForgetCommand(h.Host)
+}
+
+// HostAdvice says how the locks of a silent or unwatched host come free.
+func HostAdvice(h api.Host) string {
+	if h.SelfFreeing == h.Holds {
+		return "its locks come free by themselves"
+	}
+	return "if it is down, run " + ForgetCommand(h.Name)
+}
+
+// Pin says what pins a hold.
+func Pin(by string) string {
+	if by == "" {
+		return "pinned"
+	}
+	return "pinned by " + Name(by)
 }
 
 // ForgetCommand returns the command that frees the locks of a host.

@@ -46,7 +46,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		}
 		switch {
 		case h.Pinned:
-			say("  the hold is pinned: its job has a process that cannot be paused, so the lock does not fail over")
+			say("  the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
+		case h.Vouched:
+			say("  only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
 		case h.Overdue:
 			say("  the hold is overdue: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
 		case h.Failover > 0:

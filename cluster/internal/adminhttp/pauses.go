@@ -60,6 +60,37 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, got)
 }
 
+// reclaim answers POST /v1/reclaim.
+func (p *webPort) reclaim(w http.ResponseWriter, r *http.Request) {
+	var req api.PauseRequest
+	_, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	c, err := p.readPause(ctx, req)
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	res, err := p.node.Submit(ctx, fsm.Reclaim{Scope: c.Scope, Name: c.Name})
+	switch {
+	case err != nil:
+		failAdmin(w, err)
+	case res.Code == fsm.Refused:
+		failAdmin(w, Refusal(res.Reason))
+	case res.Code == fsm.NotHeld:
+		failAdmin(w, noSuchPause(c))
+	default:
+		p.pauses(w, r)
+	}
+}
+
+func noSuchPause(c fsm.Pause) error {
+	return Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
+}
+
 // readPause converts a request to a command. In the scope "host", the request may name a node
 // instead of a host; the command then names that node's host.
 func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
@@ -92,7 +123,7 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	var command fsm.Command = c
 	switch {
 	case end && i < 0:
-		return api.Pause{}, Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
+		return api.Pause{}, noSuchPause(c)
 	case t.Format < fsm.FormatPauses:
 		return api.Pause{}, Refusal("grants can be paused once all nodes are upgraded and connected: lockctl status shows which nodes are not")
 	case end:

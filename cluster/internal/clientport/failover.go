@@ -75,7 +75,7 @@ func (s *session) waitEndOrRollCall() time.Time {
 // waitWhileAbsent takes a waiter that has missed its roll call out of the queue, and repeats its LOCK
 // when it is back. It reports whether the session goes on.
 func (s *session) waitWhileAbsent(h *sessionHold) bool {
-	s.rollCall.missed = true
+	s.rollCall.missed, h.request.Returned = true, true
 	s.withdraw(h.claim)
 	return s.waitWhileStopped(h, func() bool { return s.isAbsent(h) })
 }

@@ -451,6 +451,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Limit: millis(q.Timeout), Lease: millis(q.Lease), Slots: q.Slots,
 		Process:    processOf(q),
 		Autounlock: q.Autounlock,
+		Returned:   q.Returned,
 		Extras: fsm.Extras{
 			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,
 			Notice: millis(q.Notice), Failover: millis(q.Failover), Command: q.Command,

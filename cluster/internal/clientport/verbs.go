@@ -297,7 +297,7 @@ func (s *session) renew(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	c := fsm.Renew{Owner: q.User, Fence: fsm.Fence(q.Fence), Pin: fsm.Pin(q.Pin)}
+	c := fsm.Renew{Owner: q.User, Fence: fsm.Fence(q.Fence), Pin: fsm.Pin(q.Pin), PinnedBy: q.Processes}
 	if q.StandIn {
 		return s.standIn(q, c)
 	}

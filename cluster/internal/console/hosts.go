@@ -37,8 +37,10 @@ func (p *page) host(g *hosts.Group) hostRow {
 		r.Contact = span(time.Now().UnixMilli()-r.Heard).String() + " ago"
 	}
 	if r.Bad = g.Record.State >= fsm.HostUnwatched && r.Holds > 0; r.Bad {
-		r.Command = explain.ForgetCommand(r.Name)
-		r.Forget = p.action("Forget", fmt.Sprintf("Is %s really down? Its holds (%d) end at once, and other jobs get the locks.", explain.Name(r.Name), r.Holds),
+		if r.SelfFreeing < r.Holds {
+			r.Command = explain.ForgetCommand(r.Name)
+		}
+		r.Forget = p.action("Forget", fmt.Sprintf("Is %s really down? Its holds (%d) end, and other jobs get the locks. A hold with --failover lasts until its job must have paused.", explain.Name(r.Name), r.Holds),
 			"/v1/forget", api.ForgetRequest{Host: r.Name, Boot: r.Boot})
 	}
 	r.Name = transport.FromUTF8(r.Name)

@@ -43,6 +43,10 @@ func (p *page) holder(h *fsm.Hold) *party {
 		r.Note = explain.Outcome(api.Record{Cause: h.Ending.Cause.String(), By: transport.ToUTF8(h.Ending.By)})
 	case h.Overdue(p.table.Now):
 		r.Note = "overdue"
+	case h.Pin.Pinned:
+		r.Note = explain.Pin(transport.ToUTF8(h.PinnedBy()))
+	case h.Contact == fsm.ContactWatched:
+		r.Note = "only its node vouches for it"
 	}
 	d := h.Details()
 	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Pass != (fsm.Pass{}) {

@@ -31,7 +31,7 @@ var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "deadlock", "settle", "pause",
-	"silent-host", "unwatched", "history",
+	"silent-host", "unwatched", "vouched", "history",
 }
 
 // Local are the facts that decide whether a node is ready.
@@ -85,6 +85,7 @@ type Table struct {
 
 	Clock     fsm.Clock
 	Deadlocks int
+	Vouched   Vouched
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
@@ -92,7 +93,7 @@ func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 	open, _ := m.Orders()
 	return Table{
 		Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled(),
-		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()),
+		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()), Vouched: vouchedOf(m),
 	}
 }
 

@@ -5,31 +5,78 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // checkHosts reports the holds that may have outlived their jobs.
 func (f *Facts) checkHosts(p *findings) {
-	var silent, unwatched []string
+	var blocking, overdue, unwatched []string
 	holds := 0
 	for _, h := range f.Hosts {
 		name := explain.Name(h.Name)
-		if h.State != api.HostSilent {
+		switch {
+		case h.State != api.HostSilent:
 			unwatched, holds = append(unwatched, name), holds+h.Unwatched
-		} else if silent = append(silent, name); len(silent) <= maxListed {
+		case h.Overdue == h.Holds:
+			overdue = append(overdue, name)
+		case len(blocking) < maxListed:
 			note := ""
 			if h.Note != "" {
 				note = "; " + h.Note
 			}
-			p.add(api.Warning, "silent-host", "start its node; if the host is down, run "+explain.ForgetCommand(h.Name),
+			p.add(api.Warning, "silent-host", "start its node; "+explain.HostAdvice(h),
 				"host %s has been silent for %v (holds: %d)%s", name, max(time.Since(time.UnixMilli(h.Heard)), 0).Round(time.Second), h.Holds, note)
+			fallthrough
+		default:
+			blocking = append(blocking, name)
 		}
 	}
-	if len(silent) > maxListed {
-		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts", "more hosts with holds are silent: %s", listed(silent[maxListed:]))
+	if len(blocking) > maxListed {
+		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts", "more hosts with holds are silent: %s", listed(blocking[maxListed:]))
 	}
+	if len(overdue) > 0 {
+		p.add(api.Notice, "silent-host", "see lockctl hosts; the next jobs can take these locks", "silent hosts have only overdue holds: %s", listed(overdue))
+	}
+	f.Table.Vouched.check(p)
 	if holds > 0 {
 		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; lockctl forget HOST frees the locks of a host that is gone",
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
+}
+
+// Vouched describes the holds that only their nodes vouch for. It names no lock, because lock rules may hide it.
+type Vouched struct {
+	Hosts  []string // one for each hold, printable and sorted
+	Wanted bool     // a request waits for one of them
+}
+
+func vouchedOf(m *fsm.Machine) (v Vouched) {
+	for _, h := range m.Unrenewed() {
+		if h.Contact != fsm.ContactWatched {
+			continue
+		}
+		v.Hosts = append(v.Hosts, transport.Excerpt(h.Process.Host))
+		for _, lock := range h.Locks {
+			for range m.Queue(lock) {
+				v.Wanted = true
+				break
+			}
+		}
+	}
+	slices.Sort(v.Hosts)
+	return v
+}
+
+func (v Vouched) check(p *findings) {
+	if len(v.Hosts) == 0 {
+		return
+	}
+	severity := api.Notice // a batch system stops jobs on purpose
+	if v.Wanted {
+		severity = api.Warning
+	}
+	p.add(severity, "vouched", "lockctl locks marks them; continue such a job, or read its messages: its key may be refused",
+		"jobs on %s are stopped or paused, and only their nodes vouch for them (holds: %d)", listed(slices.Compact(slices.Clone(v.Hosts))), len(v.Hosts))
 }

@@ -26,6 +26,7 @@ type Forgotten struct {
 
 // Forget ends the claims of a host that is down, and returns them. If the host has answered after the
 // time asked, or the request is not clear, the error is an [api.Refusal].
+// A returned hold with an Ending is still in the table: see fsm.Forget.Wait.
 func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, asked time.Time) (ended Forgotten, err error) {
 	name := transport.FromUTF8(req.Host)
 	err = w.locked(ctx, func() error {
@@ -61,16 +62,31 @@ func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, as
 			return !h.isHost(name) || !h.Record.Node && w.departed[h.Record.Origin] == nil && (req.Boot != "" || len(down) < len(named))
 		})
 		ended.Boots = len(over)
+		wait := !req.Now && slices.ContainsFunc(ended.Holds, func(h *fsm.Hold) bool { return h.MayWork(ended.Now) })
 		switch {
 		case ended.Format < fsm.FormatHosts:
 			return api.Refusal(fsm.ErrFormat.Error() + "; until then, use lockctl break --host")
 		case req.DryRun:
 			return nil
+		case wait && ended.Format < fsm.FormatOutages:
+			return api.Refusal("a job with --failover may still work there, and forget can wait for it only when all nodes are upgraded: use lockctl break --host, or --now if the host is certainly down")
 		}
 		for _, h := range over {
 			w.declareOver(h)
 		}
-		return w.forget(ctx, origins, fence, by)
+		err = w.forget(ctx, fsm.Forget{Origins: origins, Fence: fence, By: by, Wait: wait})
+		w.View(func(m *fsm.Machine) {
+			ended.Now = m.Now()
+			for i, old := range ended.Holds {
+				h := *old
+				h.Ending = nil
+				if left := m.Hold(h.Fence); left != nil && left.Failover != 0 {
+					h = *left
+				}
+				ended.Holds[i] = &h
+			}
+		})
+		return err
 	})
 	return ended, err
 }
@@ -80,9 +96,10 @@ func (w *Watch) lastFence() (f fsm.Fence) {
 	return f
 }
 
-func (w *Watch) forget(ctx context.Context, origins []fsm.Origin, fence fsm.Fence, by string) error {
-	for part := range slices.Chunk(origins, fsm.MaxForgotten) {
-		if err := w.do(ctx, fsm.Forget{Origins: part, Fence: fence, By: by}); err != nil {
+func (w *Watch) forget(ctx context.Context, c fsm.Forget) error {
+	for part := range slices.Chunk(c.Origins, fsm.MaxForgotten) {
+		c.Origins = part
+		if err := w.do(ctx, c); err != nil {
 			return err
 		}
 	}

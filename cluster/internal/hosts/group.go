@@ -114,6 +114,7 @@ func (g *Group) Origins() (list []fsm.Origin) {
 func (g *Group) total() (sum fsm.Tally) {
 	for _, u := range g.Tallies {
 		sum.Holds, sum.Waits, sum.Attended = sum.Holds+u.Holds, sum.Waits+u.Waits, sum.Attended+u.Attended
+		sum.SelfFreeing, sum.Overdue = sum.SelfFreeing+u.SelfFreeing, sum.Overdue+u.Overdue
 	}
 	return sum
 }
@@ -133,7 +134,7 @@ func (g *Group) Describe(records fsm.Hosts) api.Host {
 	r, sum := &g.Record, g.total()
 	d := api.Host{
 		Name: transport.ToUTF8(g.fullName()), Boot: g.shortBoot(), State: r.State.String(), Heard: int64(r.Heard),
-		Holds: sum.Holds, Waiters: sum.Waits, Note: r.Note,
+		Holds: sum.Holds, SelfFreeing: sum.SelfFreeing, Overdue: sum.Overdue, Waiters: sum.Waits, Note: r.Note,
 	}
 	if !r.Node && r.State == fsm.HostConnected {
 		d.State = api.HostNoNode

@@ -261,6 +261,14 @@ func TestForgetFreesOnlyAHostThatIsDown(t *testing.T) {
 		s.forget(n, "2 holds, 1 waiters, <nil>")
 		s.want("c")
 	})
+	scene(t, "failover", func(s *site) {
+		s.take("a", "n", "1", func(a *fsm.Acquire) { a.Failover = 60_000 })
+		s.take("b", "n", "1")
+		s.forget(n, "2 holds")
+		s.want("a:silent")
+		s.forget(api.ForgetRequest{Host: "n", Now: true}, "1 holds")
+		s.want("")
+	})
 	scene(t, "several boots", func(s *site) {
 		s.boot("n", "3", fsm.Computer{})
 		s.take("dead", "n", "1", attended)

@@ -91,7 +91,7 @@ func (w *Watch) forgetWhenSilent(ctx context.Context, h *host) error {
 				return err
 			}
 			w.declareOver(current)
-			return w.forget(ctx, current.Origins(), fence, "power-off")
+			return w.forget(ctx, fsm.Forget{Origins: current.Origins(), Fence: fence, By: "power-off"})
 		})
 		if err == nil || errors.Is(err, errAnswered) || time.Since(off) > offPatience || !sleep(ctx, roundEvery) {
 			return err

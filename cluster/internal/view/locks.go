@@ -78,6 +78,7 @@ func (v *View) Hold(i int) api.Hold {
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy()),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
+		PinnedBy: transport.ToUTF8(h.PinnedBy()), Vouched: h.Contact == fsm.ContactWatched,
 	}
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
@@ -186,6 +187,9 @@ func Pauses(t fsm.Table) api.Pauses {
 		for _, i := range t.Pauses.Covering(h.Locks, h.Process.Host) {
 			if h.Suspended == nil {
 				all.Pauses[i].Holds++
+			}
+			if h.Contact >= fsm.ContactUnwanted && t.Format >= fsm.FormatOutages {
+				all.Pauses[i].Overdue++
 			}
 		}
 	}
