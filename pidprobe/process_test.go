@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
 // TestMain runs the tests, or one of the other programs that tests start.
@@ -283,8 +285,8 @@ func TestParsePID(t *testing.T) {
 func TestSignal(t *testing.T) {
 	t.Run("with pidfds", testSignal)
 	t.Run("without pidfds", func(t *testing.T) {
-		pidfdOpen = func(int, int) (int, error) { return -1, unix.ENOSYS }
-		defer func() { pidfdOpen = unix.PidfdOpen }()
+		pidfd.SystemOpen = func(int, int) (int, error) { return -1, unix.ENOSYS }
+		defer func() { pidfd.SystemOpen = unix.PidfdOpen }()
 		testSignal(t)
 	})
 }

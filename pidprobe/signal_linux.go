@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
 // Signal sends a signal to a process of this host. It returns [ErrDead] if the process has ended,
@@ -24,9 +26,6 @@ func Signal(p Process, sig syscall.Signal) error {
 	return nil
 }
 
-// pidfdOpen is a variable so that tests can make it fail.
-var pidfdOpen = unix.PidfdOpen
-
 func signal(p Process, sig syscall.Signal) error {
 	if p.Start == 0 {
 		return ErrUnsure
@@ -34,33 +33,18 @@ func signal(p Process, sig syscall.Signal) error {
 	if p.ofAnotherBoot() {
 		return ErrDead
 	}
-	fd, err := pidfdOpen(int(p.PID), 0)
-	switch err {
-	case nil:
-		defer unix.Close(fd)
-	case unix.ENOSYS:
-		fd = -1
-	case unix.ESRCH, unix.EINVAL, unix.ENOENT:
-		// EINVAL, or ENOENT from newer kernels: the number now belongs to a thread of another
-		// process.
-		return ErrDead
-	default:
-		return err
-	}
+	process := pidfd.Open(int(p.PID))
+	defer process.Close()
 	st, ok := readStat(p.PID)
 	switch {
-	case !ok && fd >= 0 && ended(fd), !ok && fd < 0 && unix.Kill(int(p.PID), 0) == unix.ESRCH:
+	case process.Ended():
 		return ErrDead
 	case !ok:
 		return ErrUnsure
 	case st.start != p.Start || st.dead:
 		return ErrDead
 	}
-	if fd >= 0 {
-		err = unix.PidfdSendSignal(fd, sig, nil, 0)
-	} else {
-		err = unix.Kill(int(p.PID), sig)
-	}
+	err := process.Signal(sig)
 	if errors.Is(err, unix.ESRCH) {
 		return ErrDead
 	}

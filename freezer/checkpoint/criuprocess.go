@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
 // criuScript runs CRIU and reports its exit status to the requester, the process that called
@@ -237,13 +239,13 @@ func (c *criuProcess) end(early bool) {
 // longer than c.patience.
 func (c *criuProcess) abort() {
 	none := &unix.Rlimit{}
-	c.eachInGroup(c.patience, func(pid, _ int) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
+	c.eachInGroup(c.patience, func(pid int, _ *pidfd.Handle) { _ = unix.Prlimit(pid, unix.RLIMIT_FSIZE, none, nil) })
 	c.killGroup()
 }
 
 // killGroup kills all processes in the shell's process group, except the shell.
 func (c *criuProcess) killGroup() {
-	c.eachInGroup(killTimeout, func(_, pidfd int) { _ = unix.PidfdSendSignal(pidfd, syscall.SIGKILL, nil, 0) })
+	c.eachInGroup(killTimeout, func(_ int, process *pidfd.Handle) { _ = process.Signal(syscall.SIGKILL) })
 }
 
 // shellExited waits for the end of the shell without reaping it. It returns false if the shell was
@@ -275,7 +277,7 @@ const (
 // eachInGroup calls do for every living process in the shell's process group. It skips the shell,
 // which must stay to wait for CRIU. It repeats the calls until these processes and the shell have
 // all ended, or until the timeout has passed.
-func (c *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)) {
+func (c *criuProcess) eachInGroup(timeout time.Duration, do func(pid int, process *pidfd.Handle)) {
 	shell := c.cmd.Process.Pid
 	repeat(timeout, func(all table) (done bool) {
 		done = !all[shell].lives()
@@ -289,13 +291,13 @@ func (c *criuProcess) eachInGroup(timeout time.Duration, do func(pid, pidfd int)
 	})
 }
 
-func (c *criuProcess) withPidfd(pid int, do func(pid, pidfd int)) {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
+func (c *criuProcess) withPidfd(pid int, do func(pid int, process *pidfd.Handle)) {
+	process := pidfd.Open(pid)
+	if process == nil {
 		return
 	}
-	defer unix.Close(fd)
+	defer process.Close()
 	if p, err := readProcess(pid); err == nil && p.group == c.cmd.Process.Pid { // the pid may have been reused
-		do(pid, fd)
+		do(pid, process)
 	}
 }

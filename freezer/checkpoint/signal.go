@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/procfs"
-	"golang.org/x/sys/unix"
 )
 
 // catches reports whether a process has a handler for a signal (SigCgt of
@@ -33,16 +33,8 @@ func signalAll(m *Manifest, sig syscall.Signal) (first error) {
 
 // signalOne signals one process for signalAll. If the process has ended, the error is ESRCH or ENOENT.
 func signalOne(p Process, sig syscall.Signal) error {
-	fd, err := unix.PidfdOpen(p.PID, 0)
-	if err == unix.EINVAL { // the number now belongs to a thread of another process
-		return syscall.ESRCH
-	}
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	// Check the start time only after opening the pidfd. If it matches, the pidfd refers to the saved
-	// process, even if the pid is reused before the signal is sent.
+	process := pidfd.Open(p.PID)
+	defer process.Close()
 	now, err := readProcess(p.PID)
 	if err != nil {
 		return err
@@ -53,5 +45,5 @@ func signalOne(p Process, sig syscall.Signal) error {
 	if sig == syscall.SIGTERM && catches(p.PID, sig) {
 		sig = syscall.SIGKILL
 	}
-	return unix.PidfdSendSignal(fd, sig, nil, 0)
+	return process.Signal(sig)
 }

@@ -117,18 +117,3 @@ func (d Dir) Threads() (threads []Dir, err error) {
 	}
 	return threads, err
 }
-
-// Children returns the pids of the children of all threads (proc_tid_children(5)). It skips a
-// thread that it cannot read, for example because the thread has ended.
-func (d Dir) Children() (pids []int) {
-	threads, _ := d.Threads()
-	for _, thread := range threads {
-		text, _ := thread.read("children", maxFile)
-		for word := range strings.FieldsSeq(text) {
-			if pid, err := strconv.Atoi(word); err == nil {
-				pids = append(pids, pid)
-			}
-		}
-	}
-	return pids
-}

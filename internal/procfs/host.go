@@ -32,6 +32,18 @@ func Check() error {
 	return nil
 }
 
+// HidesOthers reports whether /proc hides the processes of other users from us (proc(5), hidepid).
+func HidesOthers() bool {
+	_, err := Of(1).Status("Pid")
+	return err != nil
+}
+
+// IsThread reports whether id belongs to a thread other than the main thread of its process.
+func IsThread(id int) bool {
+	process, _ := Of(id).Status("Tgid")
+	return process != "" && process != strconv.Itoa(id)
+}
+
 // Gone reports whether an error for a process, or for one of its files, proves that the process
 // has ended. Other errors, such as EMFILE and ENOMEM, say nothing about the process.
 func Gone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) }

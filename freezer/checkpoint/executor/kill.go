@@ -8,9 +8,8 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -28,8 +27,9 @@ type victims struct {
 }
 
 type victim struct {
-	pid, fd int
-	start   uint64
+	pid   int
+	fd    *pidfd.Handle
+	start uint64
 }
 
 // killJob kills the processes of a manifest, and all processes that they have started since. It
@@ -62,17 +62,14 @@ func killJob(ctx context.Context, m *checkpoint.Manifest) error {
 // It opens the pidfd before it calls isMeant. In the opposite order, the pid could be reused
 // between the two steps.
 func (v *victims) add(pid int, isMeant func() bool) (added bool, err error) {
-	fd, err := unix.PidfdOpen(pid, 0)
-	switch {
-	case errors.Is(err, syscall.ESRCH), errors.Is(err, syscall.EINVAL), errors.Is(err, syscall.ENOENT):
-		// EINVAL, or ENOENT on newer kernels: the number now belongs to a thread of another process.
-		return false, nil
-	case err != nil:
-		return false, fmt.Errorf("open a pidfd of process %d: %w", pid, err)
-	}
+	fd := pidfd.Open(pid)
 	start, err := startOf(pid)
-	if err != nil || !isMeant() {
-		_ = unix.Close(fd)
+	if err != nil && !fd.Ended() {
+		fd.Close()
+		return false, fmt.Errorf("identify process %d: %w", pid, err)
+	}
+	if fd == nil || err != nil || !isMeant() {
+		fd.Close()
 		return false, nil
 	}
 	v.found, v.known[pid] = append(v.found, victim{pid, fd, start}), true
@@ -85,7 +82,8 @@ func (v *victims) stop(pid int, isMeant func() bool) error {
 	if err != nil || !added {
 		return err
 	}
-	if err := unix.PidfdSendSignal(v.found[len(v.found)-1].fd, unix.SIGSTOP, nil, 0); err != nil && !errors.Is(err, syscall.ESRCH) {
+	err = v.found[len(v.found)-1].fd.Signal(syscall.SIGSTOP)
+	if err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("stop process %d: %w", pid, err)
 	}
 	return nil
@@ -166,18 +164,17 @@ func (v *victims) allStopped() bool {
 
 func (v *victims) kill(ctx context.Context) error {
 	for _, p := range v.found {
-		if err := unix.PidfdSendSignal(p.fd, unix.SIGKILL, nil, 0); err != nil && !errors.Is(err, syscall.ESRCH) {
+		err := p.fd.Signal(syscall.SIGKILL)
+		if err != nil && !errors.Is(err, syscall.ESRCH) {
 			return fmt.Errorf("kill process %d: %w", p.pid, err)
 		}
 	}
 	for _, p := range v.found {
-		for poll := []unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}; poll[0].Revents == 0; {
+		for !p.fd.Ended() {
 			if ctx.Err() != nil {
 				return fmt.Errorf("process %d was killed, but has not ended yet: %w", p.pid, context.Cause(ctx))
 			}
-			if _, err := unix.Poll(poll, int(pollInterval/time.Millisecond)); err != nil && !errors.Is(err, syscall.EINTR) {
-				return fmt.Errorf("wait for the end of process %d: %w", p.pid, err)
-			}
+			time.Sleep(time.Millisecond)
 		}
 	}
 	return nil
@@ -185,6 +182,6 @@ func (v *victims) kill(ctx context.Context) error {
 
 func (v *victims) close() {
 	for _, p := range v.found {
-		_ = unix.Close(p.fd)
+		p.fd.Close()
 	}
 }

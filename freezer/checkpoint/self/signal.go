@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -74,16 +75,8 @@ func Forward(root int, sig syscall.Signal) (pid int, err error) {
 // forward sends sig to a process if the process catches it, and reports whether it did. A process
 // that has ended, or that we may not examine, is no error.
 func forward(pid int, sig syscall.Signal) (sent bool, err error) {
-	// Open the pidfd before the check. If the process then ends and its pid is reused, the signal
-	// cannot reach the new process.
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err == unix.EINVAL || outOfReach(err) { // EINVAL: the pid now belongs to a thread
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("open process %d: %w", pid, err)
-	}
-	defer unix.Close(fd)
+	process := pidfd.Open(pid)
+	defer process.Close()
 	caught, err := Catches(pid, sig)
 	if outOfReach(err) {
 		return false, nil
@@ -91,7 +84,8 @@ func forward(pid int, sig syscall.Signal) (sent bool, err error) {
 	if !caught || err != nil {
 		return false, err
 	}
-	switch err := unix.PidfdSendSignal(fd, sig, nil, 0); err {
+	err = process.Signal(sig)
+	switch err {
 	case nil:
 		return true, nil
 	case unix.ESRCH:
