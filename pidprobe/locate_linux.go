@@ -38,9 +38,9 @@ func Locate(p Process, namespace string) (Process, error) {
 	}
 	inner := strconv.Itoa(int(p.PID))
 	var likely []Process // these have the right inner pid and start time, but their namespace is unreadable
-	_, err = procfs.Of(1).Status("Pid")
-	doubt := err != nil // /proc hides processes of other users (proc(5), hidepid)
-	unread := false     // the status of a process could not be read, so that process may be p
+	hides := procfs.HidesOthers()
+	doubt := hides
+	unread := false // the status of a process could not be read, so that process may be p
 	for _, pid := range pids {
 		dir := procfs.Of(pid)
 		inode, nsErr := readNamespace(dir, "pid") // readable only if we may trace the process
@@ -51,7 +51,7 @@ func Locate(p Process, namespace string) (Process, error) {
 		if err != nil && !procfs.Gone(err) {
 			unread = true
 		}
-		if err != nil || innermostPID(numbers) != inner {
+		if err != nil || numbers != "" && innermostPID(numbers) != inner {
 			continue
 		}
 		found := Process{Host: p.Host, PID: int32(pid), Boot: p.Boot}
@@ -61,6 +61,13 @@ func Locate(p Process, namespace string) (Process, error) {
 		// The pid counts as reused only if both start times are known.
 		reused := p.Start != 0 && found.Start != 0 && found.Start != p.Start
 		switch {
+		case numbers == "":
+			// Linux before 4.1 has no NSpid, and no time namespaces. So only the start time tells
+			// processes apart, and a hidden process could have the same one.
+			if !reused {
+				likely = append(likely, found)
+				unread = unread || hides || p.Start == 0 || found.Start == 0
+			}
 		case nsErr == nil && reused && inOurTimeNamespace(dir):
 			return p, ErrDead
 		case nsErr == nil:

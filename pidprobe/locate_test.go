@@ -77,6 +77,16 @@ func TestLocate(t *testing.T) {
 			}
 		})
 	}
+	t.Run("without NSpid", func(t *testing.T) {
+		t.Cleanup(func() { readStatus = procfs.Dir.Status })
+		readStatus = func(procfs.Dir, string) (string, error) { return "", nil }
+		for start, want := range map[uint64]error{got.Start: nil, got.Start - 1: ErrDead, 0: ErrUnsure} {
+			found, err := Locate(Process{PID: 1, Start: start}, namespace)
+			if !errors.Is(err, want) || err == nil && found.PID != got.PID {
+				t.Errorf("start time %d: got %+v, %v; want the error %v", start, found, err, want)
+			}
+		}
+	})
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
