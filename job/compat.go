@@ -36,7 +36,10 @@ func (*Standby) Run(command string, env []string) error {
 //
 // Deprecated: use Options.Rest.
 func (j *Job) EndRemaining() (left int) {
-	new(herd).end(j.opts.LostSignal, j.opts.Grace)
+	if j.opts.Grace > 0 {
+		signalDescendants(j.opts.LostSignal)
+		signalDescendants(syscall.SIGCONT)
+	}
 	for until := time.Now().Add(j.opts.Grace); time.Now().Before(until) && len(descendants()) > 0; {
 		time.Sleep(killInterval)
 	}

@@ -7,19 +7,24 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/kernel"
 )
 
 // A deadline is a timer of the kernel (timerfd_create(2)) that the wrapper sets, and the shepherd
-// waits for. Neither needs the other to run. Its clock keeps counting while the host sleeps.
+// waits for. Neither needs the other to run.
+//
+// The deadline is a time on CLOCK_BOOTTIME, which keeps counting while the host sleeps. The timer may
+// lack that clock (see kernel.TimerClock), so it only wakes the shepherd. The time itself is stored as the
+// timer's interval, which both processes can read back unchanged.
 type deadline struct {
-	mu     sync.Mutex
-	fd     int      // -1 after close
-	file   *os.File // fd, once it is watched
-	wasSet bool
+	mu   sync.Mutex
+	fd   int      // -1 after close
+	file *os.File // fd, once it is watched
 }
 
 func newDeadline() (*deadline, error) {
-	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
+	fd, err := unix.TimerfdCreate(kernel.TimerClock(), unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a timer: %w", err)
 	}
@@ -33,49 +38,68 @@ func (d *deadline) extend(until time.Duration) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// The other process may have set a later time.
-	var now unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
-	if left := d.left(); left == 0 || until > time.Duration(now.Nano())+left {
+	if max(until, 1) > d.get() { // the other process may have set a later time
 		d.set(until)
 	}
 }
 
 func (d *deadline) set(until time.Duration) {
-	d.wasSet, until = true, max(until, 1) // 0 would turn the timer off
-	_ = unix.TimerfdSettime(d.fd, unix.TFD_TIMER_ABSTIME, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(until))}, nil)
+	ring := until
+	if clock := kernel.TimerClock(); clock != unix.CLOCK_BOOTTIME {
+		ring += readClock(clock) - readClock(unix.CLOCK_BOOTTIME) // in this order, it never rings late
+	}
+	timer := unix.ItimerSpec{ // 0 would turn the timer off, and a tiny interval would make it spin
+		Value: unix.NsecToTimespec(int64(max(ring, 1))), Interval: unix.NsecToTimespec(int64(max(until, time.Second))),
+	}
+	_ = unix.TimerfdSettime(d.fd, unix.TFD_TIMER_ABSTIME, &timer, nil)
+}
+
+// get returns the deadline, or 0 if none is set. The caller has locked mu.
+func (d *deadline) get() time.Duration {
+	var timer unix.ItimerSpec
+	_ = unix.TimerfdGettime(d.fd, &timer) // after an error, no time is left
+	return time.Duration(timer.Interval.Nano())
+}
+
+func readClock(clock int) time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(int32(clock), &now)
+	return time.Duration(now.Nano())
 }
 
 func (d *deadline) isSet() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.wasSet
+	return d.get() != 0
 }
 
 // passed reports whether a deadline that has been set is over.
-func (d *deadline) passed() bool { return d.left() == 0 }
-
-func (d *deadline) left() time.Duration {
-	var timer unix.ItimerSpec
-	_ = unix.TimerfdGettime(d.fd, &timer) // after an error, no time is left
-	return time.Duration(timer.Value.Nano())
+func (d *deadline) passed() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return readClock(unix.CLOCK_BOOTTIME) >= d.get()
 }
 
-// watch returns a channel that receives whenever the deadline passes, until close.
-func (d *deadline) watch() <-chan struct{} {
+// sleepCheck is how often watch reads the clock if the timer stands still while the host sleeps.
+const sleepCheck = 250 * time.Millisecond
+
+// watch calls alarm, from another goroutine, at least once whenever the deadline passes, until close.
+func (d *deadline) watch(alarm func()) {
 	d.file = os.NewFile(uintptr(d.fd), "deadline")
-	alarm := make(chan struct{}, 1)
 	go func() {
 		for ticks := make([]byte, 8); ; {
-			if _, err := d.file.Read(ticks); err != nil {
+			if kernel.TimerClock() != unix.CLOCK_BOOTTIME {
+				_ = d.file.SetReadDeadline(time.Now().Add(sleepCheck))
+			}
+			_, err := d.file.Read(ticks)
+			if err != nil && !os.IsTimeout(err) {
 				return
 			}
-			if len(alarm) == 0 {
-				alarm <- struct{}{}
+			if d.isSet() && d.passed() {
+				alarm()
 			}
 		}
 	}()
-	return alarm
 }
 
 // close accepts a nil deadline.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // Decoy starts an idle process that stands for the job when only one of wrapper and shepherd is left.
@@ -37,7 +38,7 @@ func (j *Job) Decoy() (pid int, killed <-chan struct{}, err error) {
 		defer ours.Close()
 		_, _ = io.Copy(io.Discard, ours)
 		select {
-		case j.orders <- order{Signal: syscall.SIGKILL}:
+		case j.orders <- herd.Order{Signal: syscall.SIGKILL}:
 			close(gone)
 		case <-j.done:
 		}

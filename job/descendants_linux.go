@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/procfs"
-	"golang.org/x/sys/unix"
 )
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It
@@ -20,12 +20,12 @@ import (
 // Once descendantFinder has signalled a process, it keeps finding that process, even if the process
 // loses its ties.
 type descendantFinder struct {
-	root   int    // pid of the command
-	rootFD int    // pidfd of the command; shows whether root is still its pid
-	mark   string // a mark in the command's environment variable LOCKER_ID (see markName)
+	root   int           // pid of the command
+	rootFD *pidfd.Handle // of the command; shows whether root is still its pid
+	mark   string        // a mark in the command's environment variable LOCKER_ID (see markName)
 
 	mu     sync.Mutex
-	pidfds map[int]int // by pid: the pidfds of signalled processes that have not ended
+	pidfds map[int]*pidfd.Handle // by pid: the pidfds of signalled processes that have not ended
 }
 
 // A search of the process table can miss a process in two ways:
@@ -74,8 +74,8 @@ func (k *descendantFinder) findOnce(stop bool) (found []process) {
 			}
 		}
 	}
-	if k.root > 0 && !exited(k.rootFD) {
-		if p, ok := readProcess(k.root); ok && !exited(k.rootFD) {
+	if k.root > 0 && !k.rootFD.Ended() {
+		if p, ok := readProcess(k.root); ok && !k.rootFD.Ended() {
 			add(p)
 			add(descendantsOf(k.root)...)
 		}
@@ -128,10 +128,10 @@ func (k *descendantFinder) pass(checked map[int]bool, stop bool) (tied []process
 // ties by which they were found.
 func (k *descendantFinder) signalled() (list []process) {
 	for pid, fd := range k.pidfds {
-		if p, ok := readProcess(pid); ok && !exited(fd) {
+		if p, ok := readProcess(pid); ok && !fd.Ended() {
 			list = append(list, p)
-		} else if exited(fd) {
-			_ = unix.Close(fd)
+		} else if fd.Ended() {
+			fd.Close()
 			delete(k.pidfds, pid)
 		}
 	}
@@ -140,14 +140,7 @@ func (k *descendantFinder) signalled() (list []process) {
 
 // stop sends SIGSTOP to a process if it has the command's mark.
 func (k *descendantFinder) stop(pid int) {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
-		return
-	}
-	defer unix.Close(fd)
-	if k.hasMark(pid) { // the pid may have been reused before PidfdOpen
-		_ = unix.PidfdSendSignal(fd, syscall.SIGSTOP, nil, 0)
-	}
+	_ = pidfd.Signal(pid, syscall.SIGSTOP, func() bool { return k.hasMark(pid) })
 }
 
 func (k *descendantFinder) hasMark(pid int) bool {
@@ -184,51 +177,32 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 // pidfd until the process has ended. If a parent were killed first, its children would get a new
 // parent, and pidfdOf might no longer recognise them.
 func (k *descendantFinder) send(found []process, s syscall.Signal) {
-	var fds []int
+	var fds []*pidfd.Handle
 	for _, p := range found {
 		if fd, ok := k.pidfdOf(p); ok {
 			fds = append(fds, fd)
 		}
 	}
 	for _, fd := range fds {
-		_ = unix.PidfdSendSignal(fd, s, nil, 0)
+		_ = fd.Signal(s)
 	}
 }
 
 // pidfdOf returns the pidfd of a process that was found, and keeps it in pidfds. ok is false if
 // the process has ended, or if it has another parent now and lacks the mark.
-func (k *descendantFinder) pidfdOf(p process) (fd int, ok bool) {
+func (k *descendantFinder) pidfdOf(p process) (fd *pidfd.Handle, ok bool) {
 	if fd, ok := k.pidfds[p.pid]; ok {
 		return fd, true
 	}
-	fd, err := unix.PidfdOpen(p.pid, 0)
-	if err != nil {
-		return -1, false
-	}
+	fd = pidfd.Open(p.pid)
 	// The pid may have been reused, so check the process again now that the pidfd is open.
 	if now, ok := readProcess(p.pid); !ok || now.parent != p.parent && !k.hasMark(p.pid) {
-		_ = unix.Close(fd)
-		return -1, false
+		fd.Close()
+		return nil, false
 	}
 	if k.pidfds == nil {
-		k.pidfds = make(map[int]int)
+		k.pidfds = make(map[int]*pidfd.Handle)
 	}
 	k.pidfds[p.pid] = fd
 	return fd, true
-}
-
-// exited reports whether the process of a pidfd has ended. If fd is -1, it returns true.
-func exited(fd int) bool {
-	return fd < 0 || endsWithin(fd, 0)
-}
-
-// endsWithin waits at most ms milliseconds until the process of a pidfd has ended, and reports
-// whether it has. -1 means no limit.
-func endsWithin(fd, ms int) bool {
-	fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-	for {
-		if n, err := unix.Poll(fds, ms); err != unix.EINTR {
-			return err != nil || n > 0
-		}
-	}
 }

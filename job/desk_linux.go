@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // A desk is the socket at which a shepherd tells its descendants about their job. The environment
@@ -46,7 +47,7 @@ func openDesk(name string) *desk {
 }
 
 // serve answers as long as this process lives.
-func (d *desk) serve(a answer, pauses chan<- outerPause) {
+func (d *desk) serve(a answer, pauses func(herd.OuterPause)) {
 	for d != nil {
 		c, err := d.listener.AcceptUnix()
 		if err != nil {
@@ -65,18 +66,17 @@ func (d *desk) serve(a answer, pauses chan<- outerPause) {
 	}
 }
 
-// servePause pauses the job for an outer one.
-func servePause(c *net.UnixConn, pauses chan<- outerPause) {
+// servePause pauses the job for an outer one. The function pauses returns when the event is handled.
+func servePause(c *net.UnixConn, pauses func(herd.OuterPause)) {
 	defer c.Close()
-	one, begun := []byte{0}, make(chan struct{})
+	one := []byte{0}
 	if _, err := c.Read(one); err != nil {
 		return
 	}
-	pauses <- outerPause{begun: begun}
-	<-begun
+	pauses(herd.OuterPause{Begins: true})
 	_, _ = c.Write(one)
 	_, err := c.Read(one)
-	pauses <- outerPause{killed: err != nil}
+	pauses(herd.OuterPause{Killed: err != nil})
 }
 
 // pauseTime is how long an inner shepherd may take to pause its job.

@@ -31,8 +31,9 @@
 // group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too. The
 // survivor can put a [Job.Decoy] in front of itself.
 //
-// The rule for the end of a job is in herd.go, and the rule for daemons in census.go. At a deadline
-// ([Job.Extend]), the shepherd kills its tree, or pauses it (pause.go).
+// At a deadline ([Job.Extend]), the shepherd kills its tree, or pauses it. If the shepherd is stopped
+// then, we continue it. The rules for pauses, daemons and the end of a job are a pure function in
+// package job/internal/herd, and driver.go connects them to the host.
 //
 // # The gate
 //

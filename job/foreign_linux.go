@@ -7,18 +7,20 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
 // Watch returns a Foreign for the process pid. The processes that it has started are found in
 // two ways: they are its descendants, or they have id in their environment (see [Mark]).
 func Watch(pid int, id string) (*Foreign, error) {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
-		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
+	fd := pidfd.Open(pid)
+	if fd == nil {
+		return nil, fmt.Errorf("cannot watch process %d: %w", pid, syscall.ESRCH)
 	}
 	session, err := unix.Getsid(pid)
 	if err != nil {
-		_ = unix.Close(fd)
+		fd.Close()
 		return nil, fmt.Errorf("cannot watch process %d: %w", pid, err)
 	}
 	return &Foreign{descendants: descendantFinder{root: pid, rootFD: fd, mark: id}, session: session}, nil
@@ -26,7 +28,7 @@ func Watch(pid int, id string) (*Foreign, error) {
 
 // Ended returns a channel that is closed when the process has ended.
 func (f *Foreign) Ended() <-chan struct{} {
-	return closedAfter(func() { awaitPidfd(f.descendants.rootFD) })
+	return closedAfter(f.descendants.rootFD.Await)
 }
 
 // Over returns a channel that is closed when the command has finished. If the watched process exits
@@ -37,7 +39,7 @@ func (f *Foreign) Ended() <-chan struct{} {
 // Over assumes that a signal killed the process.
 func (f *Foreign) Over() <-chan struct{} {
 	return closedAfter(func() {
-		awaitPidfd(f.descendants.rootFD)
+		f.descendants.rootFD.Await()
 		remains := func(p process) bool {
 			session, err := unix.Getsid(p.pid)
 			return err == nil && session == f.session
@@ -54,33 +56,20 @@ func (f *Foreign) Over() <-chan struct{} {
 const reapTime = time.Second
 
 // endedByItself reports whether it is certain that no signal ended the process of a pidfd.
-func endedByItself(fd int) bool {
+func endedByItself(fd *pidfd.Handle) bool {
 	for until := time.Now().Add(reapTime); ; time.Sleep(searchPause) {
-		info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
-		err := unix.IoctlPidfdInfo(fd, &info)
-		if err == nil && info.Mask&unix.PIDFD_INFO_EXIT != 0 {
-			return !bySignal(syscall.WaitStatus(info.Exit_code))
-		}
-		if err != nil && err != unix.EINTR || time.Now().After(until) {
-			return false
+		status, err := fd.Status()
+		if err != unix.EAGAIN || time.Now().After(until) {
+			return err == nil && !bySignal(status)
 		}
 	}
 }
 
 // await waits until the process has ended.
 func (p process) await() {
-	fd, err := unix.PidfdOpen(p.pid, 0)
-	if err != nil {
-		if err != unix.ESRCH {
-			time.Sleep(searchPause) // for example, no descriptor is free; the caller looks again
-		}
-		return
-	}
-	defer unix.Close(fd)
+	fd := pidfd.Open(p.pid)
+	defer fd.Close()
 	if now, ok := readProcess(p.pid); ok && now.parent == p.parent {
-		awaitPidfd(fd)
+		fd.Await()
 	}
 }
-
-// awaitPidfd waits for the end of the process of a pidfd.
-func awaitPidfd(fd int) { endsWithin(fd, -1) }

@@ -3,6 +3,8 @@ package job
 import (
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
@@ -26,14 +28,14 @@ const cancelSpread = 50 * time.Millisecond
 func (s *supervisor) passOn(sig syscall.Signal) {
 	isCopy, spread := time.Since(s.groupSignals[sig]) < groupSignalTime, groupSpread
 	if cancels(sig) && !isCopy {
-		s.tell(order{Cancel: true})
-		spread, s.nextLinger = cancelSpread, nil
+		s.tell(herd.Order{Cancel: sig})
+		spread, s.lingering = cancelSpread, false
 	}
 	switch {
 	case s.witness.saw(sig, spread):
 		s.groupSignals[sig] = time.Now()
 	case !isCopy:
-		s.tell(order{Signal: sig})
+		s.tell(herd.Order{Signal: sig})
 		s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }
@@ -70,14 +72,8 @@ type lateSignal struct {
 	seen   bool // the witness already had the signal at the last check
 }
 
-// checkWitnessLater sends l to s.late after the time d. The supervisor then calls checkWitness.
 func (s *supervisor) checkWitnessLater(d time.Duration, l lateSignal) {
-	time.AfterFunc(d, func() {
-		select {
-		case s.late <- l:
-		default: // the channel has room for one signal of each kind; more are not expected
-		}
-	})
+	s.after(d, func() { s.checkWitness(l) })
 }
 
 // checkWitness runs a moment after we have passed on a signal that the witness had not received.

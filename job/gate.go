@@ -194,6 +194,18 @@ func changeEnviron(env, changes []string) []string {
 	return env
 }
 
+// renamePID returns the changes to our environment that name the command wherever systemd has named
+// the wrapper. Otherwise a service would ignore its sockets and its watchdog: see sd_listen_fds(3)
+// and sd_watchdog_enabled(3).
+func renamePID(wrapper, command int) (changes []string) {
+	for _, name := range []string{"LISTEN_PID", "WATCHDOG_PID"} {
+		if os.Getenv(name) == strconv.Itoa(wrapper) {
+			changes = append(changes, name+"="+strconv.Itoa(command))
+		}
+	}
+	return changes
+}
+
 // inheritable copies a descriptor to one that child processes inherit. The copy gets a high
 // number if the limit on open files allows it.
 func inheritable(fd int) (int, error) {

@@ -6,10 +6,13 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
 // StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its
@@ -40,15 +43,16 @@ func guardMain(sock int, id string) int {
 	if err != nil || peerErr != nil {
 		return 1
 	}
-	lines, expired := make(chan string), until.watch()
+	lines, expired := make(chan string), make(chan struct{})
+	until.watch(sync.OnceFunc(func() { close(expired) }))
 	go func() {
 		defer close(lines)
 		for l := newLink(os.NewFile(uintptr(sock), "wrapper")); l.lines.Scan(); { // a received file stays open
 			lines <- l.lines.Text()
 		}
 	}()
-	finders, wrapper := []*descendantFinder{{rootFD: -1, mark: id}}, int(peer.Pid)
-	wrapperFD, _ := unix.PidfdOpen(wrapper, 0)
+	finders, wrapper := []*descendantFinder{{mark: id}}, int(peer.Pid)
+	wrapperFD := pidfd.Open(wrapper)
 	for open := true; open; {
 		var line string
 		select {
@@ -62,10 +66,10 @@ func guardMain(sock int, id string) int {
 		case "done":
 			return 0
 		case "mark":
-			finders = append(finders, &descendantFinder{rootFD: -1, mark: rest})
+			finders = append(finders, &descendantFinder{mark: rest})
 		case "root":
 			finders[0].root = int(number)
-			finders[0].rootFD, _ = unix.PidfdOpen(int(number), 0) // -1 if it has ended
+			finders[0].rootFD = pidfd.Open(int(number))
 		case "until":
 			until.set(time.Duration(number))
 		}
@@ -80,10 +84,10 @@ func guardMain(sock int, id string) int {
 }
 
 // killGuarded sends one round of SIGKILL, and returns how many processes it has found.
-func killGuarded(wrapper, wrapperFD int, finders []*descendantFinder) (found int) {
+func killGuarded(wrapper int, wrapperFD *pidfd.Handle, finders []*descendantFinder) (found int) {
 	standby := descendantFinder{mark: standbyMark}
 	for _, p := range below(wrapper, func(pid int) bool { return pid == os.Getpid() || standby.hasMark(pid) }) {
-		if !exited(wrapperFD) { // otherwise another process may have the wrapper's pid
+		if !wrapperFD.Ended() { // otherwise another process may have the wrapper's pid
 			p.signal(syscall.SIGKILL)
 			found++
 		}

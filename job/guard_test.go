@@ -368,7 +368,7 @@ func TestGuardKillsConstantlyForkingProcess(t *testing.T) {
 	if _, err := io.Copy(io.Discard, g.far); err != nil {
 		t.Fatalf("the inherited socket is still open: %v", err)
 	}
-	k := &descendantFinder{rootFD: -1, mark: g.id}
+	k := &descendantFinder{mark: g.id}
 	for range 10 {
 		if left := k.find(); len(left) > 0 {
 			t.Fatalf("the processes %v still run", left)

@@ -10,6 +10,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // Options says what to run and how to end it.
@@ -35,13 +38,18 @@ type Options struct {
 	// other than Linux ignore this option.
 	Shepherd bool
 	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
-	// It goes on when the deadline is extended. Its daemons are not paused. The Job calls Pause after
-	// each change.
+	// It goes on when the deadline is extended. The Job calls Pause after each change. A job that is
+	// [Job.Pinned] is paused only in part. SIGTERM or SIGINT kills a job that stays paused for Grace.
 	Pause func(paused bool)
+	// AnyEnd applies Rest after any end of the command, and to daemons too.
+	AnyEnd bool
 }
 
-func (o *Options) terms() terms {
-	return terms{o.LostSignal, o.Grace, o.WaitAll, o.Rest, o.Pause != nil}
+func (o *Options) terms() herd.Terms {
+	return herd.Terms{
+		LostSignal: o.LostSignal, Grace: o.Grace, WaitAll: o.WaitAll,
+		Rest: herd.Rest(o.Rest), AnyEnd: o.AnyEnd, Pause: o.Pause != nil,
+	}
 }
 
 // Rest says what happens to the processes that a command leaves running when it is cut short. A
@@ -77,7 +85,7 @@ type Exit struct {
 	// Expired says that the shepherd has killed the job at the deadline of [Job.Extend]. Lost is then
 	// set too.
 	Expired bool
-	// Unpausable names the process because of which an expired job was killed in spite of Options.Pause.
+	// Deprecated: Unpausable is always empty. A process that cannot be paused pins its job: see [Job.PinnedBy].
 	Unpausable string
 	// Left is the number of descendants that still exist 5 s after SIGKILL. They are in
 	// uninterruptible sleep, or belong to another user. [Job.Running] names them.
@@ -108,10 +116,11 @@ type Job struct {
 	resume  chan bool     // the answer to each change: true if the reaping must go on
 	opened  chan struct{} // Open sends on it just before the command runs
 	running chan *witness // Open sends the witness once, when the command runs or has failed to start
-	orders  chan order
+	orders  chan herd.Order
+	calls   chan func() // see post
 	lost    chan struct{}
 	once    sync.Once
-	latest  atomic.Pointer[progress]
+	latest  atomic.Pointer[herd.Progress]
 	lingers chan Exit
 	ended   chan struct{}
 	done    chan struct{}
@@ -130,14 +139,33 @@ func newJob(o Options) *Job {
 		opts: o, changes: make(chan change), resume: make(chan bool), running: make(chan *witness), lingers: make(chan Exit, 1),
 		opened: make(chan struct{}), lost: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
 		leave: make(chan struct{}), dismiss: make(chan struct{}), left: make(chan struct{}),
-		orders: make(chan order), alone: make(chan struct{}), shepherdGone: make(chan struct{}),
+		orders: make(chan herd.Order), calls: make(chan func()), alone: make(chan struct{}), shepherdGone: make(chan struct{}),
 	}
-	j.latest.Store(&progress{})
+	j.latest.Store(&herd.Progress{})
 	if !o.Shepherd {
 		close(j.shepherdGone)
 	}
 	return j
 }
+
+// post lets the goroutine that follows the job call f, and waits for that. It does nothing when the
+// job is done.
+func (j *Job) post(f func()) {
+	called := make(chan struct{})
+	select {
+	case j.calls <- func() { f(); close(called) }:
+		<-called
+	case <-j.done:
+	}
+}
+
+// after posts f when the time d has passed.
+func (j *Job) after(d time.Duration, f func()) { time.AfterFunc(d, func() { j.post(f) }) }
+
+// spareThreads is how many threads the wrapper and the shepherd each reserve before the command starts.
+// Their death would kill the job. Four threads can block for long: for the link, the tracer, messages,
+// and a wait for a child. The others serve short system calls and the network poller.
+const spareThreads = 6
 
 // change is one result of wait4(2).
 type change struct {
@@ -198,7 +226,8 @@ func Prepare(o Options) (*Job, error) {
 	if !o.Shepherd {
 		j.command = j.pid
 	}
-	go newSupervisor(j).run()
+	go newSupervisor(j, newDriver(j, o.terms())).run()
+	threads.Reserve(spareThreads)
 	return j, nil
 }
 
@@ -231,7 +260,7 @@ func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) erro
 		}
 		w, err = j.openShepherd(changes, inherited)
 	} else {
-		err = openGate(j.gate, changes, inherited, func() { w = j.takeOver() })
+		err = openGate(j.gate, append(renamePID(os.Getpid(), j.pid), changes...), inherited, func() { w = j.takeOver() })
 	}
 	if err != nil && !errors.Is(err, ErrGateEnded) {
 		undo()

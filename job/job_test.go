@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/testns"
 	"github.com/lockerd/lockerd/internal/testsig"
 )
@@ -38,7 +39,7 @@ var ownPIDs bool
 func TestMain(m *testing.M) {
 	AtGate()
 	if os.Getenv("WRAP_NO_PIDFD") != "" {
-		pidfdOpen = func(int, int) (int, error) { return -1, syscall.EPERM }
+		pidfd.SystemOpen = func(int, int) (int, error) { return -1, syscall.EPERM }
 	}
 	AtShepherd(Heir{Inherit: func(j *Job, _ []byte) {
 		if j != nil {

@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // The wrapper and its shepherd exchange lines of JSON over a socket. The wrapper sends requests,
@@ -16,10 +18,11 @@ import (
 
 // A request has one of its fields set.
 type request struct {
-	Will  []byte   `json:",omitempty"` // see [Job.Bequeath]
-	Open  *opening `json:",omitempty"`
-	Order *order   `json:",omitempty"`
-	Leave bool     `json:",omitempty"` // see [Job.Leave]
+	Will   []byte      `json:",omitempty"` // see [Job.Bequeath]
+	Open   *opening    `json:",omitempty"`
+	Order  *herd.Order `json:",omitempty"`
+	Leave  bool        `json:",omitempty"` // see [Job.Leave]
+	Halted bool        `json:",omitempty"` // the next SIGCONT to the shepherd is meant for the command
 }
 
 // An opening tells the shepherd to start the command. The inherited file comes with its first byte.
@@ -27,7 +30,7 @@ type request struct {
 // The command is not among the shepherd's own arguments. Otherwise "pkill -9 -f COMMAND" would kill
 // the wrapper and the shepherd together.
 type opening struct {
-	terms
+	herd.Terms
 	Command  words  // the path, and then the argument vector
 	Changes  words  // changes to the environment
 	Ignore   uint64 // the mask of the signals that the command ignores
@@ -37,7 +40,7 @@ type opening struct {
 
 // A report contains all that the wrapper needs to know, so a later one can replace an earlier one.
 type report struct {
-	progress
+	herd.Progress
 	Errno syscall.Errno // why the command could not be started
 
 	Stops      int // how often a child has stopped

@@ -2,13 +2,12 @@ package job
 
 import (
 	"os"
-	"runtime"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // steps appends to the file $STEPS until the file $STEPS.end exists. It forks all the time.
@@ -59,7 +58,7 @@ func (p *pausable) pause(t *testing.T) int {
 	t.Helper()
 	p.move(t, 0)
 	await(t, "the pause", func() bool { return len(p.changes) > 0 && <-p.changes })
-	time.Sleep(2 * pauseInterval) // a write may still be in the kernel
+	time.Sleep(2 * herd.CheckInterval) // a write may still be in the kernel
 	return p.count()
 }
 
@@ -74,7 +73,7 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 			p := startPausable(t, script)
 			before := p.pause(t)
 			signalDescendants(syscall.SIGCONT) // as after a dropped login
-			time.Sleep(pauseInterval)
+			time.Sleep(herd.CheckInterval)
 			if got := p.count(); got != before {
 				t.Errorf("the paused job took %d steps", got-before)
 			}
@@ -112,7 +111,7 @@ func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 	_ = syscall.Kill(p.PID(), syscall.SIGKILL)
 	<-p.Alone()
 	before := p.pause(t)
-	time.Sleep(pauseInterval)
+	time.Sleep(herd.CheckInterval)
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
@@ -120,16 +119,34 @@ func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 	await(t, "the next step", func() bool { return p.count() > before })
 }
 
-func TestJobThatCannotBePausedIsKilled(t *testing.T) {
-	p := startPausable(t, `echo >>"$STEPS"; exec sleep 1000`)
-	await(t, "the exec", func() bool { return strings.HasPrefix(p.Running()[0], "sleep") })
-	runtime.LockOSThread() // this thread is a debugger
-	defer runtime.UnlockOSThread()
-	if err := unix.PtraceSeize(p.CommandPID()); err != nil {
-		t.Fatal(err)
+func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
+	p := startPausable(t, `(`+steps+`) & wait`)
+	await(t, "the command to stop", func() bool {
+		_ = syscall.Kill(p.PID(), syscall.SIGSTOP)
+		return isStopped(p.CommandPID())
+	})
+	before := p.pause(t)
+	time.Sleep(herd.CheckInterval)
+	if got := p.count(); got != before {
+		t.Errorf("the paused job took %d steps", got-before)
 	}
-	p.move(t, 0)
-	if exit := p.Wait(); !exit.Expired || !strings.HasPrefix(exit.Unpausable, "sleep") {
-		t.Errorf("got %+v, want a kill because of sleep", exit)
+	p.move(t, time.Hour)
+	await(t, "the next step", func() bool { return p.count() > before })
+	await(t, "the command to be stopped as before", func() bool { return isStopped(p.CommandPID()) })
+	_ = syscall.Kill(p.PID(), syscall.SIGCONT)
+	await(t, "the command to continue", func() bool { return !isStopped(p.CommandPID()) })
+}
+
+func TestJobWithADebuggerIsPausedAndGoesOn(t *testing.T) {
+	strace := testenv.NeedProgram(t, "strace")
+	p := startPausable(t, strace+` -f -o /dev/null sh -c '`+steps+`'`)
+	for range 3 {
+		before := p.pause(t)
+		time.Sleep(herd.CheckInterval)
+		if got := p.count(); got != before {
+			t.Errorf("the paused job took %d steps", got-before)
+		}
+		p.move(t, time.Hour)
+		await(t, "further steps", func() bool { return p.count() > before+2 })
 	}
 }

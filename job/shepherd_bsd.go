@@ -17,15 +17,8 @@ func isShepherd(int) bool { return false }
 
 type deadline struct{}
 
-func (*deadline) extend(time.Duration)   {}
-func (*deadline) isSet() bool            { return false }
-func (*deadline) close()                 {}
-func (*deadline) passed() bool           { return false }
-func (*deadline) watch() <-chan struct{} { return nil }
-
-// Without a deadline, nothing is ever paused.
-type pauser struct{}
-
-func newPauser() *pauser                   { return nil }
-func (*pauser) pause(func() []process) int { return 0 }
-func (*pauser) resume() bool               { return true }
+func (*deadline) extend(time.Duration) {}
+func (*deadline) isSet() bool          { return false }
+func (*deadline) close()               {}
+func (*deadline) passed() bool         { return false }
+func (*deadline) watch(func())         {}

@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,
@@ -26,7 +28,7 @@ func forkShepherd(sock int) (pid int, d *deadline, err error) {
 	if err == nil {
 		defer unix.Close(timer)
 		argv := []string{procfs.ShepherdName, strconv.Itoa(sock), strconv.Itoa(timer), strconv.FormatUint(rand.Uint64(), 16)}
-		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: []uintptr{0, 1, 2}})
 	}
 	if err != nil {
 		d.close()
@@ -59,6 +61,7 @@ func AtShepherd(heir Heir) {
 	setName(procfs.ShepherdName)
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
+	threads.Reserve(spareThreads)
 	if j := s.serve(); s.will != nil {
 		closeInherited()
 		heir.Inherit(j, s.will)
@@ -77,7 +80,7 @@ type shepherd struct {
 	heir     Heir
 
 	job    *Job // reaps the children; later the heir gets it
-	herd   herd
+	herd   *driver
 	halted bool // SIGTSTP was passed on, and no SIGCONT since
 }
 
@@ -127,19 +130,19 @@ func (s *shepherd) start(o *opening) (r report) {
 		errors.As(err, &r.Errno)
 		return r
 	}
-	s.herd.terms = o.terms
-	s.herd.start(s.job.command)
+	s.herd = newDriver(s.job, o.Terms)
+	s.herd.handle(herd.Started{Command: s.job.command, Session: sessionOf(0)})
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
 	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay
 	// stopped for ever (POSIX.1-2024, _exit).
 	_, _ = unix.Setsid()
 	if o.Deadline {
-		s.herd.watch(s.deadline)
+		s.herd.watchDeadline()
 	}
-	outer := make(chan outerPause)
-	s.herd.outer = outer
-	go s.desk.serve(answer{s.job.command, o.Changes}, outer)
-	return report{progress: s.herd.progress}
+	go s.desk.serve(answer{s.job.command, o.Changes}, func(p herd.OuterPause) {
+		s.job.post(func() { s.herd.handle(p) })
+	})
+	return report{Progress: s.herd.Progress}
 }
 
 // fork starts the command. It inherits the descriptor inherited, unless that is -1.
@@ -153,7 +156,7 @@ func (o *opening) fork(inherited int) (pid int, err error) {
 	ignoreMask(o.Ignore &^ ignoresChildren)
 	command, w := o.Command.list(), witness{pid: o.Witness}
 	missed := w.pending()
-	if ignoresChildren != 0 {
+	if ignoresChildren != 0 || renamePID(os.Getppid(), 0) != nil {
 		pid, err = forkThroughGate(command[0], command[1:], o.Changes.list())
 	} else {
 		pid, err = forkCommand(command[0], command[1:], &syscall.ProcAttr{
@@ -175,8 +178,9 @@ func (o *opening) fork(inherited int) (pid int, err error) {
 	return pid, err
 }
 
-// forkThroughGate starts a command that must ignore SIGCHLD. It cannot inherit that from us: while we
-// ignore SIGCHLD, the kernel discards the exit statuses of our children.
+// forkThroughGate starts a command whose environment must name its own pid, or that must ignore
+// SIGCHLD. It cannot inherit that from us: while we ignore SIGCHLD, the kernel discards the exit
+// statuses of our children.
 func forkThroughGate(path string, argv, changes []string) (pid int, err error) {
 	gate, sock, err := socketPair()
 	if err != nil {
@@ -188,7 +192,7 @@ func forkThroughGate(path string, argv, changes []string) (pid int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return pid, openGate(gate, changes, nil, func() {})
+	return pid, openGate(gate, append(renamePID(os.Getppid(), pid), changes...), nil, func() {})
 }
 
 // follow keeps the herd, and reports its progress, until the wrapper has ended.
@@ -209,9 +213,10 @@ func (s *shepherd) follow(r report) {
 	requests, changes, halts := messages[request](s.link), s.job.changes, notifyStops()
 	for sent, left := r, false; ; {
 		var news chan<- report
-		if r.progress = s.herd.progress; !reflect.DeepEqual(r, sent) {
+		r.Progress = s.herd.Progress
+		if !reflect.DeepEqual(r, sent) {
 			news = outbox
-			s.job.latest.Store(new(r.progress))
+			s.job.latest.Store(new(r.Progress))
 		}
 		select {
 		case news <- r:
@@ -219,12 +224,13 @@ func (s *shepherd) follow(r report) {
 		case q, ok := <-requests:
 			if !ok {
 				if !left {
-					s.herd.survive()
+					s.herd.handle(herd.Survived{})
 				}
 				return
 			}
-			if left = left || q.Leave; q.Order != nil {
-				s.herd.obey(*q.Order)
+			left, s.halted = left || q.Leave, s.halted || q.Halted
+			if q.Order != nil {
+				s.herd.handle(*q.Order)
 			}
 		case c, ok := <-changes:
 			switch {
@@ -233,7 +239,9 @@ func (s *shepherd) follow(r report) {
 				continue
 			case c.ended():
 				s.herd.reaped(c)
-			case c.status.Stopped() && s.herd.pauser == nil && (s.herd.isCommand(c.pid) || s.herd.Ended):
+			case c.status.Continued():
+				s.herd.handle(herd.Continued{})
+			case s.herd.tracer == nil && (s.herd.IsCommand(c.pid) || s.herd.Ended):
 				r.Stops, r.Stopped, r.StopStatus = r.Stops+1, c.pid, c.status
 			}
 			s.job.resume <- true
@@ -241,14 +249,8 @@ func (s *shepherd) follow(r report) {
 			s.relay(sig.(syscall.Signal))
 		case sig := <-halts:
 			s.relay(sig.(syscall.Signal))
-		case <-s.herd.wake:
-			s.herd.tick()
-		case <-s.herd.alarm:
-			s.herd.review()
-		case <-s.herd.again:
-			s.herd.review()
-		case p := <-s.herd.outer:
-			s.herd.followOuter(p)
+		case call := <-s.job.calls:
+			call()
 		}
 	}
 }
@@ -284,15 +286,19 @@ func (s *shepherd) relay(sig syscall.Signal) {
 	}
 	if os.Getppid() == s.wrapper && (sig == syscall.SIGCONT || !isStopped(s.wrapper)) {
 		_ = syscall.Kill(s.wrapper, sig)
-	} else {
-		s.herd.obey(order{Cancel: cancels(sig), Signal: sig})
+		return
 	}
+	order := herd.Order{Signal: sig}
+	if cancels(sig) {
+		order.Cancel = sig
+	}
+	s.herd.handle(order)
 }
 
 // succeed makes the shepherd the job's wrapper.
 func (s *shepherd) succeed() *Job {
-	next := newSupervisor(s.job)
-	next.herd, next.phase, next.signals = s.herd, phaseRunning, s.signals
+	next := newSupervisor(s.job, s.herd)
+	next.phase, next.signals = phaseRunning, s.signals
 	if s.herd.Ended {
 		next.commandEnded()
 	}

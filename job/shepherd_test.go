@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // The program "wrap" normally has a shepherd, as lockersh has. freezethaw and lockctl have none.
@@ -119,7 +120,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 		commands[i] = jobs[i].nextPID(t)
 		workers[i] = jobs[i].nextPID(t)
 	}
-	time.Sleep(daemonAge + 3*censusInterval)
+	time.Sleep(herd.DaemonAge + 3*herd.CensusInterval)
 	for i, c := range cases {
 		c.end(jobs[i])
 	}
@@ -218,8 +219,8 @@ func TestTreeIsFoundWithoutListsOfChildren(t *testing.T) {
 	j := startShepherded(t, `echo $$; setsid -f sh -c 'echo $$; exec sleep 1000'; exec sleep 1000`)
 	want := []int{j.nextPID(t), j.nextPID(t)}
 	slices.Sort(want)
-	defer func(old func() bool) { listsChildren = old }(listsChildren)
-	listsChildren = func() bool { return false }
+	defer func(old func() bool) { procfs.ListsChildren = old }(procfs.ListsChildren)
+	procfs.ListsChildren = func() bool { return false }
 	await(t, "both processes to be found", func() bool {
 		var got []int
 		for _, p := range below(j.shepherd, func(int) bool { return false }) {

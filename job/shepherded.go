@@ -3,12 +3,13 @@ package job
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // This file has the wrapper's side of a Job with Options.Shepherd. The other side is in
@@ -20,7 +21,7 @@ var ErrExpired = errors.New("the deadline has passed")
 // openShepherd tells the shepherd to start the command, and waits for the result. It starts the
 // witness first, so that the witness gets every signal that the command gets through the group.
 func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, err error) {
-	o := &opening{terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet()}
+	o := &opening{Terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet()}
 	if o.Command, err = wordsOf(append([]string{j.path}, j.opts.Argv...)...); err != nil {
 		return nil, err
 	}
@@ -114,31 +115,14 @@ func (j *Job) Close() {
 	}
 }
 
-// Running names the processes of the job, parents first, in the form "make (4711)". It leaves out
-// the daemons that the job does not wait for. A process can put any bytes into its name.
-func (j *Job) Running() (names []string) {
-	for _, p := range j.members() {
-		names = append(names, p.String())
-	}
-	return names
-}
-
-func (p process) String() string { return fmt.Sprintf("%s (%d)", p.name(), p.pid) }
-
-func (j *Job) members() []process {
-	root := j.pid
-	select {
-	case <-j.shepherdGone:
-		root = os.Getpid()
-	default:
-	}
-	return below(root, j.latest.Load().isDaemon)
-}
-
 // reported handles a report of the shepherd.
 func (s *supervisor) reported(r report) {
 	r.Cancelled, r.Lost = r.Cancelled || s.herd.Cancelled, r.Lost || s.herd.Lost // our order may still be on its way
-	s.herd.progress = r.progress
+	s.herd.Progress = r.Progress
+	if s.woken && r.Paused { // by now, the shepherd has read our own SIGCONT
+		s.woken = false
+		s.link.send(request{Halted: true}, nil)
+	}
 	if r.Ended && s.phase != phaseReaped {
 		s.commandEnded()
 	}
@@ -152,6 +136,8 @@ func (s *supervisor) reported(r report) {
 // SIGSTOP and SIGKILL, so we do that for it.
 func (s *supervisor) shepherdChanged(status syscall.WaitStatus) {
 	running := s.phase == phaseRunning
+	s.shepherdStopped = status.Stopped()
+	defer s.coverDeadline()
 	switch {
 	case status.Continued():
 		if s.holding && running {
@@ -169,6 +155,23 @@ func (s *supervisor) shepherdChanged(status syscall.WaitStatus) {
 	}
 }
 
+// coverDeadline continues a stopped shepherd when the deadline has passed, so that it can act. The
+// command stays stopped until the user continues the shepherd.
+func (s *supervisor) coverDeadline() {
+	switch {
+	case !s.shepherdStopped || s.covering || !s.deadline.isSet():
+	case s.deadline.passed():
+		s.woken, s.holding = s.holding, false
+		_ = syscall.Kill(s.pid, syscall.SIGCONT)
+	default:
+		s.covering = true
+		s.after(herd.CheckInterval, func() {
+			s.covering = false
+			s.coverDeadline()
+		})
+	}
+}
+
 // replaceShepherd is called when the shepherd has been reaped. Its children are now ours.
 func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
 	if s.phase == phaseStarting {
@@ -180,22 +183,20 @@ func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
 		}
 	}
 	s.forgetShepherd()
-	if s.herd.over() {
+	if s.herd.Over() {
 		return
 	}
 	if s.herd.Command == 0 { // Open has failed, so nothing may run
-		s.herd.Rest = KillRest
+		s.herd.Rest = herd.KillRest
 	}
 	if !s.herd.Ended && !slices.Contains(children(), s.herd.Command) { // the shepherd has taken the command's status with it
 		s.herd.Ended, s.herd.Status = true, status
 		s.commandEnded()
 	}
 	if s.deadline.isSet() {
-		s.herd.watch(s.deadline)
+		s.herd.watchDeadline()
 	}
-	s.herd.survive()
-	s.herd.reaped(change{})
-	s.herd.review()
+	s.herd.handle(herd.Survived{})
 	close(s.alone)
 }
 

@@ -19,6 +19,11 @@ import (
 // them only while a command runs. Until the command starts, they have their usual effect on us.
 var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH}
 
+// cancelling lists the signals with which terminals, CI runners and batch systems cancel a job.
+var cancelling = []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
+
+func cancels(s syscall.Signal) bool { return slices.Contains(cancelling, s) }
+
 // forwarded yields the signals that we pass on, apart from those in stops. These are the signals
 // that can be caught, that end a process by default, and that we do not ignore.
 func forwarded() iter.Seq[syscall.Signal] {

@@ -88,7 +88,6 @@ func dieWithParent() error {
 
 // adoptOrphans makes this process the parent of each descendant whose own parent ends.
 func adoptOrphans() {
-	// Kernels before 3.4 have no subreapers. There, a descendant whose parent has ended is not
-	// found.
+	// If this fails, kernel.CheckTree says so, and the job is pinned.
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 }

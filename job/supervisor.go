@@ -5,6 +5,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // phase says how far the command has got. It only moves forward.
@@ -25,7 +27,7 @@ const dyingTime = 100 * time.Millisecond
 // deals with signals and the terminal, gives orders to the herd, and fills in Job.exit.
 type supervisor struct {
 	*Job
-	herd        herd
+	herd        *driver
 	phase       phase
 	reaping     bool  // the goroutine that sends to Job.changes runs
 	reapedEarly []int // other children that were reaped in phaseStarting; one may be the witness
@@ -35,25 +37,25 @@ type supervisor struct {
 	stops      int           // report.Stops of the last report
 	holding    bool          // we have stopped the command, because the shepherd was stopped
 
+	// See coverDeadline.
+	shepherdStopped bool
+	covering        bool // its next call is scheduled
+	woken           bool // it has continued the shepherd, but not the command
+
 	// These three are nil before phaseRunning.
 	witness *witness
 	signals <-chan os.Signal // signals to pass on
 	halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops)
 
-	late         chan lateSignal              // signals that we passed on, and that the witness may receive late
 	groupSignals map[syscall.Signal]time.Time // when each signal was last sent to the whole group
 	stoppedToo   bool                         // the command was stopped, and we have stopped ourselves
 	resumed      time.Time                    // when we were last continued
 
-	nextLinger <-chan time.Time // when to send to Job.lingers; stays set after it has fired
+	lingering bool // Job.lingers has been told, or will be
 }
 
-func newSupervisor(j *Job) *supervisor {
-	return &supervisor{
-		Job: j, herd: herd{terms: j.opts.terms(), progress: progress{Command: j.command}},
-		reaping: true, shepherded: j.link != nil,
-		late: make(chan lateSignal, lastSignal), groupSignals: make(map[syscall.Signal]time.Time),
-	}
+func newSupervisor(j *Job, d *driver) *supervisor {
+	return &supervisor{Job: j, herd: d, reaping: true, shepherded: j.link != nil, groupSignals: make(map[syscall.Signal]time.Time)}
 }
 
 // run handles the job's events until the job is done.
@@ -70,16 +72,21 @@ func (s *supervisor) run() {
 	s.deadline.close()
 }
 
-func (s *supervisor) isDone() bool { return s.herd.over() || s.herd.Lost && s.herd.Stuck }
+func (s *supervisor) isDone() bool { return s.herd.Over() || s.herd.Lost && s.herd.Stuck }
 
 // publish makes the herd's progress known to [Job.Running] and [Job.Lingers].
 func (s *supervisor) publish() {
-	h := &s.herd
-	if old := s.latest.Swap(new(h.progress)); old.Paused != h.Paused && s.opts.Pause != nil {
+	h := s.herd
+	if old := s.latest.Swap(new(h.Progress)); old.Paused != h.Paused && s.opts.Pause != nil {
 		s.opts.Pause(h.Paused)
 	}
-	if s.nextLinger == nil && h.cutShort() && (h.Rest == AwaitRest && !h.WaitAll || h.Stuck) {
-		s.nextLinger = time.After(dyingTime)
+	if !s.lingering && h.CutShort() && (h.Rest == herd.AwaitRest && !h.WaitAll && !h.Aborted || h.Stuck) {
+		s.lingering = true
+		s.after(dyingTime, func() {
+			if !h.Lost && len(s.lingers) == 0 {
+				s.lingers <- s.result()
+			}
+		})
 	}
 }
 
@@ -93,7 +100,7 @@ func (s *supervisor) step() {
 	case c, ok := <-s.changes:
 		if s.reaping = ok; ok {
 			s.childChanged(c)
-			s.reaping = s.shepherded || !s.herd.over()
+			s.reaping = s.shepherded || !s.herd.Over()
 			s.resume <- s.reaping
 		}
 	case r, ok := <-s.reports:
@@ -110,23 +117,11 @@ func (s *supervisor) step() {
 		}
 	case o := <-s.orders:
 		s.tell(o)
-	case l := <-s.late:
-		s.checkWitness(l)
+	case call := <-s.calls:
+		call()
 	case <-when(!s.herd.Lost && (s.phase >= phaseRunning || !s.shepherded), s.lost):
 		s.endWitness()
-		s.tell(order{Lose: true})
-	case <-s.herd.wake:
-		s.herd.tick()
-	case <-s.herd.alarm:
-		s.herd.review()
-	case <-s.herd.again:
-		s.herd.review()
-	case p := <-s.herd.outer:
-		s.herd.followOuter(p)
-	case <-s.nextLinger:
-		if !s.herd.Lost && len(s.lingers) == 0 {
-			s.lingers <- s.result()
-		}
+		s.tell(herd.Order{Lose: true})
 	case <-when(s.shepherded, s.leave):
 		s.leaveShepherd()
 	}
@@ -161,12 +156,12 @@ func when(condition bool, c <-chan struct{}) <-chan struct{} {
 }
 
 // tell gives an order to the herd.
-func (s *supervisor) tell(o order) {
+func (s *supervisor) tell(o herd.Order) {
 	if !s.shepherded {
-		s.herd.obey(o)
+		s.herd.handle(o)
 		return
 	}
-	s.herd.Cancelled, s.herd.Lost = s.herd.Cancelled || o.Cancel, s.herd.Lost || o.Lose
+	s.herd.Cancelled, s.herd.Lost = s.herd.Cancelled || o.Cancel != 0, s.herd.Lost || o.Lose
 	if o.Lose {
 		_ = syscall.Kill(s.pid, syscall.SIGCONT) // a stopped shepherd would not end the job
 	}
@@ -179,7 +174,7 @@ func (s *supervisor) begin(w *witness) {
 	if s.shepherded {
 		s.herd.Command, s.reports = s.command, messages[report](s.link)
 	} else {
-		s.herd.start(s.command)
+		s.herd.handle(herd.Started{Command: s.command, Session: sessionOf(0)})
 	}
 	s.signals, s.halts = s.opts.Signals, notifyStops()
 	for _, pid := range s.reapedEarly {
@@ -194,25 +189,23 @@ func (s *supervisor) finish() {
 	}
 	signal.Stop(s.halts)
 	s.endWitness()
-	if s.herd.pauser != nil && s.herd.over() {
-		s.herd.pauser.resume()
-	}
 	s.exit = s.result()
 	close(s.done)
 }
 
 func (s *supervisor) result() Exit {
-	h := &s.herd
+	h := s.herd
 	status := h.Status
 	if !h.Ended { // the command has survived SIGKILL, and we no longer wait for it
 		status = syscall.WaitStatus(syscall.SIGKILL)
 	}
-	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired, Unpausable: h.Refuses}
+	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired}
 	e.Interrupted = (s.tty || !s.groupSignals[syscall.SIGINT].IsZero()) && e.Signaled && status.Signal() == syscall.SIGINT
+	e.Interrupted = e.Interrupted || h.Aborted && !s.groupSignals[syscall.SIGINT].IsZero()
 	switch {
 	case h.Stuck:
 		e.Left = len(s.Running())
-	case e.Signaled && h.Rest == LeaveRest && !h.Lost && !h.WaitAll:
+	case e.Signaled && h.Rest == herd.LeaveRest && !h.Lost && !h.WaitAll:
 		e.Remains, _ = Remaining(nil)
 	}
 	return e
@@ -231,6 +224,9 @@ func (s *supervisor) childChanged(c change) {
 	case s.shepherded && c.pid == s.pid:
 		s.shepherdChanged(c.status)
 	case c.status.Continued():
+		if !s.shepherded {
+			s.herd.handle(herd.Continued{})
+		}
 	case c.status.Stopped():
 		s.childStopped(c)
 	case s.phase == phaseStarting && c.pid != s.pid:
@@ -242,7 +238,7 @@ func (s *supervisor) childChanged(c change) {
 			s.begin(<-s.running)
 		}
 		s.dropWitness(c.pid)
-		if s.herd.isCommand(c.pid) {
+		if s.herd.IsCommand(c.pid) {
 			s.commandEnded()
 		}
 		s.herd.reaped(c)
@@ -257,7 +253,7 @@ func (s *supervisor) childStopped(c change) {
 		return // the terminal stops us by the same signal, and a second stop could come after fg
 	}
 	leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
-	if (s.herd.isCommand(c.pid) || leftBehind) && !s.herd.Lost {
+	if (s.herd.IsCommand(c.pid) || leftBehind) && !s.herd.Lost && !s.herd.Held {
 		s.stopWith(c.pid)
 	}
 }
@@ -270,7 +266,7 @@ func (s *supervisor) commandEnded() {
 	for _, sig := range cancelling {
 		if inMask(unread, sig) && !signal.Ignored(sig) {
 			s.groupSignals[sig] = time.Now()
-			s.tell(order{Cancel: true})
+			s.tell(herd.Order{Cancel: sig})
 		}
 	}
 	s.phase = phaseReaped

@@ -5,9 +5,9 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"sync"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/pidfd"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -17,6 +17,7 @@ type process struct {
 	pid, parent int
 	start       uint64
 	stopped     bool
+	hidden      bool // /proc does not show its children; start is 0 if it shows nothing
 }
 
 func (p process) name() string { return cmp.Or(procfs.Of(p.pid).Name(), "process") }
@@ -26,55 +27,48 @@ func children() []int {
 	if unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == unix.ECHILD {
 		return nil
 	}
-	pids := childLister()(os.Getpid())
+	pids := procfs.Self.Children()
 	if len(pids) == 0 {
 		return []int{unknownChild}
 	}
 	return slices.DeleteFunc(pids, outsiders.has)
 }
 
-// unknownChild stands for a child that exists, but that /proc does not show.
-const unknownChild = -1
-
-// listsChildren reports whether the kernel has proc_tid_children(5). It is a variable for tests.
-var listsChildren = sync.OnceValue(func() bool { return unix.Access("/proc/thread-self/children", unix.R_OK) == nil })
-
-// childLister returns a function that lists the children of a process. If the kernel has no such
-// lists, it reads the whole process table, which takes hundreds of times as long on a busy host.
-func childLister() func(pid int) []int {
-	if listsChildren() {
-		return func(pid int) []int { return procfs.Of(pid).Children() }
-	}
-	byParent := make(map[int][]int)
-	table, _ := procfs.Table()
-	for _, s := range table {
-		byParent[int(s.Parent)] = append(byParent[int(s.Parent)], int(s.PID))
-	}
-	return func(pid int) []int { return byParent[pid] }
-}
-
 // below lists the living descendants of the subreaper root, parents first. It leaves out the trees of
 // the outsiders, and of those children of root for which skip returns true.
-func below(root int, skip func(pid int) bool) (all []process) {
-	childrenOf, seen := childLister(), map[int]bool{root: true}
-	var add func(parent int)
-	add = func(parent int) {
-		for _, pid := range childrenOf(parent) {
+func below(root int, skip func(pid int) bool) []process {
+	all, _ := walk(root, skip)
+	return all
+}
+
+// walk is below, and also reports whether it could list the children of root.
+func walk(root int, skip func(pid int) bool) (all []process, complete bool) {
+	if procfs.Check() != nil { // the pids in /proc would mean other processes
+		return nil, false
+	}
+	childrenOf, seen := procfs.ChildLister(), map[int]bool{root: true}
+	var add func(parent int) (complete bool)
+	add = func(parent int) bool {
+		pids, err := childrenOf(procfs.Of(parent))
+		for _, pid := range pids {
 			if seen[pid] || parent == root && (outsiders.has(pid) || skip(pid)) {
 				continue
 			}
 			switch p, ok := readProcess(pid); {
 			case ok && seen[p.parent]: // with an unknown parent, the pid has been reused
+				at := len(all)
 				seen[pid], all = true, append(all, p)
-				add(pid)
-			case !ok && !hasEnded(pid): // hidden from us
-				seen[pid], all = true, append(all, process{pid: pid, parent: parent})
+				complete := add(pid)
+				all[at].hidden = !complete && !hasEnded(pid)
+			case !ok && !hasEnded(pid):
+				seen[pid], all = true, append(all, process{pid: pid, parent: parent, hidden: true})
 			}
 		}
+		return err == nil
 	}
 	add(root)
-	add(root) // a process whose parent has ended during the first walk has moved up to root
-	return all
+	complete = add(root) // a process whose parent has ended during the first walk has moved up to root
+	return all, complete
 }
 
 // descendantsOf lists the living descendants of some processes. For one root, parents come first.
@@ -128,27 +122,17 @@ func processOf(s procfs.Stat) process {
 	return process{pid: int(s.PID), parent: int(s.Parent), start: s.Start, stopped: s.State == 'T'}
 }
 
-// signal sends a signal to the process p, unless its pid has been reused. It first opens a pidfd,
-// which refers to one process forever. Then it checks that this process is still p, by its start time.
-func (p process) signal(s syscall.Signal) {
-	fd, err := pidfdOpen(p.pid, 0)
-	if err == nil {
-		defer unix.Close(fd)
-	}
-	now, ok := readProcess(p.pid)
-	if !ok || now.start != p.start {
-		return
-	}
-	if err != nil {
-		// Kernels before 5.3 have no pidfd, and a container's seccomp profile may forbid it.
-		_ = syscall.Kill(p.pid, s)
-		return
-	}
-	_ = unix.PidfdSendSignal(fd, s, nil, 0)
-}
+// signal sends a signal to the process p, unless its pid has been reused.
+func (p process) signal(s syscall.Signal) { _ = pidfd.Signal(p.pid, s, p.hasItsPID) }
 
-// pidfdOpen is a variable so that tests can make it fail.
-var pidfdOpen = unix.PidfdOpen
+// hasItsPID recognises p by its start time. If /proc hides that time, p must still be a child of its
+// parent, or have become ours.
+func (p process) hasItsPID() bool {
+	if now, ok := readProcess(p.pid); ok && p.start != 0 {
+		return now.start == p.start
+	}
+	return slices.Contains(procfs.Of(p.parent).Children(), p.pid) || slices.Contains(children(), p.pid)
+}
 
 // isStopped reports whether a process has been stopped and not been continued.
 func isStopped(pid int) bool {
@@ -161,7 +145,9 @@ func hasEnded(pid int) bool {
 	if s, err := procfs.Read(pid); err == nil {
 		return s.Ended()
 	}
-	return syscall.Kill(pid, 0) == syscall.ESRCH // hidepid of proc(5) can hide a living process
+	p := pidfd.Open(pid) // hidepid of proc(5) can hide a living process
+	defer p.Close()
+	return p.Ended()
 }
 
 // stopSelf stops this process, and returns when it has been continued. It signals the calling

@@ -1,0 +1,121 @@
+package job
+
+import (
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
+)
+
+const (
+	killPatience = herd.KillPatience
+	killInterval = herd.KillInterval
+)
+
+// A driver connects the rules of package herd to the host. It is their view, carries their actions
+// out, and decides nothing. It has no goroutine: its owner calls handle, and runs Job.calls.
+//
+// While there is a shepherd, the wrapper's driver only keeps a copy of the progress.
+type driver struct {
+	herd.Herd
+	job    *Job
+	epoch  time.Time
+	timer  *time.Timer // for Herd.Next; nil before the first use
+	timed  bool        // the deadline is set and watched
+	tracer *tracer     // nil outside a pause
+}
+
+func newDriver(j *Job, terms herd.Terms) *driver {
+	d := &driver{job: j, epoch: time.Now()}
+	d.Terms, d.Command = terms, j.command
+	return d
+}
+
+// maxTicks is how many ticks may follow an event directly. So a pause is usually complete when handle
+// returns, and a job that forks without end cannot keep other events waiting.
+const maxTicks = 8
+
+// handle applies an event.
+func (d *driver) handle(e herd.Event) {
+	d.step(e)
+	for i := 0; i < maxTicks && d.Held && d.Next() != 0 && d.Next() <= d.Now(); i++ {
+		d.step(herd.Tick{})
+	}
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+	if next := d.Next(); next != 0 {
+		d.timer = time.AfterFunc(next-d.Now(), d.postTick)
+	}
+}
+
+func (d *driver) postTick() { d.job.post(func() { d.handle(herd.Tick{}) }) }
+
+func (d *driver) reaped(c change) {
+	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: bySignal(c.status)})
+}
+
+// watchDeadline makes this driver the one that keeps the job's deadline.
+func (d *driver) watchDeadline() {
+	d.timed = true
+	d.job.deadline.watch(d.postTick)
+}
+
+func (d *driver) step(e herd.Event) {
+	for _, a := range d.Step(e, d) {
+		answer := d.perform(a)
+		if answer != nil {
+			d.step(answer)
+		}
+	}
+}
+
+func (d *driver) perform(a herd.Action) (answer herd.Event) {
+	switch a.Verb {
+	case herd.Send:
+		if d.IsCommand(a.Process.PID) { // our child keeps its pid, even if /proc cannot confirm that
+			_ = syscall.Kill(d.Command, a.Signal)
+		} else {
+			processFor(a.Process).signal(a.Signal)
+		}
+	case herd.Seize:
+		if d.tracer == nil {
+			d.tracer = newTracer()
+		}
+		seized := d.tracer.seize(a.Process)
+		if !seized {
+			return herd.Refused{PID: a.Process.PID}
+		}
+	case herd.Await:
+		awaitStop(a.Process)
+	case herd.Release:
+		released := d.tracer == nil || d.tracer.release()
+		if released {
+			d.tracer = nil
+			return herd.Released{}
+		}
+	}
+	return nil
+}
+
+// Now implements herd.View, like the methods below.
+func (d *driver) Now() time.Duration { return time.Since(d.epoch) + 1 }
+
+func (d *driver) Late() bool { return d.timed && d.job.deadline.passed() }
+
+func (d *driver) State(p herd.Process) herd.State { return stateOf(p) }
+
+func (d *driver) Tree() []herd.Process { return treeOf(os.Getpid(), &d.Progress) }
+
+func (d *driver) Children() (all []herd.Child) {
+	for _, pid := range children() {
+		c := herd.Child{PID: pid, Session: sessionOf(pid)}
+		if !d.Ended && pid != d.Command { // only the census needs more
+			c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
+			c.Shepherd = c.Session == pid && isShepherd(pid)
+		}
+		all = append(all, c)
+	}
+	return all
+}

@@ -1,0 +1,18 @@
+// Package herd has the rules for the processes of a job: when they are paused, when they are ended,
+// and when the job is over.
+//
+// [Herd.Step] is a pure function from an [Event] and a [View] of the host to a list of actions. It
+// reads no clock and makes no system call. Package job provides the view, and carries the actions
+// out. So the scripts in testdata can show every rule, and a simulation can try them on random trees.
+//
+// A herd works in the subreaper directly above the job: the shepherd if there is one, and otherwise
+// the wrapper.
+//
+// # Invariants
+//
+//   - No process is ended unless the job was asked to end, has lost its lock, or its [Terms] say so.
+//   - After the deadline, a process runs only if the job is over, or a process pins it ([Process.Pins]).
+//   - After a pause, all processes run as before. A process that somebody else had stopped stays stopped.
+//   - A job that is ended during a pause takes no further step.
+//   - A job that has lost its lock is over only when all its processes have ended, daemons too.
+package herd

@@ -1,0 +1,176 @@
+package herd
+
+import (
+	"slices"
+	"syscall"
+	"time"
+)
+
+const (
+	// KillPatience is how long killed processes may take to end.
+	KillPatience = 5 * time.Second
+	// KillInterval is the time between two rounds of SIGKILL. One round is not enough, because a
+	// process can fork after it was listed, and before it gets the signal.
+	KillInterval = 20 * time.Millisecond
+	// stuckInterval replaces KillInterval after KillPatience.
+	stuckInterval = time.Second
+)
+
+// ending is the state of a job whose processes were told to end.
+type ending struct {
+	signal  syscall.Signal // the first signal; 0 before it
+	told    map[int]bool   // the processes that have got it, if one of them was hidden
+	killAt  time.Duration  // the next round of SIGKILL
+	stuckAt time.Duration  // when the survivors count as stuck; 0 before the first round
+}
+
+func (e Reaped) apply(s *step) {
+	isCommand := s.IsCommand(e.PID)
+	if isCommand {
+		s.Ended, s.Status, s.BySignal = true, e.Status, e.BySignal
+	}
+	s.pause.passAt = s.now // a hidden process may have left us its children
+	s.tellRevealed()
+	s.countRest()
+	if s.Held && s.CutShort() && (isCommand || !s.Working) {
+		s.abort()
+	}
+}
+
+// countRest looks at the processes that the command has left.
+func (s *step) countRest() {
+	if s.Ended {
+		left := s.view.Children()
+		s.Empty = len(left) == 0
+		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
+	}
+}
+
+func (o Order) apply(s *step) {
+	if o.Cancel != 0 {
+		s.Cancelled = true
+		s.claimWorkers()
+	}
+	// A paused job cannot act on a signal. Services take SIGHUP and SIGQUIT for other requests, so
+	// these two wait for the end of the pause. Outside a pause, keepDeadline drops the time.
+	if (o.Cancel == syscall.SIGTERM || o.Cancel == syscall.SIGINT) && s.pause.abortAt == 0 {
+		s.pause.abortAt = s.now + s.Grace
+	}
+	if o.Lose && !s.Lost {
+		s.lose()
+	}
+	command := Process{PID: s.Command}
+	switch {
+	case o.Signal == 0:
+	case s.Ended || s.WaitAll && s.view.State(command) == Gone: // it may not have been reaped yet
+		s.send(o.Signal, s.workers()...)
+	default:
+		s.send(o.Signal, command)
+	}
+}
+
+// The kill was meant for the command, so the command dies too.
+func (Survived) apply(s *step) {
+	s.alone, s.Cancelled = true, true
+	s.countRest()
+	switch {
+	case s.Held || s.late && s.Pause: // a killed shepherd may not have reported its pause
+		s.abort()
+		return
+	case s.Lost:
+		s.lose()
+	}
+	if !s.Ended {
+		s.send(syscall.SIGKILL, Process{PID: s.Command})
+	}
+}
+
+// lose ends the job and its daemons.
+func (s *step) lose() {
+	s.Lost, s.Daemons = true, nil
+	s.end(s.LostSignal, s.Grace)
+}
+
+// abort kills a paused job. Its daemons die too, because another job may already have the lock.
+func (s *step) abort() {
+	s.Aborted, s.Daemons = true, nil
+	s.kill()
+}
+
+// endRest ends the processes that a command has left running, if Terms.Rest asks for that.
+func (s *step) endRest() {
+	switch {
+	case !s.CutShort() || !s.Working || s.ending.signal != 0:
+	case s.Rest == EndRest:
+		s.end(syscall.SIGTERM, s.Grace)
+	case s.Rest == KillRest && (!s.WaitAll || s.alone):
+		s.Daemons = nil
+		s.kill()
+	}
+}
+
+// end sends a signal to the workers, and SIGKILL when grace has passed. A second call never prolongs
+// the grace. A job that must not run gets no grace.
+func (s *step) end(sig syscall.Signal, grace time.Duration) {
+	switch {
+	case grace <= 0 || s.Held || s.late:
+		s.kill()
+	case s.ending.signal == 0:
+		s.ending.signal, s.ending.killAt = sig, s.now+grace
+		workers := s.workers()
+		if slices.ContainsFunc(workers, func(p Process) bool { return p.Hidden }) {
+			s.ending.told = make(map[int]bool)
+		}
+		s.tell(workers)
+	}
+}
+
+func (s *step) tell(workers []Process) {
+	s.send(s.ending.signal, workers...)
+	s.send(syscall.SIGCONT, workers...) // a stopped process acts on a signal only when it is continued
+	if s.ending.told != nil {
+		for _, p := range workers {
+			s.ending.told[p.PID] = true
+		}
+	}
+}
+
+// tellRevealed gives the first signal to the children of hidden processes, when they become ours. It
+// spares the helpers that a living process starts to clean up.
+func (s *step) tellRevealed() {
+	if s.ending.told == nil || s.Held || s.late {
+		return
+	}
+	children := s.view.Children()
+	s.tell(slices.DeleteFunc(s.workers(), func(p Process) bool {
+		return s.ending.told[p.PID] || !slices.ContainsFunc(children, func(c Child) bool { return c.PID == p.PID })
+	}))
+}
+
+// kill begins the rounds of SIGKILL in this step, unless they have begun.
+func (s *step) kill() {
+	if s.ending.stuckAt == 0 {
+		s.ending = ending{signal: syscall.SIGKILL, killAt: s.now}
+	}
+}
+
+func (s *step) killWhenDue() {
+	e := &s.ending
+	if !s.due(e.killAt) {
+		return
+	}
+	if e.stuckAt == 0 { // counted from now, because this process may have been stopped
+		e.stuckAt = s.now + KillPatience
+	}
+	e.killAt, s.Stuck = s.now+KillInterval, s.due(e.stuckAt)
+	if s.Stuck {
+		e.killAt = s.now + stuckInterval
+	}
+	// A running parent must not see its child die, and go on to its next step. But the end of a
+	// stopped parent can orphan a process group, which the kernel then continues (_exit(2)).
+	workers := s.workers()
+	if s.Held {
+		slices.Reverse(workers)
+	}
+	s.send(syscall.SIGKILL, workers...)
+}

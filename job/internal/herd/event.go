@@ -1,0 +1,111 @@
+package herd
+
+import (
+	"syscall"
+	"time"
+)
+
+// A View shows the host during one step. Reading it changes nothing. It is an interface because
+// lists of processes are expensive, and most steps need none.
+type View interface {
+	// Now is a positive time on a monotonic clock.
+	Now() time.Duration
+	// Late reports whether the job has a deadline, and that deadline has passed.
+	Late() bool
+	// Children lists the subreaper's children, with the zombies.
+	Children() []Child
+	// Tree lists the subreaper's living descendants, parents first.
+	Tree() []Process
+	// State says whether a process runs. A process that cannot be read counts as Running.
+	State(Process) State
+}
+
+// Process is an entry of [View.Tree].
+type Process struct {
+	PID, Parent, Session int
+	Start                uint64
+	Hidden               bool // its children cannot be listed
+	Barred               bool // it cannot be signalled
+}
+
+// Pins reports whether the process, or one below it, would run on after the deadline.
+func (p Process) Pins() bool { return p.Hidden || p.Barred }
+
+// Child is an entry of [View.Children].
+type Child struct {
+	PID, Session int
+	Leaderless   bool // the leader of its session has ended
+	Shepherd     bool // it is the shepherd of an inner job
+}
+
+// State is the result of [View.State].
+type State int
+
+const (
+	Running State = iota // at least one thread is not stopped
+	Traced               // a tracer has stopped it
+	Stopped              // a signal has stopped it
+	Gone
+)
+
+// An Event is one of the types below.
+type Event interface{ apply(*step) }
+
+type (
+	// Started reports that the command runs, in the wrapper's session.
+	Started struct{ Command, Session int }
+
+	// Reaped reports the end of a child. No other child may be reaped during the step. Then the list
+	// of children can only grow, and each process of the job is in that list or below it. So no
+	// process is missed, however fast the job forks.
+	Reaped struct {
+		PID      int
+		Status   syscall.WaitStatus
+		BySignal bool // a signal has ended it, or, as a shell reports it, its child
+	}
+
+	// Continued reports that a child has got SIGCONT.
+	Continued struct{}
+
+	// An Order is a request of the wrapper.
+	Order struct {
+		Cancel syscall.Signal // this signal has asked the job to end
+		Lose   bool           // the job has lost its lock
+		Signal syscall.Signal // pass this signal on
+	}
+
+	// Survived tells the wrapper that the shepherd was killed, or the shepherd that the wrapper was.
+	Survived struct{}
+
+	// OuterPause reports that an outer job begins or ends a pause.
+	OuterPause struct {
+		Begins bool
+		Killed bool // the pause ends because the outer herd has died
+	}
+
+	// Tick reports that the deadline has passed, or the time of [Herd.Next].
+	Tick struct{}
+
+	// Refused is the answer to a Seize that has failed.
+	Refused struct{ PID int }
+
+	// Released is the answer to a Release that has let all threads go.
+	Released struct{}
+)
+
+// An Action is a result of a step. If it has an answer, that event comes before the next action.
+type Action struct {
+	Verb    Verb
+	Process Process
+	Signal  syscall.Signal
+}
+
+// Verb is the kind of an [Action].
+type Verb int
+
+const (
+	Send    Verb = iota // send the signal to the process
+	Seize               // stop the process so that SIGCONT cannot continue it, or answer Refused
+	Await               // wait briefly until the process has come to a stop
+	Release             // undo each Seize, and answer Released; a thread in a system call may not be ready
+)

@@ -1,0 +1,135 @@
+package herd
+
+import (
+	"syscall"
+	"time"
+)
+
+// Herd is the state of the rules. A Herd with only its Terms set is ready for [Started].
+type Herd struct {
+	Terms
+	Progress
+	alone  bool // the wrapper or the shepherd was killed
+	census census
+	ending ending
+	pause  pause
+}
+
+// Terms say how a job ends. job.Options explains the fields.
+type Terms struct {
+	LostSignal syscall.Signal
+	Grace      time.Duration
+	WaitAll    bool
+	Rest       Rest
+	AnyEnd     bool
+	Pause      bool
+}
+
+// Rest has the values of job.Rest.
+type Rest int
+
+const (
+	LeaveRest Rest = iota
+	AwaitRest
+	EndRest
+	KillRest
+)
+
+// Progress says how far a job has got. The wrapper keeps a copy of its shepherd's Progress, and goes
+// on from there after [Survived].
+type Progress struct {
+	Command  int // the command's pid; 0 before its start
+	Ended    bool
+	Status   syscall.WaitStatus
+	BySignal bool
+
+	Daemons []int // the sessions of the daemons: see census
+	Working bool  // after Ended: a process is left that is not a daemon
+	Empty   bool  // after Ended: no process is left
+
+	Cancelled bool // a signal has asked the job to end, or the wrapper or the shepherd was killed
+	Lost      bool
+	Expired   bool // the deadline has caused the loss
+	Aborted   bool // the job is killed, because it was told to end during a pause
+	Stuck     bool // processes have survived SIGKILL for KillPatience
+
+	Held      bool // a pause has begun, for this job's deadline or for an outer job
+	Paused    bool // the deadline has passed, and all processes within reach are stopped
+	Releasing bool // a pause has ended, but some threads are still seized
+}
+
+// IsCommand reports whether pid is the command. After the command's end, a descendant may reuse the pid.
+func (p *Progress) IsCommand(pid int) bool { return pid == p.Command && !p.Ended }
+
+// doomed reports whether all processes must end, daemons too.
+func (p *Progress) doomed() bool { return p.Lost || p.Aborted }
+
+// CutShort reports whether the command has ended in a way to which Terms.Rest applies.
+func (h *Herd) CutShort() bool { return h.Ended && (h.Cancelled || h.BySignal || h.AnyEnd) }
+
+// Over reports whether the job has ended. Processes that may run on must be released first, because
+// the kernel kills a seized thread when its tracer exits.
+func (h *Herd) Over() bool { return h.finished() && (h.Empty || !h.Releasing) }
+
+// finished is the rule for the end of a job.
+func (h *Herd) finished() bool {
+	switch {
+	case !h.Ended:
+		return false
+	case h.doomed() || h.WaitAll:
+		return h.Empty
+	case h.Rest == LeaveRest || !h.CutShort():
+		return true
+	}
+	return !h.Working
+}
+
+// Next returns when the herd needs a [Tick], or 0 if it needs none.
+func (h *Herd) Next() (next time.Duration) {
+	for _, at := range []time.Duration{h.census.at, h.ending.killAt, h.pause.abortAt, h.pause.checkAt, h.pause.passAt} {
+		if at != 0 && (next == 0 || at < next) {
+			next = at
+		}
+	}
+	return next
+}
+
+// Step applies an event, and then all rules whose time has come.
+func (h *Herd) Step(e Event, view View) []Action {
+	s := &step{Herd: h, view: view, now: view.Now(), late: view.Late()}
+	e.apply(s)
+	if _, midway := e.(Refused); midway { // actions of an earlier step are still to come
+		return s.actions
+	}
+	s.keepDeadline()
+	s.endRest()
+	s.killWhenDue()
+	s.takeCensus()
+	return s.actions
+}
+
+// step is a Herd during one call of Step.
+type step struct {
+	*Herd
+	view    View
+	now     time.Duration
+	late    bool
+	actions []Action
+}
+
+// due reports whether a time is set, and has come.
+func (s *step) due(at time.Duration) bool { return at != 0 && at <= s.now }
+
+func (s *step) do(verb Verb, p Process) {
+	s.actions = append(s.actions, Action{Verb: verb, Process: p})
+}
+
+func (s *step) send(sig syscall.Signal, to ...Process) {
+	for _, p := range to {
+		s.actions = append(s.actions, Action{Send, p, sig})
+	}
+}
+
+func (s *step) workers() []Process { return s.Workers(s.view.Tree()) }
+
+func (Tick) apply(*step) {}

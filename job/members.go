@@ -1,0 +1,72 @@
+package job
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/job/internal/herd"
+)
+
+// unknownChild stands for processes that may exist, but that /proc does not show.
+const unknownChild = -1
+
+// Running names the processes of the job, parents first, in the form "make (4711)". It leaves out
+// the daemons that the job does not wait for. A process can put any bytes into its name.
+func (j *Job) Running() (names []string) {
+	for _, p := range j.latest.Load().Workers(j.tree()) {
+		if p.PID != unknownChild {
+			names = append(names, nameOf(p))
+		}
+	}
+	return names
+}
+
+// Pinned reports whether a part of the job would run on after the deadline: a process that we may not
+// signal, such as one of root below sudo, or the children of a process that /proc hides. Any
+// goroutine may call Pinned.
+func (j *Job) Pinned() bool { return j.PinnedBy() != "" }
+
+// PinnedBy names a process because of which the job is [Job.Pinned], or returns "".
+func (j *Job) PinnedBy() string {
+	tree := j.tree()
+	if i := slices.IndexFunc(tree, herd.Process.Pins); i >= 0 {
+		return nameOf(tree[i])
+	}
+	return ""
+}
+
+func nameOf(p herd.Process) string {
+	switch {
+	case p.PID == unknownChild:
+		return "processes that this host does not show"
+	case p.Hidden:
+		return fmt.Sprintf("a hidden process (%d)", p.PID)
+	}
+	return fmt.Sprintf("%s (%d)", processFor(p).name(), p.PID)
+}
+
+func (j *Job) tree() []herd.Process {
+	root := j.pid
+	select {
+	case <-j.shepherdGone:
+		root = os.Getpid()
+	default:
+	}
+	return treeOf(root, j.latest.Load())
+}
+
+// sessionOf returns the session of a process, or -1. The pid 0 means this process.
+func sessionOf(pid int) int {
+	session, err := unix.Getsid(pid)
+	if err != nil {
+		return -1
+	}
+	return session
+}
+
+// probe returns the error that a signal to the process would give.
+func probe(pid int) error { return syscall.Kill(pid, 0) }

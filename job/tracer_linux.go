@@ -1,0 +1,157 @@
+package job
+
+import (
+	"net"
+	"path"
+	"runtime"
+	"strconv"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/kernel"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job/internal/herd"
+)
+
+// A tracer keeps the threads of a job from running. It uses ptrace(2), which is better than SIGSTOP,
+// because a dropped login sends SIGCONT just when its host is cut off. If this process dies, the kernel
+// kills the seized threads.
+//
+// The kernel accepts requests for a tracee only from the thread that has seized it. So a tracer has a
+// thread of its own, until nothing is seized any more.
+type tracer struct {
+	calls     chan func()
+	allowed   bool                  // we may call ptrace
+	seized    map[int]bool          // by thread id
+	inner     map[int]*net.UnixConn // by pid: the shepherds of inner jobs, which pause their own trees
+	delegated map[int]bool          // by pid, for each process of the pause: whether such a shepherd covers it
+}
+
+func newTracer() *tracer {
+	p := &tracer{
+		calls: make(chan func()), allowed: kernel.CheckTrace() == nil,
+		seized: make(map[int]bool), inner: make(map[int]*net.UnixConn), delegated: make(map[int]bool),
+	}
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		for call := range p.calls {
+			call()
+		}
+	}()
+	return p
+}
+
+func (p *tracer) onThread(f func()) {
+	done := make(chan struct{})
+	p.calls <- func() { f(); close(done) }
+	<-done
+}
+
+// seize reports whether the process can no longer execute its program. Parents must come first.
+func (p *tracer) seize(process herd.Process) (seized bool) {
+	pid := process.PID
+	if _, known := p.delegated[pid]; !known {
+		p.delegated[pid] = p.delegated[process.Parent] || p.delegate(pid)
+	}
+	switch {
+	case p.delegated[pid] || stateOf(process) == herd.Gone:
+		return true
+	case process.Start == 0: // /proc does not show its threads
+		return false
+	}
+	p.onThread(func() {
+		for before := -1; before != len(p.seized); { // a thread may start another one meanwhile
+			threads, err := procfs.Of(pid).Threads()
+			before, seized = len(p.seized), err == nil
+			for _, thread := range threads {
+				seized = p.seizeThread(thread) && seized
+			}
+		}
+	})
+	return seized
+}
+
+// delegate reports whether pid is a shepherd that has paused its tree for us. A thread can have only
+// one tracer, and the inner job may have to stay paused for longer than ours.
+func (p *tracer) delegate(pid int) bool {
+	if p.inner[pid] == nil && !p.seized[pid] && isShepherd(pid) && procfs.Worker(pid) != 0 {
+		if c := requestPause(pid); c != nil {
+			p.inner[pid] = c
+		}
+	}
+	return p.inner[pid] != nil
+}
+
+// seizeThread reports whether the thread can no longer execute its program.
+func (p *tracer) seizeThread(thread procfs.Dir) bool {
+	tid, _ := strconv.Atoi(path.Base(string(thread)))
+	if p.seized[tid] {
+		return true
+	}
+	seized := p.allowed && ptrace(unix.PTRACE_SEIZE, tid, unix.PTRACE_O_EXITKILL) == 0
+	if seized {
+		p.seized[tid] = true
+		_ = unix.PtraceInterrupt(tid) // fails only if the thread has ended
+		return true
+	}
+	other := tracerOf(thread)
+	s, err := thread.Stat()
+	const exiting = 0x4 // PF_EXITING
+	switch {
+	case err != nil:
+		return procfs.Gone(err) && probe(tid) == unix.ESRCH // otherwise it has just become hidden
+	case s.Flags&exiting != 0:
+		return true
+	}
+	// A paused tracer cannot continue its stopped tracee. CRIU runs only its own code in a tracee.
+	_, inJob := p.delegated[other]
+	return p.seized[other] && s.State == 't' || inJob && procfs.Of(other).Name() == "criu"
+}
+
+func tracerOf(thread procfs.Dir) int {
+	text, _ := thread.Status("TracerPid")
+	tid, _ := strconv.Atoi(text)
+	return tid
+}
+
+// release lets the threads go on. A thread that is still in a system call cannot be let go yet, so the
+// caller repeats release until it returns true. That ends the tracer.
+func (p *tracer) release() (done bool) {
+	clear(p.delegated)
+	for pid, c := range p.inner {
+		endPause(c)
+		delete(p.inner, pid)
+	}
+	p.onThread(func() {
+		for tid := range p.seized {
+			if detach(tid) || tracerOf(procfs.Of(tid)) != unix.Gettid() {
+				delete(p.seized, tid)
+			}
+		}
+	})
+	if done = len(p.seized) == 0; done {
+		close(p.calls)
+	}
+	return done
+}
+
+// detach lets a thread go on. If a signal has stopped it before our interrupt, it gets that signal.
+func detach(tid int) bool {
+	var info unix.Siginfo
+	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GETSIGINFO, uintptr(tid), 0, uintptr(unsafe.Pointer(&info)), 0, 0); errno != 0 {
+		return false
+	}
+	if info.Code>>8 == unix.PTRACE_EVENT_STOP {
+		info.Signo = 0
+	}
+	return ptrace(unix.PTRACE_DETACH, tid, uintptr(info.Signo)) == 0
+}
+
+// ptrace makes a request with data, which the functions of package unix cannot pass.
+func ptrace(request, tid int, data uintptr) syscall.Errno {
+	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, uintptr(request), uintptr(tid), 0, data, 0, 0)
+	return errno
+}
