@@ -5,12 +5,14 @@ package main
 import (
 	"fmt"
 	"os"
+	"runtime"
 
 	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/threads"
 )
 
 const usage = `lockersh-checkpoint is a part of lockersh. Install it in the same directory as lockersh. Only
@@ -18,6 +20,12 @@ lockersh --checkpoint and lockersh --checkpointable start it: see lockersh --hel
 `
 
 var program = getopt.Program{Name: "lockersh-checkpoint"}
+
+func init() {
+	if os.Args[0] == batch.Name {
+		threads.Limit(min(runner.Processors, runtime.NumCPU()))
+	}
+}
 
 func main() {
 	checkpoint.AtStage()

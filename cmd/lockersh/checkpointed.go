@@ -147,8 +147,8 @@ func restorable(f *os.File) error {
 
 // notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes
 // the runner save the command if possible, and then end it. Signals that ask for a checkpoint are
-// ignored until the command runs.
-func (b *batchCommand) notify(s *settings) <-chan os.Signal {
+// ignored until the command runs. A paused job cannot be saved, so SIGTERM then cancels it as usual.
+func (b *batchCommand) notify(s *settings, paused func() bool) <-chan os.Signal {
 	if b == nil {
 		all := job.Notify()
 		s.job.Signals = all
@@ -168,7 +168,7 @@ func (b *batchCommand) notify(s *settings) <-chan os.Signal {
 			select {
 			case sig = <-asked:
 			case sig = <-all:
-				if sig == syscall.SIGTERM && b.Dir != "" {
+				if sig == syscall.SIGTERM && b.Dir != "" && !paused() {
 					b.terminated.Store(true)
 					sig = batch.Drain
 				}

@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // failoverTime is the value of --failover: a time, or "off". A false in client.toml also means off.
@@ -41,10 +42,14 @@ func setDeadlineHooks(o *client.Options, j *job.Job) {
 	o.Hooks.Pinned = j.Pinned
 }
 
-func (s *settings) reportPause(paused bool) {
-	if paused {
-		s.notice("no contact with the cluster; the job is paused until it is known whether it still has the lock %s; kill -9 ends it", s.shownNames())
-	} else {
+func (s *settings) reportPause(j *job.Job, paused bool) {
+	if !paused {
 		s.notice("the job still has the lock %s, and goes on", s.shownNames())
+		return
 	}
+	if pin := j.PinnedBy(); pin != "" {
+		s.notice("no contact with the cluster; the job of the lock %s may work on in part, because lockersh has no control of %s; any other process of it waits for the cluster", s.shownNames(), transport.Printable(pin))
+		return
+	}
+	s.notice("no contact with the cluster; the job is paused until it is known whether it still has the lock %s; TERM or Ctrl-C ends it", s.shownNames())
 }

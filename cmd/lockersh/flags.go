@@ -191,7 +191,7 @@ func (s *settings) warn(format string, args ...any) {
 // notice prints a line that --quiet turns off.
 func (s *settings) notice(format string, args ...any) {
 	if !s.quiet {
-		fmt.Fprintf(os.Stderr, "lockersh: "+format+"\n", args...)
+		fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...)
 	}
 }
 
@@ -217,7 +217,7 @@ type raw struct {
 	onLost                 string
 	try, shared, all       bool
 	exec, waitAll, release bool
-	killRest               bool
+	killRest               killRest
 	process                string
 	verbose, debug         bool
 	list, json             bool
@@ -273,7 +273,7 @@ func flags(r *raw) *pflag.FlagSet {
 	r.wait = getopt.Seconds(waitDefault)
 	fs.Var(&r.wait, "checkpoint-wait", "if the command catches signal 40 or 41, how long to wait until it requests its checkpoint")
 	fs.BoolVar(&r.waitAll, "wait-all", false, "hold the lock until all processes that the command has started have ended, including daemons")
-	fs.BoolVar(&r.killRest, "kill-rest", false, "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace")
+	fs.VarPF(&r.killRest, "kill-rest", "", "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace; --kill-rest=always does that after any end, and to daemons too").NoOptDefVal = "true"
 	fs.BoolVar(&r.exec, "exec", false, "run the command in the process of lockersh, as IPC::Locker does")
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
 	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
@@ -426,15 +426,9 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
-	switch {
-	case r.killRest && r.exec:
-		return errors.New("--kill-rest cannot be used with --exec: lockersh has to keep running to know the command's processes")
-	case s.batch != nil, r.lease > 0 && !r.killRest:
-		s.job.Rest = job.KillRest
-	case r.killRest:
-		s.job.Rest = job.EndRest
-	default:
-		s.job.Rest = job.AwaitRest
+	err = s.readRest(r)
+	if err != nil {
+		return err
 	}
 	if r.lease > 0 {
 		if r.exec {
@@ -451,7 +445,7 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 	switch {
 	case len(words) > 0:
 		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
-	case r.exec || r.waitAll || r.killRest:
+	case r.exec || r.waitAll || r.killRest.on:
 		return errors.New("--kill-rest, --exec and --wait-all need a command, but --for and --release run no command")
 	case r.lease > 0:
 		return errors.New("--lease cannot be used with --for or --release: lockersh has to keep running to renew the lease")

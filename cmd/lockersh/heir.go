@@ -117,6 +117,8 @@ func (k *keptLock) adopt(j *job.Job) (*client.Locker, error) {
 func inherit(j *job.Job, will []byte) {
 	var k keptLock
 	var l *client.Locker
+	hasJob.Store(true)
+	defer flushMessages()
 	err := k.decode(will)
 	if err == nil {
 		l, err = k.adopt(j)

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -39,12 +38,18 @@ func runAsChild(s *settings) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
-	signals := s.batch.notify(s)
+	r := &lockedJob{patience: releaseTime, grace: s.job.Grace, onLost: lostHook{command: s.onLostRun}}
+	signals := s.batch.notify(s, r.paused.Load)
 	s.job.Shepherd = true
 	if s.locker.Failover > 0 {
-		s.job.Pause = s.reportPause
+		s.job.Pause = func(paused bool) {
+			r.paused.Store(paused)
+			s.reportPause(r.job, paused)
+		}
 	}
-	r := &lockedJob{patience: releaseTime, onLost: lostHook{command: s.onLostRun}}
+	if err := checkTree(); err != nil {
+		s.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
+	}
 	if r.job, err = job.Prepare(s.job); err != nil {
 		return job.StartCode(err), err
 	}
@@ -54,6 +59,7 @@ func runAsChild(s *settings) (code int, err error) {
 	}
 	// If the shepherd is killed, our copy of the anchor keeps the hold until we have released it.
 	defer func() { _ = r.anchor.Close() }()
+	hasJob.Store(true)
 	if code, err := r.start(s, signals); err != nil {
 		return code, err
 	}
@@ -61,6 +67,7 @@ func runAsChild(s *settings) (code int, err error) {
 	r.warn = func() { s.batch.warnOfLoss(r.job, s.job.LostSignal) }
 	exit := r.keep()
 	if exit.Interrupted {
+		flushMessages()
 		job.Interrupt()
 	}
 	r.onLost.wait(s.job.Signals)
@@ -160,7 +167,7 @@ func releaseBy(l *client.Locker, timeout time.Duration, unlock func(context.Cont
 	names := transport.Printable(strings.Join(l.LockNames(), ":"))
 	err := unlock(ctx)
 	if !isReleased(err) {
-		fmt.Fprintf(os.Stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command or of the lease\n", names, err)
+		fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command or of the lease\n", names, err)
 	}
 	return err
 }
@@ -218,17 +225,9 @@ func writeFence(fd int, fence uint64) error {
 	if fd < 0 {
 		return nil
 	}
-	text := strconv.AppendUint(nil, fence, 10)
-	text = append(text, '\n')
-	for len(text) > 0 {
-		n, err := syscall.Write(fd, text)
-		if err == syscall.EINTR {
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("cannot write the fence to descriptor %d: %w", fd, err)
-		}
-		text = text[n:]
+	err := writeAll(fd, fmt.Appendln(nil, fence))
+	if err != nil {
+		return fmt.Errorf("cannot write the fence to descriptor %d: %w", fd, err)
 	}
 	return nil
 }

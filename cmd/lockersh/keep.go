@@ -7,11 +7,13 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,6 +27,10 @@ const (
 	lastNaming  = 5 * time.Second
 	// maxNamed is how many processes a message names.
 	maxNamed = 8
+	// notableTime is the processor time of a job from which lockersh delays its exit to report it.
+	notableTime = 500 * time.Millisecond
+	// cutOffReleaseTime replaces releaseTime for a job that has ended without contact to the cluster.
+	cutOffReleaseTime = 500 * time.Millisecond
 )
 
 // lockedJob is a running job with its lock. lockersh keeps the two together, and so does the shepherd
@@ -34,9 +40,11 @@ type lockedJob struct {
 	lock     *client.Locker
 	onLost   lostHook
 	patience time.Duration // how long to try to release the lock
-	heir     bool          // this process is the shepherd
-	anchor   *os.File      // nil if no node watches the job
-	warn     func()        // if not nil, it is called before the job is ended after a loss
+	grace    time.Duration // --grace; 0 in the shepherd
+	paused   atomic.Bool
+	heir     bool     // this process is the shepherd
+	anchor   *os.File // nil if no node watches the job
+	warn     func()   // if not nil, it is called before the job is ended after a loss
 
 	mustRelease bool // see keptLock.MustRelease
 	lossKnown   bool // the loss has been reported
@@ -62,12 +70,15 @@ func (r *lockedJob) keep() job.Exit {
 		exit.Code, exit.Interrupted = exitLost, false
 	}
 	if exit.Left > 0 {
-		fmt.Fprintf(os.Stderr, "lockersh: cannot end %s, even with SIGKILL; the next holder of %s may run beside it\n", r.running(), names)
+		fmt.Fprintf(stderr, "lockersh: cannot end %s, even with SIGKILL; the next holder of %s may run beside it\n", r.running(), names)
+	}
+	if r.paused.Load() && !exit.Lost {
+		r.patience = cutOffReleaseTime
 	}
 	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error { return r.lock.Finish(ctx, uint8(exit.Code)) })
 	switch {
 	case errors.Is(err, client.ErrSuspended):
-		fmt.Fprintf(os.Stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", names)
+		fmt.Fprintf(stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", names)
 		exit.Code, exit.Interrupted = exitSuspended, false
 	case !isReleased(err) && r.mustRelease:
 		r.job.Leave() // the shepherd goes on trying
@@ -87,30 +98,48 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 		duties.Go(func() { r.renewAnchor(ctx) })
 	}
 	duties.Go(func() { r.describeRest(ctx) })
+	var leaveAt <-chan time.Time
 	for lost, said := r.lock.Lost(), r.heir; ; {
 		select {
 		case <-r.job.Done():
 			return r.job.Wait(), false
 		case loss := <-lost:
-			lost = nil
+			lost, leaveAt = nil, nil
 			r.reportLoss(loss)
 			if r.warn != nil {
 				r.warn()
 			}
 			r.job.Lost()
-		case exit := <-r.job.Lingers():
+		case exit = <-r.job.Lingers():
 			// Our caller expects us to end with the command. But the end of a service or a container
 			// then kills the shepherd too, and only a node would free the lock. So without a node, we
 			// stay until a further signal comes.
-			leave := watched || said
+			switch {
+			case said:
+				leaveAt = time.After(0)
+			case watched:
+				leaveAt = time.After(r.stayTime())
+			}
 			if !said {
 				r.reportRest(exit)
 			}
-			if said = true; leave && r.job.Leave() {
+			said = true
+		case <-leaveAt:
+			left = r.job.Leave()
+			if left {
 				return exit, true
 			}
 		}
 	}
+}
+
+// stayTime returns how long lockersh waits for the rest of a job, before it leaves that to the shepherd.
+// Our caller learns the job's processor time only if we reap the shepherd (getrusage(2)).
+func (r *lockedJob) stayTime() time.Duration {
+	if procfs.Of(r.job.PID()).ChildrenTime() < notableTime {
+		return 0
+	}
+	return r.grace
 }
 
 // reportLoss tells the user that the command has to end, and starts the command of --on-lost-run.
@@ -120,7 +149,7 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 // made the checkpoint ends them, but that program may have been killed first.
 func (r *lockedJob) reportLoss(loss client.Loss) {
 	if loss.Cause != client.CauseSuspended && !r.lossKnown {
-		fmt.Fprintf(os.Stderr, "lockersh: lost the lock %s: %v; ending the command\n", r.names(), loss)
+		fmt.Fprintf(stderr, "lockersh: lost the lock %s: %v; ending the command\n", r.names(), loss)
 		r.onLost.start(lostVariables(r.lock, loss.Cause, r.job.CommandPID()))
 	}
 	r.lossKnown = true
@@ -128,21 +157,21 @@ func (r *lockedJob) reportLoss(loss client.Loss) {
 
 // reportExpiry is reportLoss for a job that the shepherd has killed at its deadline.
 func (r *lockedJob) reportExpiry(exit job.Exit) {
-	cause, why := client.CauseLease, "the lease of "+r.names()+" was almost over; no server had renewed it in time, or lockersh had been stopped"
-	if exit.Unpausable != "" {
-		cause, why = client.CauseFailover, "contact with the cluster was lost, and ptrace(2) may not pause "+transport.Printable(exit.Unpausable)+"; run such a job with --failover off"
+	result := "was killed"
+	if exit.Left > 0 {
+		result = "had to end"
 	}
-	fmt.Fprintln(os.Stderr, "lockersh: the command was killed, because", why)
-	r.onLost.start(lostVariables(r.lock, cause, r.job.CommandPID()))
+	fmt.Fprintf(stderr, "lockersh: the command %s, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped\n", result, r.names())
+	r.onLost.start(lostVariables(r.lock, client.CauseLease, r.job.CommandPID()))
 }
 
 func (r *lockedJob) reportRest(exit job.Exit) {
 	switch rest := r.running(); {
 	case rest == "":
 	case exit.Left > 0:
-		fmt.Fprintf(os.Stderr, "lockersh: cannot end %s, even with SIGKILL; the lock %s stays held meanwhile\n", rest, r.names())
+		fmt.Fprintf(stderr, "lockersh: cannot end %s, even with SIGKILL; the lock %s stays held meanwhile\n", rest, r.names())
 	default:
-		fmt.Fprintf(os.Stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does lockctl break\n", r.names(), rest)
+		fmt.Fprintf(stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does lockctl break\n", r.names(), rest)
 	}
 }
 

@@ -30,7 +30,7 @@ func (h *lostHook) start(env []string) {
 	go func() {
 		defer close(h.done)
 		if err := job.RunAside(h.command, env); err != nil {
-			fmt.Fprintln(os.Stderr, "lockersh: the command of --on-lost-run has failed:", err)
+			fmt.Fprintln(stderr, "lockersh: the command of --on-lost-run has failed:", err)
 		}
 	}()
 }

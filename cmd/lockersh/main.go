@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -39,13 +41,20 @@ const (
 
 var program = getopt.Program{Name: "lockersh", Version: version, Usage: usage, UsageEnd: usageEnd}
 
+// threads.Limit needs the first thread.
+func init() { runtime.LockOSThread() }
+
 func main() {
+	threads.Limit(1)
+	runtime.UnlockOSThread()
 	job.AtGate()
 	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))
 	}
-	os.Exit(run(os.Args[1:]))
+	code := run(os.Args[1:])
+	flushMessages()
+	os.Exit(code)
 }
 
 func run(args []string) int {

@@ -82,7 +82,7 @@ func aware() {
 //	breaklock NAME           breaks a lock
 func TestScripts(t *testing.T) {
 	testsig.Default()
-	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart"), "lockerd")
+	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart", "../../internal/refuse"), "lockerd")
 	example, err := filepath.Abs("../../docs/examples/checkpoint.c")
 	if err != nil {
 		t.Fatal(err)

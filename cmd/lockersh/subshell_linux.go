@@ -70,7 +70,7 @@ func waitsOnlyFor(shell, child int32) bool {
 			return false
 		}
 		if wchan := before[0]; wchan != "0" && state() == before {
-			return wchan == "do_wait" || strings.HasSuffix(wchan, "pipe_read")
+			return wchan == "do_wait" || strings.HasSuffix(wchan, "pipe_read") || wchan == "pipe_wait" // its name up to Linux 5.4
 		}
 		time.Sleep(10 * time.Millisecond) // the shell has just forked, and has not gone to sleep yet
 	}

@@ -27,7 +27,7 @@ func checkSystem(goos string, r *raw, hasPID bool) error {
 		option, reason = "--for without --hold", "no node on this host can notice the end of the process"
 	case mac && r.waitAll:
 		option, reason = "--wait-all", orphans
-	case mac && r.killRest:
+	case mac && r.killRest.on:
 		option, reason = "--kill-rest", orphans
 	case mac && r.exec:
 		option, reason = "--exec", orphans

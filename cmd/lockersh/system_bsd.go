@@ -18,3 +18,9 @@ func (l lineage) inTurn() lineage { return l }
 
 // isThread returns false: on these systems, pidprobe.Lookup finds only processes.
 func isThread(int32) bool { return false }
+
+// checkTree has nothing to add: checkSystem refuses the options that these systems cannot honour.
+func checkTree() error { return nil }
+
+// blockWriteSignals does nothing, because package unix cannot mask the signals of one thread here.
+func blockWriteSignals() {}

@@ -25,9 +25,9 @@ func (s *settings) setHooks() {
 	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
 	switch {
 	case s.verbose && s.printEnv:
-		s.locker.Verbose = os.Stderr // a shell executes standard output
+		s.locker.Verbose = stderr // a shell executes standard output
 	case s.verbose:
-		s.locker.Verbose = os.Stdout
+		s.locker.Verbose = stdout
 	case !s.quiet && !s.local:
 		report := s.retryFilter(isUsableTerminal(syscall.Stderr))
 		s.locker.Hooks.Retry = func(delay time.Duration, err error) {

@@ -36,6 +36,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -101,6 +102,13 @@ func Run(args []string) int {
 	return code
 }
 
+// The command dies with the runner, so the runner must need no new thread at the limit of processes.
+const (
+	// Processors is how many processors the runner may use, to compress and hash checkpoints.
+	Processors   = 4
+	spareThreads = Processors + 4
+)
+
 func (r *runner) run() (code int, err error) {
 	if r.Apart {
 		if err := checkpoint.EnterNamespace(); err != nil {
@@ -135,6 +143,7 @@ func (r *runner) run() (code int, err error) {
 		}
 		return code, err
 	}
+	threads.Reserve(spareThreads) // not sooner: a thread could take a pid that the restart needs
 	stop := r.serve(l)
 	go func() {
 		_ = job.Reap(func(pid int, status syscall.WaitStatus) bool {

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+const (
+	// writeTime is how long a message may delay the care for a job.
+	writeTime = 100 * time.Millisecond
+	// flushTime is how long lockersh waits at its end for a slow reader of its messages.
+	flushTime = 3 * time.Second
+	// maxQueued is how many messages may wait for a reader. Later ones are dropped.
+	maxQueued = 64
+)
+
+// An outlet writes the messages of lockersh. While a job runs, the reader of a pipe may be gone or
+// asleep, and a file may be at its size limit. That must neither kill nor block lockersh, because the
+// job would die with it, or run on without its lock.
+type outlet struct{ fd int }
+
+var stdout, stderr = outlet{syscall.Stdout}, outlet{syscall.Stderr}
+
+type message struct {
+	fd      int
+	text    []byte
+	written chan struct{}
+}
+
+var (
+	// hasJob is set before the job starts. Until then, outlets behave like plain files.
+	hasJob atomic.Bool
+	// unwritten counts the messages that are queued, or being written.
+	unwritten atomic.Int32
+)
+
+// messageQueue starts the goroutine that writes messages. It lives as long as the process.
+var messageQueue = sync.OnceValue(func() chan<- message {
+	queue := make(chan message, maxQueued)
+	go func() {
+		runtime.LockOSThread()
+		blockWriteSignals()
+		for m := range queue {
+			_ = writeAll(m.fd, m.text) // there is no other place to report it
+			unwritten.Add(-1)
+			close(m.written)
+		}
+	}()
+	return queue
+})
+
+func (o outlet) Write(text []byte) (int, error) {
+	switch {
+	case hasJob.Load():
+	case o == stdout:
+		return os.Stdout.Write(text)
+	default:
+		return os.Stderr.Write(text)
+	}
+	m := message{o.fd, bytes.Clone(text), make(chan struct{})}
+	place := unwritten.Add(1)
+	if place > maxQueued {
+		unwritten.Add(-1)
+		return 0, syscall.EAGAIN
+	}
+	messageQueue() <- m
+	if place == 1 { // keeps the message ahead of the output that the job gives in reaction
+		select {
+		case <-m.written:
+		case <-time.After(writeTime):
+		}
+	}
+	return len(text), nil
+}
+
+// flushMessages must be called before the process ends.
+func flushMessages() {
+	for until := time.Now().Add(flushTime); unwritten.Load() > 0 && time.Now().Before(until); {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// writeAll uses no os.File, which would end the process if the standard output or error is a broken pipe.
+func writeAll(fd int, text []byte) error {
+	for len(text) > 0 {
+		n, err := syscall.Write(fd, text)
+		if err != nil && err != syscall.EINTR {
+			return err
+		}
+		text = text[max(n, 0):]
+	}
+	return nil
+}

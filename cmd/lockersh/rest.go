@@ -1,0 +1,45 @@
+package main
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/job"
+)
+
+// killRest is the value of --kill-rest: true, false or "always".
+type killRest struct{ on, always bool }
+
+// Set implements pflag.Value, like String and Type.
+func (k *killRest) Set(text string) error {
+	word := strings.ToLower(strings.TrimSpace(text))
+	on, err := strconv.ParseBool(word)
+	always := word == "always"
+	if err != nil && !always {
+		return errors.New("wants always, true or false")
+	}
+	*k = killRest{on || always, always}
+	return nil
+}
+
+func (k *killRest) String() string { return strconv.FormatBool(k.on) }
+func (k *killRest) Type() string   { return "boolfunc" } // for "bool", package getopt replaces the error of Set
+
+// readRest reads what becomes of the processes that the command leaves behind.
+func (s *settings) readRest(r *raw) error {
+	switch {
+	case r.killRest.on && r.exec:
+		return errors.New("--kill-rest cannot be used with --exec: lockersh has to keep running to know the command's processes")
+	case r.killRest.always && r.waitAll:
+		return errors.New("--kill-rest=always and --wait-all exclude each other: leftover processes are either ended or waited for")
+	case s.batch != nil, r.lease > 0 && !r.killRest.on:
+		s.job.Rest = job.KillRest
+	case r.killRest.on:
+		s.job.Rest = job.EndRest
+	default:
+		s.job.Rest = job.AwaitRest
+	}
+	s.job.AnyEnd = r.killRest.always
+	return nil
+}
