@@ -16,13 +16,14 @@ import (
 
 // A purpose is something that a user wants to do on this host. doctor checks what each one needs.
 const (
+	forJobs        = "jobs"
 	forProcesses   = "freeze"
 	forFileSystems = "fsfreeze"
 	forCheckpoints = "checkpoint"
 	forOrders      = "orders"
 )
 
-var purposes = []string{forProcesses, forFileSystems, forCheckpoints, forOrders}
+var purposes = []string{forJobs, forProcesses, forFileSystems, forCheckpoints, forOrders}
 
 // check is one requirement, such as root or CRIU, together with the result of checking it.
 type check struct {
@@ -36,12 +37,14 @@ type check struct {
 func (p *program) doctorCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor [PURPOSE]... | doctor NODE",
-		Short: "Check what this host lacks for freezes, checkpoints and orders, or the health of a node",
+		Short: "Check what this host lacks for jobs, freezes, checkpoints and orders, or the health of a node",
 		Long: `doctor checks what this host needs, and says what to do if something is missing. It changes
 nothing. To test checkpoints, it starts a small process of its own, and checkpoints and
 restarts it.
 
-PURPOSE is freeze, fsfreeze, checkpoint or orders. Without it, doctor checks for all of them.
+PURPOSE is jobs, freeze, fsfreeze, checkpoint or orders. Without it, doctor checks for all of them.
+For jobs, doctor says what lockersh can promise: run it as the user of the jobs, and in their
+unit or container.
 
 With the name of a node, doctor shows that node's health checks, as lockctl status would on its
 host. The exit status is then 1 if the node has a warning or a worse problem.
@@ -121,6 +124,10 @@ func (p *program) doctor(ctx context.Context, wanted []string) error {
 // checks returns all checks, in the order of the output.
 func (p *program) checks() []check {
 	return []check{
+		{Name: "tree", For: []string{forJobs}, look: hostcheck.Tree},
+		{Name: "pause", For: []string{forJobs}, look: hostcheck.Pause},
+		{Name: "deadline", For: []string{forJobs}, look: hostcheck.Deadline},
+		{Name: "deaths", For: []string{forJobs}, look: hostcheck.Deaths},
 		{Name: "root", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Root},
 		{Name: "proc", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Proc},
 		{Name: "pidfd", For: []string{forProcesses, forCheckpoints}, look: hostcheck.PIDFD},

@@ -1,5 +1,5 @@
 // Package hostcheck has the checks of lockctl doctor that need no lockerd. Each check looks at one
-// thing that freezes or checkpoints need on this host, and says what to do if it is missing.
+// thing that jobs, freezes or checkpoints need on this host, and says what to do if it is missing.
 package hostcheck
 
 import (

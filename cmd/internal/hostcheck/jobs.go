@@ -1,0 +1,50 @@
+package hostcheck
+
+import (
+	"context"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/kernel"
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// Tree checks that lockersh can find all processes of this user's jobs.
+func Tree(context.Context) Result {
+	switch err := kernel.CheckTree(); {
+	case err != nil:
+		return Missing(err.Error(), "a process can leave its job unnoticed, and no lock fails over")
+	case procfs.HidesOthers():
+		return Limited("add this user to the group in the mount option gid= of /proc",
+			"/proc has hidepid, so a job with sg, ssh-agent or a setuid program does not fail over")
+	}
+	return Fine("a lock lasts until the last process of a killed job has ended")
+}
+
+// Pause checks how a job with --failover is paused.
+func Pause(context.Context) Result {
+	if err := kernel.CheckTrace(); err != nil {
+		return Limited("allow ptrace, or use the fence", "%v, so jobs pause by SIGSTOP, which a SIGCONT undoes for a moment", err)
+	}
+	return Fine("a job that is cut off pauses by ptrace, or else by SIGSTOP")
+}
+
+// Deadline checks that the timer of a job counts the time in which the host sleeps.
+func Deadline(context.Context) Result {
+	if kernel.TimerClock() != unix.CLOCK_BOOTTIME {
+		return Limited("use Linux 3.15 or later", "after a sleep of this host, an overdue job stops up to 0.25 s late")
+	}
+	return Fine("deadlines count the time in which this host sleeps")
+}
+
+// Deaths checks how well a node on this host can notice the end of a holder.
+func Deaths(ctx context.Context) Result {
+	inner, _ := procfs.Self.Status("NSpid")
+	switch pidfds := PIDFD(ctx); {
+	case inner == "":
+		return Limited("use Linux 5.3 or later", "no NSpid in /proc, so a killed holder in a container may keep its lock until the container ends")
+	case pidfds.State != StateFine:
+		return Limited(pidfds.Do, "%s, so a killed holder's lock is free up to 0.5 s late", pidfds.Found)
+	}
+	return Fine("a node notices the end of a holder at once")
+}
