@@ -29,12 +29,24 @@ func (l *Locker) Anchor(ctx context.Context) (f *os.File, err error) {
 	if err != nil {
 		return nil, err
 	}
-	err = l.tryEachOnce(ctx, dial, func(c *conn) error {
+	ask := func(c *conn) error {
 		return l.anchorVia(ctx, c, h.Fence, h.process(), func(anchor *conn) (err error) {
 			f, err = anchor.file()
 			return err
 		})
-	})
+	}
+	if h.at.Name != l.home.name || h.at.Addr == "" {
+		err = l.tryEachOnce(ctx, dial, ask)
+		return f, err
+	}
+	// The home has granted the hold. While it restarts, its jobs must not keep asking the servers for it.
+	c, err := dial(ctx, h.at, &l.opts)
+	if err == nil {
+		err = ask(c)
+	}
+	if errors.Is(err, errAgain) {
+		err = fmt.Errorf("%w (%v), and %w", ErrNodeDown, err, ErrElsewhere)
+	}
 	return f, err
 }
 

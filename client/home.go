@@ -84,5 +84,5 @@ func (l *Locker) homePatience(ctx context.Context) time.Duration {
 }
 
 // ErrNodeDown accompanies an [ErrElsewhere] that may pass: the list of servers begins with localhost, but
-// another server has answered. The node of this host may be restarting.
+// that node does not answer. It may be restarting.
 var ErrNodeDown = errors.New("the node of this host does not answer")
