@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// jobsEnv selects the cases of TestOneJobAtATime: "all", or the seed of a sample. The default seed
-// is the commit.
+// jobsEnv selects the cases of TestOneJobAtATime and TestWhatHappensToMyJob: "all", or the seed of a
+// sample. The default seed is the commit.
 const jobsEnv = "SYSTEST_JOBS"
 
 const (
@@ -99,11 +99,13 @@ func breakJob(t *testing.T, s *jobScene) {
 	}
 }
 
-func restartJobNode(t *testing.T, s *jobScene) {
-	_, err := s.node.Terminate(t.Context())
+func restartJobNode(t *testing.T, s *jobScene) { stopAndStart(t, s.node) }
+
+func stopAndStart(t *testing.T, n *farm.Node) {
+	_, err := n.Terminate(t.Context())
 	must(t, err)
-	must(t, s.node.Start())
-	must(t, s.node.AwaitReady(limited(t, time.Minute)))
+	must(t, n.Start())
+	must(t, n.AwaitReady(limited(t, time.Minute)))
 }
 
 type jobCase struct {
@@ -117,15 +119,31 @@ func (c jobCase) name() string { return c.shape.Name + "_" + c.end.name + "_" + 
 // However a job is built, however it ends, and however its host reaches the cluster: the next job
 // starts when the last worker has ended, and not before. Package testjob has the judge.
 func TestOneJobAtATime(t *testing.T) {
+	// A sample has each end, and each shape in each set-up.
+	runJobCases(t, allJobCases(),
+		func(a, b jobCase) bool { return a.end.name == b.end.name },
+		func(a, b jobCase) bool { return a.shape.Name == b.shape.Name && a.setup == b.setup })
+}
+
+type subtest interface {
+	name() string
+	run(*testing.T)
+}
+
+func needJobPrograms(t *testing.T) {
 	if err := testjob.CheckPrograms(); err != nil && os.Getenv("LOCKERD_REQUIRE_INTERPRETERS") == "" {
 		t.Skip(err)
 	}
-	cases := allJobCases()
+}
+
+// runJobCases runs the cases that jobsEnv selects. For kinds, see sampleJobCases.
+func runJobCases[C subtest](t *testing.T, cases []C, kinds ...func(a, b C) bool) {
+	needJobPrograms(t)
 	if seed := os.Getenv(jobsEnv); seed != "all" && os.Getenv(insideEnv) == "" {
 		commit, _ := exec.Command("git", "log", "-1", "--format=format:%h").Output()
 		seed = cmp.Or(seed, string(commit), "1")
 		t.Logf("%s=%s repeats this sample", jobsEnv, seed)
-		cases = sampleJobCases(cases, seed)
+		cases = sampleJobCases(cases, seed, kinds)
 	}
 	// t.Parallel would run only as many cases as there are processors.
 	var all sync.WaitGroup
@@ -153,19 +171,17 @@ func allJobCases() (all []jobCase) {
 	return all
 }
 
-// sampleJobCases chooses cases so that each end occurs, and each shape in each set-up.
-func sampleJobCases(all []jobCase, seed string) (sample []jobCase) {
+// sampleJobCases chooses a case of every kind. Each function says whether two cases are of one kind.
+func sampleJobCases[C any](all []C, seed string, kinds []func(a, b C) bool) (sample []C) {
 	rng := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(seed))), 0))
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	addUnless := func(alike func(a, b jobCase) bool) {
+	for _, alike := range kinds {
 		for _, c := range all {
-			if !slices.ContainsFunc(sample, func(s jobCase) bool { return alike(c, s) }) {
+			if !slices.ContainsFunc(sample, func(s C) bool { return alike(c, s) }) {
 				sample = append(sample, c)
 			}
 		}
 	}
-	addUnless(func(a, b jobCase) bool { return a.end.name == b.end.name })
-	addUnless(func(a, b jobCase) bool { return a.shape.Name == b.shape.Name && a.setup == b.setup })
 	return sample
 }
 
@@ -219,10 +235,7 @@ func newJobScene(t *testing.T, c jobCase) *jobScene {
 			spec.Env = []string{"IPCLOCKER_HOST=" + s.server.Host}
 		}
 		must(t, site.Mount(spec.Host))
-		j, err := site.Start(spec)
-		must(t, err)
-		t.Cleanup(func() { t.Logf("job %s: %v\n%s", j.Name, j.Exit(), j.Output()) })
-		return j
+		return startLogged(t, site, spec)
 	}
 	t.Cleanup(func() {
 		overlaps, err := site.Overlaps(jobLock)
@@ -232,13 +245,30 @@ func newJobScene(t *testing.T, c jobCase) *jobScene {
 	})
 
 	s.first = startJob(testjob.Spec{Name: "first", Host: host, Shape: c.shape, Options: c.end.options}, c.setup.named)
-	await(t, time.Minute, "the workers to begin", isTrue(func() bool { begun, _ := s.first.Workers(); return begun == c.shape.Workers }))
+	awaitWorkers(t, s.first)
 	s.next = startJob(testjob.Spec{Name: "next", Host: s.server.Machine, Shape: testjob.Probe}, true)
-	await(t, time.Minute, "the next job to ask for the lock", isTrue(func() bool {
-		status, err := s.server.Status(t.Context())
-		return err == nil && status.Counts != nil && status.Counts.Waits > 0 || s.next.Started()
-	}))
+	awaitQueued(t, s.server, s.next)
 	return s
+}
+
+// startLogged starts a job, and logs its output when the test ends.
+func startLogged(t *testing.T, site *testjob.Site, spec testjob.Spec) *testjob.Job {
+	j, err := site.Start(spec)
+	must(t, err)
+	t.Cleanup(func() { t.Logf("%s/%s: %v\n%s", j.Lock, j.Name, j.Exit(), j.Output()) })
+	return j
+}
+
+func awaitWorkers(t *testing.T, j *testjob.Job) {
+	await(t, time.Minute, "the workers of "+j.Lock+" to begin", isTrue(func() bool { begun, _ := j.Workers(); return begun == j.Shape.Workers }))
+}
+
+// awaitQueued waits until a job waits for its lock, or has started.
+func awaitQueued(t *testing.T, server *farm.Node, j *testjob.Job) {
+	await(t, time.Minute, "the next job to ask for "+j.Lock, isTrue(func() bool {
+		why, err := server.API().Why(t.Context(), j.Lock, "")
+		return err == nil && why.Queue > 0 || j.Started()
+	}))
 }
 
 // isTrue turns a condition into a check for await.

@@ -1,12 +1,14 @@
 package testjob
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -25,6 +27,12 @@ type Spec struct {
 	Shape   Shape
 	Options []string // of lockersh
 	Env     []string // a job inherits no variables
+
+	// Holder is a script that replaces the call of lockersh. It takes the lock $LOCK, and runs "$@" with
+	// LOCKER_FENCE set. Its process is then the target Lockersh.
+	Holder string
+	// Wrap is a command that root runs, and that executes the job in its own process.
+	Wrap []string
 }
 
 // A Job is one call of lockersh. Its processes end with their host at the latest.
@@ -43,8 +51,14 @@ func (s *Site) Start(spec Spec) (*Job, error) {
 		return nil, err
 	}
 	j := &Job{Spec: spec, dir: filepath.Join(s.dir, name), exited: make(chan struct{})}
-	args := slices.Concat([]string{"--lock", j.Lock}, j.Options, []string{"--", "job"}, j.Shape.Command)
-	j.lockersh = j.shell(`echo $$ >pid; exec lockersh "$@" >>output 2>&1`, args...)
+	args := append([]string{"job"}, j.Shape.Command...)
+	if j.Holder == "" {
+		args = slices.Concat([]string{"--lock", j.Lock}, j.Options, []string{"--"}, args)
+	}
+	j.lockersh = j.Shell(`echo $$ >pid; exec >>output 2>&1; `+cmp.Or(j.Holder, `exec lockersh "$@"`), args...)
+	if j.Wrap != nil {
+		wrap(j.lockersh, j.Wrap)
+	}
 	if err := j.Host.Within(j.lockersh.Start); err != nil {
 		return nil, fmt.Errorf("start job %s: %w", j.Name, err)
 	}
@@ -55,11 +69,19 @@ func (s *Site) Start(spec Spec) (*Job, error) {
 	return j, nil
 }
 
-// shell returns a command that runs a script as the job's user, in the job's directory.
-func (j *Job) shell(script string, args ...string) *exec.Cmd {
+// wrap puts a wrapper in front of a command, and changes the user only after it.
+func wrap(cmd *exec.Cmd, wrapper []string) {
+	if user := cmd.SysProcAttr.Credential; user != nil {
+		cmd.Args = append([]string{"setpriv", "--reuid", fmt.Sprint(user.Uid), "--regid", fmt.Sprint(user.Gid), "--clear-groups"}, cmd.Args...)
+	}
+	cmd.Path, cmd.Args, cmd.SysProcAttr.Credential = wrapper[0], slices.Concat(wrapper, cmd.Args), nil
+}
+
+// Shell returns a command that runs a script as the job's user, in the job's directory.
+func (j *Job) Shell(script string, args ...string) *exec.Cmd {
 	cmd := exec.Command("/bin/sh", append([]string{"-c", script, "sh"}, args...)...)
 	cmd.Dir = filepath.Join(mountPoint, j.Lock, j.Name)
-	cmd.Env = append([]string{"PATH=" + binDir + ":" + systemPath, "LOCKERD_CLIENT_CONFIG=off"}, j.Env...)
+	cmd.Env = append([]string{"PATH=" + binDir + ":" + systemPath, "LOCKERD_CLIENT_CONFIG=off", "LOCK=" + j.Lock}, j.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if !j.Shape.Root {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
@@ -124,6 +146,9 @@ func (j *Job) Workers() (begun, alive int) {
 	return begun, alive
 }
 
+// Steps counts the steps that the workers have taken.
+func (j *Job) Steps() int { return strings.Count("\n"+j.read("../journal"), "\n"+j.Name+" step") }
+
 func flocked(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -158,5 +183,5 @@ func (j *Job) Signal(signal syscall.Signal, targets ...Target) error {
 	for _, target := range targets {
 		args = append(args, strconv.Itoa(pids[target]))
 	}
-	return j.Host.Run(j.shell(`kill "$@"`, args...))
+	return j.Host.Run(j.Shell(`kill "$@"`, args...))
 }
