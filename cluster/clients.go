@@ -21,6 +21,7 @@ func (n *Node) openClients() {
 		HTTP:       n.cfg.HTTP,
 		Access:     n.access,
 		Holders:    &n.holders,
+		Watches:    n.watches.toLeader,
 		Logger:     n.log.Named("client"),
 	})
 }

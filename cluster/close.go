@@ -83,7 +83,7 @@ func (n *Node) Close(ctx context.Context) error {
 		}
 	}
 	n.events.Close()
-	errs = append(errs, n.liveness.Close())
+	errs = append(errs, n.liveness.Close(), n.watches.local.Close())
 	if failed {
 		return nil // Err has the cause; the errors collected here only follow from it
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -60,6 +61,9 @@ type link struct {
 	asks      map[uint64]chan peerReply
 	redial    chan struct{} // signalled when the address changes, so that run dials at once
 	refusal   string        // why the server refused the last connection; used only by run's goroutine
+
+	watches       *pidwatch.Channel // of the latest connection; only run's goroutine replaces it
+	serverWatches bool              // see peerwire.Welcome.Watches
 
 	mayRest  bool          // the server allows an idle agent to rest, that is, send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
@@ -213,6 +217,8 @@ func (l *link) connect(ctx context.Context) error {
 	writer.Go(out.Run)
 	defer writer.Wait()
 	defer out.Close()
+	watches := newWatchChannel(out, l.owner.watchSource())
+	defer watches.Close()
 
 	l.mu.Lock()
 	replaced := l.boot != "" && l.boot != welcome.Boot
@@ -220,6 +226,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.name, l.ended = welcome.Name, false
 	l.mayRest, l.rests = welcome.Rests, false
 	l.conn, l.out = conn, out
+	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()
 	if replaced {
 		// The new process has started before this node could notice that the old one had ended.

@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -20,6 +21,8 @@ type linkOwner interface {
 	pingState() (inc fsm.Incarnation, lowDisk bool)
 	// idle reports whether the node may rest.
 	idle() bool
+	// watchSource returns the source for the server's watches.
+	watchSource() pidwatch.Source
 
 	// refused is called when the server refuses the connection for a new reason.
 	refused(w peerwire.Welcome)
@@ -39,7 +42,7 @@ func (n nodeForLinks) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 func (n nodeForLinks) hello() peerwire.Hello     { return n.self.hello(n.liveness.Watches()) }
-func (n nodeForLinks) idle() bool                { return n.role.idle() }
+func (n nodeForLinks) idle() bool                { return n.role.idle() && n.watches.idle() }
 func (n nodeForLinks) linkUp(w peerwire.Welcome) { n.role.linkUp(w) }
 func (n nodeForLinks) linkDown()                 { n.router.reroute() }
 func (n nodeForLinks) serverDied(id string)      { n.role.serverDied(id) }
@@ -88,6 +91,12 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		}
 		n.orders.Note(events)
 		l.rest.end()
+	case peerwire.FrameWatch:
+		if l.watches == nil {
+			return peerwire.ErrGarbage
+		}
+		defer l.rest.end()
+		return l.watches.Handle(b)
 	case peerwire.FrameAnchorQuery:
 		send, err := answerQuery(l, b, n.liveness.Anchored)
 		send()

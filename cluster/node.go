@@ -65,6 +65,7 @@ type Node struct {
 	roster       *roster
 	resync       *resync
 	liveness     *liveness.Watch
+	watches      *pidWatches
 	orders       *orders.Duties
 	events       *feed.Feed
 	access       *access.Control
@@ -116,6 +117,7 @@ func newNode(ctx context.Context, cfg Config, host string) *Node {
 	n.router = newRouter(e, n.pending, nodeForLinks{n})
 	n.roster = &roster{env: e, router: n.router}
 	n.liveness = n.newLiveness()
+	n.watches = n.newPidWatches()
 	n.orders = n.newOrders()
 	n.resync = &resync{env: e, pending: n.pending, liveness: n.liveness, endReload: func() {}}
 	if cfg.Agent {
@@ -163,6 +165,7 @@ func (n *Node) open() error {
 	if x, ok := n.cfg.Executor.(Recoverer); ok {
 		n.life.run(func() { x.Recover(n.life.ctx, &TaskLocks{Table: tableForTasks{n}}) })
 	}
+	n.startPidWatches()
 	n.openClients()
 	n.backups.Config, n.backups.Log = n.cfg.Backups, n.log
 	n.backups.Capture = func(ctx context.Context) (backup.Header, *fsm.Snapshot, error) { return n.Backup(ctx, false) }

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -51,6 +52,8 @@ type peerOwner interface {
 	// asked makes the server answer a question of p. It does not block.
 	asked(p *peer, id uint64, method byte, payload []byte)
 	ownReport() health.Report
+	// watchSource returns the source for the watches of other nodes.
+	watchSource() pidwatch.Source
 }
 
 // peer is this server's end of a connection from another node. That node's end is a link.
@@ -65,6 +68,8 @@ type peer struct {
 	began time.Time
 	heard atomic.Int64 // the time of the last frame, in nanoseconds since began
 
+	watches *pidwatch.Channel
+
 	stopped bool // the agent has said goodbye; guarded by peers.mu
 
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
@@ -76,8 +81,9 @@ type peer struct {
 }
 
 func newPeer(owner peerOwner, set *peers, conn net.Conn) *peer {
+	out := outbox.New(conn)
 	return &peer{
-		owner: owner, set: set, conn: conn, out: outbox.New(conn), began: time.Now(),
+		owner: owner, set: set, conn: conn, out: out, watches: newWatchChannel(out, owner.watchSource()), began: time.Now(),
 		gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
 	}
 }
@@ -101,6 +107,7 @@ func (srv *server) servePeer(conn net.Conn) {
 	r := bufio.NewReader(conn)
 	p := newPeer(srv, srv.peers, conn)
 	defer close(p.gone)
+	defer p.watches.Close()
 	if err := p.handshake(r); err != nil {
 		srv.log.Debug("connection of another node refused", "remote", conn.RemoteAddr(), "error", err)
 		return
@@ -151,7 +158,7 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	w := peerwire.Welcome{
 		Protocol: peerwire.Version, Cluster: srv.self.clusterID(), ID: srv.self.id, Name: srv.cfg.Name,
 		Boot: srv.self.boot, Version: srv.cfg.Version, Leader: srv.router.leader(), Place: srv.liveness.Watches(),
-		Rests: true,
+		Rests: true, Watches: true,
 	}
 	var err error
 	if !hello.Agent {
@@ -223,6 +230,8 @@ func (p *peer) handle(kind byte, b []byte) error {
 			return peerwire.ErrGarbage
 		}
 		p.owner.asked(p, id, b[0], bytes.Clone(b[1:]))
+	case peerwire.FrameWatch:
+		return p.watches.Handle(b)
 	case peerwire.FrameQueryReply:
 		return p.handleQueryReply(b)
 	}

@@ -36,6 +36,7 @@ type server struct {
 	liveness *liveness.Watch
 	orders   *orders.Duties
 	events   *feed.Feed
+	watches  *pidWatches
 	holders  *clientport.Holders
 	access   *access.Control
 	submit   func(context.Context, fsm.Command) (fsm.Result, error)
@@ -72,6 +73,7 @@ func newServer(n *Node) *server {
 		env: n.env, pending: n.pending, router: n.router, roster: n.roster,
 		liveness: n.liveness, orders: n.orders, events: n.events, submit: n.Submit, commands: n.Commands,
 		holders:   &n.holders,
+		watches:   n.watches,
 		peers:     newPeers(),
 		applied:   make(chan struct{}, 1),
 		adminBusy: make(chan struct{}, 1),

@@ -35,6 +35,7 @@ const (
 	ReplyEnding                        // Fence, Cause, By
 	ReplyProbe                         // no fields
 	ReplyWatcher                       // Watcher
+	ReplyProcess                       // Process
 )
 
 // Reply is one line of a reply, or a status block.
@@ -54,6 +55,7 @@ type Reply struct {
 	Addrs   []string
 	Text    string
 	Watcher Watcher
+	Process *ProcessReport
 }
 
 // maxReplyWords is the largest number of lock names in a status block, and of addresses in a
@@ -187,6 +189,8 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		return Reply{Kind: ReplyFeatures, Text: string(rest)}, nil
 	case "why":
 		return Reply{Kind: ReplyWhy, Text: string(rest)}, nil
+	case "process":
+		return parseProcessReport(rest)
 	case "probe":
 		return Reply{Kind: ReplyProbe}, nil
 	case "watcher":

@@ -35,6 +35,7 @@ const (
 	VerbHere
 	VerbReserve
 	VerbUnreserve
+	VerbWatch
 )
 
 var verbNames = [...]string{
@@ -61,6 +62,7 @@ var verbNames = [...]string{
 	VerbHere:      "HERE",
 	VerbReserve:   "RESERVE",
 	VerbUnreserve: "UNRESERVE",
+	VerbWatch:     "WATCH",
 }
 
 // String returns the verb as clients send it.
@@ -120,6 +122,8 @@ type Request struct {
 
 	DeadHost string // VerbDeadPID: the process that has ended
 	DeadPID  int32
+
+	Watched *Watched // VerbWatch
 }
 
 // Append writes the request as a client sends it, with the settings first. With Proto 1, the result
@@ -146,6 +150,9 @@ func (q *Request) Append(dst []byte, last bool) []byte {
 // AppendAgain is Append for a later request on the same connection. It does not repeat the
 // protocol version.
 func (q *Request) AppendAgain(dst []byte) []byte {
+	if q.Verb == VerbWatch && q.Watched != nil {
+		return q.Watched.Append(dst)
+	}
 	dst = appendLine(dst, "user", q.User)
 	dst = appendLine(dst, "locks", q.Locks...)
 	switch q.Verb {

@@ -141,6 +141,7 @@ const (
 	setWait
 	setFence
 	setDead
+	setWatched
 	setExtras // all settings of Extras; the first fault is kept
 	settingCount
 )
@@ -153,6 +154,12 @@ func (r *Reader) take(line []byte) Verb {
 		switch verb {
 		case VerbDeadPID:
 			r.takeDeadPID(rest)
+		case VerbWatch:
+			if r.set.Proto < 2 {
+				return VerbNone
+			}
+			w, _, fault := parseWatched(rest)
+			r.set.Watched, r.faults[setWatched] = &w, fault
 		case VerbProto:
 			n, err := strconv.Atoi(firstWord(rest))
 			if err != nil || n < 2 {
@@ -267,6 +274,7 @@ var settingsOf = [...][]int{
 	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot, setExtras},
 	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},
 	VerbKeptBy:  {setUser, setFence, setExtras},
+	VerbWatch:   {setWatched},
 	VerbWhy:     {setUser, setLocks},
 
 	VerbReserve:   {setUser, setExtras},
@@ -277,7 +285,7 @@ var processSettings = []int{setHost, setPID, setStart, setBoot}
 
 func (r *Reader) request(verb Verb) Request {
 	q := r.set
-	q.Verb = verb
+	q.Verb, r.set.Watched = verb, nil
 	if verb != VerbDeadPID {
 		q.DeadHost, q.DeadPID = "", 0
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -53,6 +54,8 @@ type Config struct {
 	Access *access.Control
 	// Holders, if not nil, learns which connections have holds.
 	Holders *Holders
+	// Watches, if not nil, answers WATCH.
+	Watches pidwatch.Source
 
 	Logger hclog.Logger
 

@@ -90,6 +90,8 @@ func (s *session) execute(q *transport.Request) bool {
 		return s.useTicket(q, fsm.Reserve{Pass: passOf(q.Ticket)})
 	case transport.VerbUnreserve:
 		return s.useTicket(q, fsm.Unreserve{Pass: passOf(q.Ticket), Locks: q.Locks, By: q.User})
+	case transport.VerbWatch:
+		return s.watchProcesses(q)
 	case transport.VerbAnchor:
 		return s.anchor(q)
 	}

@@ -26,6 +26,9 @@ const (
 	FrameAsk        = 'a' // id, method, payload
 	FrameQueryReply = 'n' // the answer to a query: id, JSON
 
+	// From both.
+	FrameWatch = 'W' // a message of a pidwatch.Channel
+
 	// From the server.
 	FrameWelcome      = 'w' // Welcome as JSON
 	FrameLeader       = 'l' // Leader as JSON, whenever it changes
@@ -69,6 +72,7 @@ type Hello struct {
 	Ports []transport.Watcher `json:"ports,omitempty"` // where the processes of Place get their anchors
 
 	Computer fsm.Computer `json:"computer,omitzero"`
+	Watches  bool         `json:"watches,omitempty"` // the node knows FrameWatch
 }
 
 // Welcome describes the server that answers. Boot changes with every start of that node's
@@ -85,6 +89,8 @@ type Welcome struct {
 	Leader   Leader         `json:"leader"`
 	Place    liveness.Place `json:"place"`
 	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see cluster/pings.go
+
+	Watches bool `json:"watches,omitempty"` // the server knows FrameWatch
 }
 
 // Leader names the leader that a server follows; without one, ID is empty.

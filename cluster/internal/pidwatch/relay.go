@@ -1,0 +1,182 @@
+package pidwatch
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// reviewEvery is how often a Relay checks that each watch is at the right Source.
+const reviewEvery = time.Second
+
+var full = Unknown("a node has %d watches, which is its limit: wait until some end", MaxWatches).retried()
+
+// A Place says where a process runs: in the boot with this tag or, without a tag, on the host with this name.
+type Place struct{ host, tag string }
+
+// A Relay is a Source that keeps each watch at the Source that can answer for it now.
+type Relay struct {
+	route func(Place) Source
+	wake  chan struct{}
+
+	mu      sync.Mutex
+	watches map[*relayed]struct{}
+	changed []*relayed // started or stopped, but not yet passed on
+}
+
+type relayed struct {
+	tell  func(Report)
+	began time.Time
+
+	// Relay.mu guards these.
+	process transport.Watched
+	place   Place
+	last    Report
+	attempt int // reports for earlier attempts are ignored
+	stopped bool
+
+	// Only Run uses these.
+	source Source
+	stop   func()
+}
+
+// NewRelay returns a Relay that does nothing yet: see [Relay.Run]. If route returns nil, the watch
+// waits without a report.
+func NewRelay(route func(Place) Source) *Relay {
+	return &Relay{route: route, wake: make(chan struct{}, 1), watches: make(map[*relayed]struct{})}
+}
+
+// Watch implements Source.
+func (r *Relay) Watch(p transport.Watched, tell func(Report)) (stop func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if max(len(r.watches), len(r.changed)) >= MaxWatches {
+		return full.Watch(p, tell)
+	}
+	_, tag := splitBirth(p.Birth)
+	w := &relayed{tell: tell, began: time.Now(), process: p, place: Place{p.Host, tag}, stop: func() {}}
+	r.watches[w] = struct{}{}
+	r.enqueue(w)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.end(w)
+	}
+}
+
+// end stops a watch. The caller holds r.mu.
+func (r *Relay) end(w *relayed) {
+	if !w.stopped {
+		w.stopped = true
+		delete(r.watches, w)
+		r.enqueue(w)
+	}
+}
+
+func (r *Relay) enqueue(w *relayed) {
+	r.changed = append(r.changed, w)
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Idle reports whether the Relay has no watches.
+func (r *Relay) Idle() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.watches) == 0
+}
+
+// Run passes the watches on until ctx ends. rerouted returns a channel that is closed at the next
+// change of the leader.
+func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
+	var review <-chan time.Time
+	for newLeader := rerouted(); ; {
+		all := true
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.wake:
+			all = false
+		case <-newLeader:
+			newLeader = rerouted()
+		case <-review:
+			review = nil
+		}
+		routes := make(map[Place]Source)
+		for _, w := range r.due(all) {
+			r.pass(w, routes)
+		}
+		if review == nil && !r.Idle() {
+			review = time.After(reviewEvery)
+		}
+	}
+}
+
+// due returns the watches that have changed, or all.
+func (r *Relay) due(all bool) (list []*relayed) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	list, r.changed = r.changed, nil
+	if all {
+		list = slices.AppendSeq(slices.Grow(list, len(r.watches)), maps.Keys(r.watches))
+	}
+	return list
+}
+
+// pass moves a watch to its Source, unless it is there already. routes caches the results of r.route.
+func (r *Relay) pass(w *relayed, routes map[Place]Source) {
+	r.mu.Lock()
+	place, retry, stopped := w.place, w.last.Retry, w.stopped
+	r.mu.Unlock()
+	source, known := routes[place]
+	switch {
+	case stopped:
+		source = nil
+	case !known:
+		source = r.route(place)
+		routes[place] = source
+	}
+	if e, ok := source.(endedBefore); ok && w.began.Before(e.at) {
+		source = ended
+	}
+	if source == w.source && !retry {
+		return
+	}
+	r.mu.Lock()
+	w.attempt++
+	attempt, process := w.attempt, w.process
+	if w.place != place { // the birth has just arrived, and the route was chosen without it
+		source = nil
+		r.enqueue(w)
+	}
+	r.mu.Unlock()
+	w.stop()
+	w.source, w.stop = source, func() {}
+	if source != nil {
+		w.stop = source.Watch(process, func(report Report) { r.heard(w, attempt, report) })
+	}
+}
+
+func (r *Relay) heard(w *relayed, attempt int, report Report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w.stopped || attempt != w.attempt || report == w.last {
+		return
+	}
+	w.last = report
+	if report.State == transport.ProcessAlive {
+		w.process.Birth = report.Birth
+		_, w.place.tag = splitBirth(report.Birth)
+	}
+	report.Retry = false // this Relay retries
+	w.tell(report)
+	if report.State == transport.ProcessEnded {
+		r.end(w)
+	}
+}

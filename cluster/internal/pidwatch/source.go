@@ -1,0 +1,82 @@
+package pidwatch
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// MaxWatches is the largest number of watches in each part of a node.
+const MaxWatches = 200_000
+
+// A Source answers for processes. Its values can be compared.
+type Source interface {
+	// Watch calls tell whenever the state of a process changes, perhaps before it returns. tell must
+	// neither block nor call a Source. The caller must call stop once, also after the process has ended.
+	Watch(p transport.Watched, tell func(Report)) (stop func())
+}
+
+// Report is the state of a process.
+type Report struct {
+	State  transport.ProcessState `json:"state"`
+	Birth  string                 `json:"birth,omitempty"`
+	Reason string                 `json:"reason,omitempty"`
+	Retry  bool                   `json:"retry,omitempty"` // the watch has not begun, but may later
+}
+
+// Watch makes a Report the Source that gives this answer for every process.
+func (r Report) Watch(_ transport.Watched, tell func(Report)) (stop func()) {
+	tell(r)
+	return func() {}
+}
+
+var ended = Report{State: transport.ProcessEnded}
+
+// endedBefore is the route for a forgotten host without a node. Nothing shows when such a host is back, so
+// only the watches that began before a time end. The others get the Report.
+type endedBefore struct {
+	Report
+	at time.Time
+}
+
+// Unknown returns the report that nobody can answer, for the given reason.
+func Unknown(format string, args ...any) Report {
+	return Report{State: transport.ProcessUnknown, Reason: fmt.Sprintf(format, args...)}
+}
+
+// Outdated returns the report about a node that cannot take part in watches.
+func Outdated(node string) Report {
+	return Unknown("node %s runs an older release: upgrade it", transport.Excerpt(node))
+}
+
+func (r Report) retried() Report {
+	r.Retry = true
+	return r
+}
+
+// tagOf names a boot and its pid namespace in a birth. The boot id itself stays hidden, because it
+// proves that a request comes from the host.
+func tagOf(boot string) string {
+	sum := sha256.Sum256([]byte(boot))
+	return hex.EncodeToString(sum[:8])
+}
+
+func birthOf(start uint64, tag string) string { return strconv.FormatUint(start, 10) + "." + tag }
+
+// splitBirth returns the parts of a birth. The tag of a malformed birth matches no boot.
+func splitBirth(birth string) (start uint64, tag string) {
+	if birth == "" {
+		return 0, ""
+	}
+	digits, tag, _ := strings.Cut(birth, ".")
+	start, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || tag == "" {
+		return 0, "malformed"
+	}
+	return start, tag
+}

@@ -1,0 +1,110 @@
+package cluster
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/outbox"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+// directoryKept is how long a server uses one pidwatch.Directory. Making one visits every node.
+const directoryKept = 100 * time.Millisecond
+
+// pidWatches are a node's parts of the chain that package pidwatch describes.
+type pidWatches struct {
+	toLeader *pidwatch.Relay // the watches of this node's clients
+	toHosts  *pidwatch.Relay // the watches of all nodes, while this one leads
+	local    *pidwatch.Local
+
+	// Only the goroutine of toHosts uses these.
+	directory *pidwatch.Directory
+	listed    time.Time
+}
+
+func (n *Node) newPidWatches() *pidWatches {
+	open := func(dead func(pidprobe.Process)) (Processes, error) {
+		if n.cfg.Processes == nil {
+			return nil, errors.New("it watches no processes")
+		}
+		return n.cfg.Processes(dead, func(err error) { n.log.Warn("pidwatch learns of some deaths late", "error", err) })
+	}
+	return &pidWatches{
+		toLeader: pidwatch.NewRelay(n.leaderSource), toHosts: pidwatch.NewRelay(n.hostSource),
+		local: pidwatch.NewLocal(n.cfg.Name, n.liveness.Place().Boot, open),
+	}
+}
+
+func (n *Node) startPidWatches() {
+	n.life.run(func() { n.watches.toLeader.Run(n.life.ctx, n.router.leaderChanged) })
+	if n.server != nil {
+		n.life.run(func() { n.watches.toHosts.Run(n.life.ctx, n.router.leaderChanged) })
+	}
+}
+
+func (w *pidWatches) idle() bool { return w.toLeader.Idle() && w.local.Idle() }
+
+func newWatchChannel(out *outbox.Outbox, source pidwatch.Source) *pidwatch.Channel {
+	return pidwatch.NewChannel(func(b []byte) { out.Send(peerwire.FrameWatch, b) }, source)
+}
+
+// leaderSource is the route of pidWatches.toLeader.
+func (n *Node) leaderSource(pidwatch.Place) pidwatch.Source {
+	if n.router.leading.Load() != nil {
+		return n.watches.toHosts
+	}
+	l := n.router.leaderLink()
+	if l == nil {
+		return nil
+	}
+	l.rest.end()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.serverWatches {
+		return pidwatch.Outdated(l.name)
+	}
+	return l.watches
+}
+
+// hostSource is the route of pidWatches.toHosts. Only a leader answers, because its table is up to date.
+func (n *Node) hostSource(p pidwatch.Place) pidwatch.Source {
+	if n.router.leading.Load() == nil {
+		return nil
+	}
+	w := n.watches
+	if time.Since(w.listed) >= directoryKept {
+		w.directory = n.server.listHosts()
+		w.listed = time.Now()
+	}
+	return w.directory.Route(p)
+}
+
+func (srv *server) listHosts() *pidwatch.Directory {
+	var records fsm.Hosts
+	var tallies []fsm.Tally
+	srv.replica.View(func(m *fsm.Machine) { records, tallies = m.Hosts(), m.Origins() })
+	d := pidwatch.NewDirectory(records, tallies)
+	srv.peers.mu.Lock()
+	connected := slices.Collect(maps.Keys(srv.peers.all))
+	srv.peers.mu.Unlock()
+	// The newest connection of a boot wins: an older one may be dead already.
+	slices.SortFunc(connected, func(a, b *peer) int { return a.began.Compare(b.began) })
+	for _, p := range connected {
+		var source pidwatch.Source = p.watches
+		if !p.hello.Watches {
+			source = pidwatch.Outdated(p.hello.Name)
+		}
+		d.Add(hosts.UptimeOf(p.hostNode()), source)
+	}
+	d.Add(hosts.UptimeOf(hosts.Node{Host: srv.self.host, Place: srv.liveness.Watches(), Computer: srv.self.computer}), srv.watches.local)
+	return d
+}
+
+func (srv *server) watchSource() pidwatch.Source    { return srv.watches.toHosts }
+func (n nodeForLinks) watchSource() pidwatch.Source { return n.watches.local }

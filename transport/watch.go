@@ -1,0 +1,94 @@
+package transport
+
+import (
+	"cmp"
+	"strconv"
+)
+
+// FeatureWatch is the word for the verb WATCH in the answer to FEATURES.
+const FeatureWatch = "watch"
+
+// MaxWatches is the largest number of processes that one connection can watch at a time.
+const MaxWatches = 16_384
+
+// maxBirth is the length of the longest birth, in bytes.
+const maxBirth = 64
+
+// noBirth stands for an empty birth on the wire.
+const noBirth = "-"
+
+// Watched is the process of a WATCH.
+type Watched struct {
+	Host string `json:"host"`
+	PID  int32  `json:"pid"`
+	// Birth tells the process from others with its pid. It comes from a [ProcessReport], and only nodes
+	// can read it. Without it, the watch is for the process that has the pid now.
+	Birth string `json:"birth,omitempty"`
+}
+
+// ProcessState is what the cluster knows about a watched process.
+type ProcessState string
+
+const (
+	ProcessAlive   ProcessState = "alive"
+	ProcessEnded   ProcessState = "ended"   // the last report of a watch
+	ProcessUnknown ProcessState = "unknown" // nobody can answer for the process now
+	ProcessNoNode  ProcessState = "no_node" // like ProcessUnknown, because the cluster knows no such host
+)
+
+// ProcessReport is one answer to a WATCH.
+type ProcessReport struct {
+	Watched
+	State  ProcessState
+	Reason string // why nobody can answer, and what to do
+}
+
+// Validate returns an error if a server would refuse to watch the process.
+func (w Watched) Validate() error {
+	_, badHost := host(w.Host)
+	_, badPID := pid(strconv.Itoa(int(w.PID)))
+	if f := cmp.Or(badHost, badPID); f != nil {
+		return f
+	}
+	return nil
+}
+
+// Append writes the WATCH for a valid process.
+func (w Watched) Append(dst []byte) []byte {
+	return appendLine(dst, VerbWatch.String(), w.Host, strconv.Itoa(int(w.PID)), cmp.Or(w.Birth, noBirth))
+}
+
+// Append writes the line "process".
+func (r ProcessReport) Append(dst []byte) []byte {
+	words := []string{string(r.State), r.Host, strconv.Itoa(int(r.PID)), cmp.Or(r.Birth, noBirth)}
+	if r.Reason != "" {
+		words = append(words, oneLine(r.Reason))
+	}
+	return appendLine(dst, "process", words...)
+}
+
+// parseWatched reads HOST PID [BIRTH], and returns the rest of the line.
+func parseWatched(line []byte) (w Watched, rest []byte, _ *Fault) {
+	name, rest := word(line)
+	number, rest := word(rest)
+	birth, rest := word(rest)
+	if len(birth) > maxBirth || !printable(string(birth)) {
+		return w, nil, Faultf(WordBadRequest, "%s is not a birth: repeat the one from the line \"process\"", quote(string(birth)))
+	}
+	if string(birth) != noBirth {
+		w.Birth = string(birth)
+	}
+	var badHost, badPID *Fault
+	w.Host, badHost = host(string(name))
+	w.PID, badPID = pid(string(number))
+	return w, rest, cmp.Or(badHost, badPID)
+}
+
+func parseProcessReport(line []byte) (Reply, error) {
+	state, rest := word(line)
+	w, reason, fault := parseWatched(rest)
+	if fault != nil {
+		return Reply{}, ErrReply
+	}
+	return Reply{Kind: ReplyProcess, Process: &ProcessReport{w, ProcessState(state), string(reason)}}, nil
+}
