@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -41,7 +40,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("pidstat", pflag.ContinueOnError)
 	fs.SortFlags = false
 	fs.StringVar(&o.host, "host", "localhost", "`host` of each PID that is given without a host")
-	fs.StringVar(&o.port, "port", "", "`port` of the pidstatd or lockerd there: a number or the name of a service (default: the service pidstatd, or else 1752)")
+	fs.StringVar(&o.port, "port", "", "ask only this UDP `port` of each host, not the cluster: a number or the name of a service")
 	fs.BoolVar(&o.silent, "silent", false, "print nothing, and return only the exit status")
 	fs.BoolVar(&o.debug, "debug", false, "print each answer and how long it took on standard error")
 	fs.BoolVar(&o.version, "version", false, "print the version")
@@ -53,8 +52,9 @@ const helpHead = `pidstat - check whether processes on other hosts exist
 
 Usage: pidstat [OPTION]... exists [HOST:]PID...
 
-pidstat asks the pidstatd or lockerd of each host, up to five times within five
-seconds. It prints one line for each process:
+pidstat asks the cluster, which it finds as lockersh does. If no node can tell,
+it asks the host's pidstatd for up to five seconds, on the UDP port of that
+service, or else 1752. It prints one line for each process:
 
   HOST:PID up         the process exists
   HOST:PID down       the process does not exist, or is a zombie
@@ -80,31 +80,6 @@ Examples:
   if pidstat --silent exists build7:4711; then echo running; fi
 `
 
-// process is a process that the command line names.
-type process struct {
-	host string
-	pid  int32
-}
-
-func (p process) String() string { return fmt.Sprintf("%s:%d", p.host, p.pid) }
-
-// parseProcess reads [HOST:]PID. It splits at the last colon, because an IPv6 address has
-// colons too.
-func parseProcess(text, host string) (process, error) {
-	number := text
-	if i := strings.LastIndexByte(text, ':'); i >= 0 {
-		number = text[i+1:]
-		if i > 0 {
-			host = strings.TrimSuffix(strings.TrimPrefix(text[:i], "["), "]")
-		}
-	}
-	pid, err := pidprobe.ParsePID(number)
-	if err != nil {
-		return process{}, fmt.Errorf("%q: %w", text, err)
-	}
-	return process{host, pid}, nil
-}
-
 func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 func run(args []string, stdout, stderr io.Writer) int {
@@ -127,9 +102,9 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case len(words) == 1:
 		return misuse(stderr, "exists needs the PID of at least one process; is a variable empty?")
 	}
-	var all []process
+	var all []client.Process
 	for _, w := range words[1:] {
-		p, err := parseProcess(w, o.host)
+		p, err := client.ParseProcess(w, o.host)
 		if err != nil {
 			return misuse(stderr, "%v", err)
 		}
@@ -141,10 +116,14 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return misuse(stderr, "--port: %v", err)
 	}
 	c := &pidprobe.Client{Port: port}
-	if slices.ContainsFunc(all, func(p process) bool { return !c.Local(p.host) && net.ParseIP(p.host) == nil }) {
+	if slices.ContainsFunc(all, func(p client.Process) bool { return !c.Local(p.Host) && net.ParseIP(p.Host) == nil }) {
 		c.Names = []string{client.FQDN()} // only if needed, because FQDN may take a second
 	}
-	return o.exists(ctx, c, all, stdout, stderr)
+	find := finder(c.Exists)
+	if o.port == "" {
+		find = clusterFirst(ctx, c, all)
+	}
+	return o.exists(ctx, find, all, stdout, stderr)
 }
 
 // outcome is the answer about one process, and how long it took.
@@ -156,7 +135,7 @@ type outcome struct {
 
 // exists asks about up to maxParallel processes at the same time, and prints the answers in
 // the order of the command line. It returns the exit status.
-func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process, stdout, stderr io.Writer) int {
+func (o *options) exists(ctx context.Context, find finder, all []client.Process, stdout, stderr io.Writer) int {
 	outcomes := make([]chan outcome, len(all))
 	for i := range outcomes {
 		outcomes[i] = make(chan outcome, 1)
@@ -168,12 +147,12 @@ func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process,
 			go func() {
 				defer func() { <-slots }()
 				began := time.Now()
-				v, err := c.Exists(ctx, p.host, p.pid)
+				v, err := find(ctx, p.Host, p.PID)
 				outcomes[i] <- outcome{v, err, time.Since(began)}
 			}()
 		}
 	}()
-	code := exitUp
+	code, explained := exitUp, make(map[string]bool)
 	for i, p := range all {
 		x := <-outcomes[i]
 		word := "host_down"
@@ -189,7 +168,10 @@ func (o *options) exists(ctx context.Context, c *pidprobe.Client, all []process,
 		if o.debug {
 			fmt.Fprintf(stderr, "pidstat: %v is %v after %v, error: %v\n", p, x.verdict, x.took, x.err)
 		} else if errors.Is(x.err, pidprobe.ErrNoHost) && !o.silent {
-			fmt.Fprintf(stderr, "%%Error: Can't find host %s\n", p.host)
+			fmt.Fprintf(stderr, "%%Error: Can't find host %s\n", p.Host)
+		} else if errors.As(x.err, new(clusterDoubt)) && !o.silent && !explained[x.err.Error()] {
+			explained[x.err.Error()] = true
+			fmt.Fprintf(stderr, "pidstat: nobody answers for %v: %v\n", p, x.err)
 		}
 		if !o.silent {
 			fmt.Fprintf(stdout, "%v %s\n", p, word)

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -28,8 +29,9 @@ const (
 	stageStart = "start"
 	stageWatch = "watch"
 
-	readyFD   = 3
-	startedFD = 4
+	readyFD    = 3
+	startedFD  = 4
+	warningsFD = 5
 )
 
 // The watch reports to startWatch through a pipe. It writes either readyText or the text of an
@@ -43,6 +45,8 @@ const (
 // ready. started is the read end of a pipe. The process begins to watch when the write end is
 // closed. The error may be [pidprobe.ErrNoHost].
 func startWatch(t task, started *os.File) error {
+	warnings := t.warningsFile()
+	t.Warns = warnings != nil
 	text, err := json.Marshal(t)
 	if err != nil {
 		return err
@@ -52,7 +56,7 @@ func startWatch(t task, started *os.File) error {
 		return err
 	}
 	defer ready.Close()
-	failed := spawn(t, stageStart, string(text), tell, started).Run()
+	failed := spawn(t, stageStart, string(text), tell, started, warnings).Run()
 	tell.Close()
 	said, err := io.ReadAll(ready)
 	if err != nil {
@@ -80,12 +84,12 @@ func (e noHostError) Is(target error) bool { return target == pidprobe.ErrNoHost
 
 // spawn returns the command for a background stage. text is t in JSON, and reaches the new
 // process through its environment. The arguments have no effect: they are only there for ps.
-func spawn(t task, stage, text string, tell, started *os.File) *exec.Cmd {
+func spawn(t task, stage, text string, tell, started, warnings *os.File) *exec.Cmd {
 	cmd := exec.Command(ownProgram)
 	cmd.Args = []string{"pidwatch", "--host", t.Host, "--pid", fmt.Sprint(t.PID), "--foreground", fmt.Sprint(t.Foreground)}
 	cmd.Env = append(os.Environ(), stageEnv+"="+stage, taskEnv+"="+text)
 	cmd.Dir = "/"
-	cmd.ExtraFiles = []*os.File{tell, started}
+	cmd.ExtraFiles = []*os.File{tell, started, warnings}
 	if t.Debug {
 		cmd.Stderr = os.Stderr
 	}
@@ -102,8 +106,13 @@ func runStage(stage string, stderr io.Writer) int {
 	syscall.CloseOnExec(startedFD)
 	var t task
 	err := json.Unmarshal([]byte(text), &t)
+	var warnings *os.File // writing to nil fails quietly
+	if t.Warns {
+		warnings = os.NewFile(warningsFD, "standard error")
+		syscall.CloseOnExec(warningsFD)
+	}
 	if err == nil && stage == stageStart {
-		cmd := spawn(t, stageWatch, text, ready, started)
+		cmd := spawn(t, stageWatch, text, ready, started, warnings)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err = cmd.Start(); err == nil {
 			return 0
@@ -119,6 +128,12 @@ func runStage(stage string, stderr io.Writer) int {
 	if t.Debug {
 		out = stderr
 	}
-	c := &pidprobe.Client{Port: t.Port, Names: t.Names}
+	if t.Config != nil {
+		defer clientconfig.Pin(*t.Config)()
+	}
+	var c deathSource = remoteSource{&t, warnings}
+	if probe := t.probe(); probe.Local(t.Host) {
+		c = probe
+	}
 	return t.watch(context.Background(), c, ready, started, log.New(out, "pidwatch: ", log.Lmicroseconds))
 }

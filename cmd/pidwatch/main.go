@@ -1,4 +1,5 @@
-// Command pidwatch runs a command, and ends it when another process ends.
+// Command pidwatch runs a command, and ends it when another process ends. It also waits for
+// processes on many hosts.
 package main
 
 import (
@@ -22,10 +23,11 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// Exit codes for when the command does not run, besides those of package getopt. 68 is from
+// Exit codes for when the command does not run, besides those of package getopt. 68 and 75 are from
 // sysexits(3); 126 is what shells use for a command that cannot be executed.
 const (
 	exitNoHost        = 68
+	exitTimeout       = 75
 	exitCannotExecute = 126
 )
 
@@ -37,6 +39,9 @@ type options struct {
 	signal, killer        string
 	hasForeground, hasPID bool
 	words                 []string
+
+	wait, any bool
+	timeout   getopt.Seconds
 }
 
 func flags(o *options) *pflag.FlagSet {
@@ -44,14 +49,18 @@ func flags(o *options) *pflag.FlagSet {
 	fs.SortFlags = false
 	fs.StringVar(&o.pid, "pid", "", "`number` of the process to watch")
 	fs.StringVar(&o.host, "host", "", "`host` of the process to watch (default: this host)")
-	fs.StringVar(&o.port, "port", "", "`port` of the pidstatd or lockerd there: a number or the name of a service (default: the service pidstatd, or else 1752)")
+	fs.StringVar(&o.port, "port", "", "ask only this UDP `port` of the host, not the cluster: a number or the name of a service")
 	fs.StringVar(&o.cd, "cd", "", "change to this `directory` first; if that fails, run the command in the current one")
 	fs.StringVar(&o.signal, "signal", "HUP", "`signal` to send: a name, with or without SIG, or a number, with or without -")
 	fs.StringVar(&o.killer, "killer", "", "instead of sending the signal, run this `program` with two arguments: -SIGNAL, and the process number of the command")
 	fs.StringVar(&o.foreground, "foreground", "", "run no command, but end the process with this `number` on this host")
+	fs.BoolVar(&o.wait, "wait", false, "run no command, but return when the listed processes have ended")
+	fs.BoolVar(&o.any, "any", false, "with --wait: return when one process has ended, and print its name")
+	fs.Var(&o.timeout, "timeout", "with --wait: give up after this time, and print the remaining processes; 0 means no limit")
 	fs.BoolVar(&o.debug, "debug", false, "print on standard error what the second process does")
 	fs.BoolVar(&o.version, "version", false, "print the version")
 	fs.BoolVar(&o.help, "help", false, "print this text")
+	getopt.Later(fs, "wait", "any", "timeout")
 	return fs
 }
 
@@ -59,6 +68,7 @@ const helpHead = `pidwatch - run a command, and end it when another process ends
 
 Usage: pidwatch [--host HOST] --pid PID [OPTION]... COMMAND...
        pidwatch [--host HOST] --pid PID [OPTION]... --foreground PID
+       pidwatch --wait [--any] [--timeout SECONDS] [HOST:]PID...
 
 pidwatch joins the words of COMMAND with spaces, and replaces itself with
 /bin/sh -c, which runs the result. A second process watches PID in the
@@ -69,12 +79,14 @@ When the command ends by itself, the second process ends too.
 With --foreground, pidwatch runs no command, and returns at once. When the
 process of --pid ends, the process of --foreground gets the signal.
 
-If PID is on this host, the command gets the signal as soon as PID ends. If PID
-is on another host, pidwatch asks the pidstatd or lockerd there once a second.
-lockerd, and the pidstatd that comes with it, also report the end at once,
-without waiting for the next question; IPC::Locker's pidstatd does not. While
-the host does not answer, the command keeps running, because PID may still
-exist.
+With --wait, pidwatch is a barrier: it returns when all listed processes have
+ended. The word - reads a list from standard input.
+
+For a process of another host, pidwatch asks the cluster, which it finds as
+lockersh does. If no node finds the process, it asks the host's pidstatd, on the
+UDP port of that service, or else 1752. While nobody answers, the process may
+still exist: pidwatch says so once, and goes on waiting. The processes of a host
+count as ended after its reboot, its power-off, or lockctl forget.
 
 Options:
 `
@@ -83,15 +95,16 @@ const helpTail = `
 Options can be shortened, and can begin with one dash. The first word that is
 not an option begins the command.
 
-Exit status: that of the command, 0 with --foreground, or
+Exit status: that of the command, 0 with --foreground or --wait, or
    64  wrong usage; the command has not run
    68  the host does not exist; the command has not run
    70  pidwatch cannot watch the process; the command has not run
+   75  the --timeout has passed
   126  /bin/sh cannot be executed
 
 Examples:
   ssh other pidwatch --host $HOSTNAME --pid $$ make     end make with this shell
-  pidwatch --host build7 --pid 4711 sleep 9999999; echo 4711 has ended
+  pidwatch --wait w1:4711 w2:815 && ./merge             merge after both
   pidwatch --pid 4711 --signal TERM --foreground 4712   end 4712 after 4711
 `
 
@@ -111,7 +124,11 @@ func run(args []string, stdout, stderr io.Writer) int {
 	var o options
 	fs := flags(&o)
 	var err error
-	if o.words, err = getopt.Parse(fs, args, false); err != nil {
+	o.words, err = getopt.Parse(fs, args, false)
+	if err == nil && o.wait { // without a command, options may also follow the processes
+		o.words, err = getopt.Parse(fs, o.words, true)
+	}
+	if err != nil {
 		return complain(stderr, misuse("%v", suggest.Or(err, ", see --help")))
 	}
 	switch {
@@ -125,6 +142,13 @@ func run(args []string, stdout, stderr io.Writer) int {
 	// With an empty --host, pidwatch would watch a process of this host that has the same pid.
 	if fs.Changed("host") && o.host == "" {
 		return complain(stderr, misuse("--host is empty: give the host of the process, or leave the option out"))
+	}
+	err = o.checkMode(fs)
+	if err != nil {
+		return complain(stderr, err)
+	}
+	if o.wait {
+		return o.runBarrier(context.Background(), os.Stdin, stdout, stderr)
 	}
 	o.hasPID, o.hasForeground = fs.Changed("pid"), fs.Changed("foreground")
 	t, err := o.task(context.Background())
@@ -155,7 +179,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 // task checks the options, and makes the task of the background process.
 func (o *options) task(ctx context.Context) (task, error) {
-	t := task{Host: o.host, Debug: o.debug, Foreground: int32(os.Getpid())}
+	t := task{Host: o.host, OnlyUDP: o.port != "", Debug: o.debug, Foreground: int32(os.Getpid())}
 	var err error
 	switch {
 	case !o.hasPID:
@@ -194,6 +218,9 @@ func (o *options) task(ctx context.Context) (task, error) {
 		t.Host = "localhost"
 	case !(&pidprobe.Client{}).Local(t.Host) && net.ParseIP(t.Host) == nil:
 		t.Names = []string{client.FQDN()} // may take a second to find out
+	}
+	if !t.OnlyUDP && !t.probe().Local(t.Host) {
+		t.Config = portableConfig()
 	}
 	return t, nil
 }

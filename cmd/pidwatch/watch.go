@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -32,6 +33,10 @@ type task struct {
 	PID   int32
 	Port  uint16
 	Names []string // further names of this host: see pidprobe.Client
+
+	OnlyUDP bool                 // do not ask the cluster
+	Config  *clientconfig.Config // may be nil
+	Warns   bool                 // the process inherits warningsFD
 
 	Foreground int32 // pid of the process to end
 	Whole      bool  // end its descendants too

@@ -1,0 +1,257 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// MaxBarrier is the largest number of processes in a [Barrier].
+	MaxBarrier = transport.MaxWatches
+	// doubtAfter is how long nobody must have answered for a process before Barrier.Doubt is called. It
+	// is longer than an election, and than the restart of a node.
+	doubtAfter = 5 * time.Second
+)
+
+// errUnasked is the reason for a doubt while no server answers.
+var errUnasked = errors.New("cannot ask the cluster (try lockctl status)")
+
+// A Barrier waits for processes on any hosts to end.
+//
+// It watches the processes of this host itself, and asks the cluster about the others. If no node has
+// found a process, it also asks the pidstatd of that host. A process counts as ended only on evidence:
+// while nobody can answer for it, the Barrier waits.
+type Barrier struct {
+	Processes []Process
+	Any       bool   // open when one process has ended, instead of all
+	Config    Config // names the cluster
+
+	// PidstatPort, if not 0, makes the Barrier ask only the pidstatds on this UDP port.
+	PidstatPort uint16
+
+	// Ended, if not nil, is called for each process that has ended. Wait's goroutine makes the calls.
+	Ended func(Process)
+	// Alive is like Ended, for a process that has been found, at first or after a doubt.
+	Alive func(Process)
+	// Doubt is like Ended, for a process for which nobody has answered for some seconds. It is called at
+	// most once for each host. The reason includes the remedy.
+	Doubt func(p Process, reason error)
+}
+
+// Wait returns when the barrier opens. The result lists the processes that have ended, in that order
+// and each once, also after an error. The error is the context's, or says that a process is invalid. It is
+// [pidprobe.ErrNoHost] if neither the cluster nor the name service knows a host.
+func (b Barrier) Wait(ctx context.Context) (ended []Process, err error) {
+	w, err := b.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer w.askers.Wait()
+	defer cancel()
+	w.startAskers(ctx)
+	review := time.NewTicker(time.Second)
+	defer review.Stop()
+	for err == nil && len(w.left) > 0 && (!b.Any || len(w.ended) == 0) {
+		select {
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		case n := <-w.news:
+			err = w.note(ctx, n)
+		case <-review.C:
+			w.review(ctx)
+		}
+	}
+	return w.ended, err
+}
+
+// barrierWait is one call of Wait. Other goroutines only send it news.
+type barrierWait struct {
+	Barrier
+	direct *directWatch
+	news   chan processNews
+	askers sync.WaitGroup
+
+	left    map[Process]*awaited
+	unsure  map[Process]time.Time // since when nobody answers for a process
+	ended   []Process
+	doubted map[string]bool // by host
+}
+
+// awaited is what the cluster and the host itself last said about a process.
+type awaited struct {
+	cluster, direct ProcessStatus
+	hostExists      bool
+	// found means that a node has found the process. A pidstatd then no longer counts: it may see
+	// another boot or pid namespace.
+	found      bool
+	stopDirect context.CancelFunc // nil until the host is asked
+}
+
+type processNews struct {
+	Process
+	ProcessStatus
+	direct bool
+}
+
+func (b Barrier) begin(ctx context.Context) (*barrierWait, error) {
+	w := &barrierWait{
+		Barrier: b, news: make(chan processNews, 64),
+		left: make(map[Process]*awaited), unsure: make(map[Process]time.Time), doubted: make(map[string]bool),
+	}
+	probe := &pidprobe.Client{Port: b.PidstatPort}
+	for _, p := range b.Processes {
+		if p.PID < 1 {
+			return nil, fmt.Errorf("%.300q: %w", p, pidprobe.ErrPID)
+		}
+		if probe.Names == nil && !probe.Local(p.Host) && net.ParseIP(p.Host) == nil {
+			probe.Names = []string{FQDN()} // only if needed, because FQDN may take a second
+		}
+		w.left[p], w.unsure[p] = new(awaited), time.Now()
+	}
+	switch {
+	case len(w.left) > MaxBarrier:
+		return nil, fmt.Errorf("%d processes are too many: a barrier can have at most %d", len(w.left), MaxBarrier)
+	case len(w.left) == 0 && b.Any:
+		return nil, errors.New("a barrier with Any needs at least one process")
+	}
+	var err error
+	if probe.Port == 0 {
+		probe.Port, err = pidprobe.Port(ctx, "")
+	}
+	w.direct = &directWatch{probe: probe}
+	return w, err
+}
+
+func (w *barrierWait) send(ctx context.Context, n processNews) {
+	select {
+	case w.news <- n:
+	case <-ctx.Done():
+	}
+}
+
+func (w *barrierWait) startAskers(ctx context.Context) {
+	var remote []Process
+	for p := range w.left {
+		if w.PidstatPort != 0 || w.direct.probe.Local(p.Host) {
+			w.askHost(ctx, p)
+		} else {
+			remote = append(remote, p)
+		}
+	}
+	if len(remote) > 0 {
+		w.askers.Go(func() { w.askCluster(ctx, remote) })
+	}
+}
+
+// askCluster sends the cluster's news about some processes, through all outages.
+func (w *barrierWait) askCluster(ctx context.Context, list []Process) {
+	var pauses seek.Backoff
+	watch := newProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
+	var c *Client
+	for ctx.Err() == nil {
+		var err error
+		if c == nil {
+			c, err = NewClient(w.Config)
+		}
+		if err == nil {
+			err = watch.try(ctx, c.base)
+		}
+		if err == nil {
+			return
+		}
+		doubt := ProcessStatus{Doubt: fmt.Errorf("%w: %v", errUnasked, err)}
+		for p := range watch.births {
+			watch.tell(p, doubt)
+		}
+		_ = sleep(ctx, pauses.Next()) // the loop checks ctx
+	}
+}
+
+// askHost begins to ask the host of a process itself, unless that is done already or does not count.
+func (w *barrierWait) askHost(ctx context.Context, p Process) {
+	a := w.left[p]
+	if a.found || a.stopDirect != nil {
+		return
+	}
+	ctx, a.stopDirect = context.WithCancel(ctx)
+	w.askers.Go(func() { w.direct.watch(ctx, p, func(s ProcessStatus) { w.send(ctx, processNews{p, s, true}) }) })
+}
+
+// note applies news. An error ends the wait.
+func (w *barrierWait) note(ctx context.Context, n processNews) error {
+	p, a := n.Process, w.left[n.Process]
+	switch {
+	case a == nil, n.direct && a.found:
+		return nil
+	case n.Verdict == pidprobe.Dead:
+		w.end(p)
+		return nil
+	case n.direct:
+		a.direct = n.ProcessStatus
+	case n.Verdict == pidprobe.Alive:
+		a.cluster, a.found = n.ProcessStatus, true
+		a.leaveHost()
+	default:
+		a.cluster = n.ProcessStatus
+		w.askHost(ctx, p)
+	}
+	if !errors.Is(n.Doubt, pidprobe.ErrNoHost) && !errors.Is(n.Doubt, ErrNoNode) && !errors.Is(n.Doubt, errUnasked) {
+		a.hostExists = true
+	}
+	switch _, unsure := w.unsure[p]; {
+	case !a.hostExists && a.direct.Doubt != nil && (a.cluster.Doubt != nil || w.PidstatPort != 0):
+		return a.direct.Doubt
+	case a.cluster.Verdict == pidprobe.Alive || a.direct.Verdict == pidprobe.Alive:
+		delete(w.unsure, p)
+		if unsure && w.Alive != nil {
+			w.Alive(p)
+		}
+	case !unsure:
+		w.unsure[p] = time.Now()
+	}
+	return nil
+}
+
+func (a *awaited) leaveHost() {
+	a.direct = ProcessStatus{}
+	if a.stopDirect != nil {
+		a.stopDirect()
+	}
+}
+
+func (w *barrierWait) end(p Process) {
+	w.left[p].leaveHost()
+	delete(w.left, p)
+	delete(w.unsure, p)
+	w.ended = append(w.ended, p)
+	if w.Ended != nil {
+		w.Ended(p)
+	}
+}
+
+// review turns to the hosts if the cluster is slow, and reports the doubts that have lasted.
+func (w *barrierWait) review(ctx context.Context) {
+	for p, since := range w.unsure {
+		w.askHost(ctx, p)
+		a := w.left[p]
+		reason := cmp.Or(a.cluster.Doubt, a.direct.Doubt)
+		if w.Doubt == nil || reason == nil || w.doubted[p.Host] || time.Since(since) < doubtAfter {
+			continue
+		}
+		if errors.Is(reason, errUnasked) && a.direct.Doubt != nil { // the site may have no cluster at all
+			reason = fmt.Errorf("%w; %w", reason, a.direct.Doubt)
+		}
+		w.doubted[p.Host] = true
+		w.Doubt(p, reason)
+	}
+}

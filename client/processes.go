@@ -1,0 +1,172 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// watchPing is the time between two pings on a connection that watches processes.
+const watchPing = 2 * time.Second
+
+// ErrNoNode says that the cluster knows no node on the host of a process.
+var ErrNoNode = errors.New("the host has no node")
+
+// A Process is a pid on a host.
+type Process struct {
+	Host string // a name or an address
+	PID  int32
+}
+
+// String returns HOST:PID.
+func (p Process) String() string { return p.Host + ":" + strconv.Itoa(int(p.PID)) }
+
+// ParseProcess reads [HOST:]PID. Without HOST, the process runs on defaultHost. An IPv6 address may
+// have brackets.
+func ParseProcess(text, defaultHost string) (Process, error) {
+	host, i := defaultHost, strings.LastIndexByte(text, ':')
+	if i > 0 {
+		host = strings.TrimSuffix(strings.TrimPrefix(text[:i], "["), "]")
+	}
+	pid, err := pidprobe.ParsePID(text[i+1:])
+	if err != nil {
+		return Process{}, fmt.Errorf("%.300q: %w", text, err)
+	}
+	return Process{host, pid}, nil
+}
+
+// ProcessStatus is what is known about a process.
+type ProcessStatus struct {
+	Verdict pidprobe.Verdict
+	Doubt   error // with pidprobe.Unknown: why nobody can answer, and what to do
+}
+
+// noNodeError is ErrNoNode, in the words of the cluster.
+type noNodeError string
+
+func (e noNodeError) Error() string { return string(e) }
+func (noNodeError) Unwrap() error   { return ErrNoNode }
+
+// Processes asks the nodes of their hosts whether some processes are alive. It tries each server once.
+// If that fails, or ctx ends, it returns the answers so far with the error. To wait, use a [Barrier].
+func (c *Client) Processes(ctx context.Context, list ...Process) (map[Process]ProcessStatus, error) {
+	answers := make(map[Process]ProcessStatus, len(list))
+	for part := range slices.Chunk(list, transport.MaxWatches) {
+		w := newProcessWatch(part, func(p Process, s ProcessStatus) { answers[p] = s })
+		w.once = true
+		err := w.try(ctx, c.base)
+		if err != nil {
+			return answers, err
+		}
+	}
+	return answers, nil
+}
+
+// processWatch follows processes through the cluster, over one connection after another.
+type processWatch struct {
+	births map[Process]string // the processes that are left
+	tell   func(Process, ProcessStatus)
+	once   bool // the first answer for each process is enough
+}
+
+func newProcessWatch(list []Process, tell func(Process, ProcessStatus)) *processWatch {
+	w := &processWatch{births: make(map[Process]string, len(list)), tell: tell}
+	for _, p := range list {
+		if (transport.Watched{Host: p.Host, PID: p.PID}).Validate() != nil {
+			tell(p, ProcessStatus{Doubt: noNodeError(fmt.Sprintf("no node can have the process %.300q", p))})
+		} else {
+			w.births[p] = ""
+		}
+	}
+	return w
+}
+
+// try watches at each server in turn. It returns nil when no process is left.
+func (w *processWatch) try(ctx context.Context, l *Locker) error {
+	if len(w.births) == 0 {
+		return nil
+	}
+	return l.tryEachOnce(ctx, dial, func(c *conn) error {
+		ctx, cancel := context.WithCancel(ctx)
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer c.close()
+		defer cancel()
+		err := c.require(ctx, transport.FeatureWatch)
+		if err != nil {
+			return &againError{err} // during an upgrade, another server may have the feature
+		}
+		births := maps.Clone(w.births)
+		writer.Go(func() { sendWatches(ctx, c, births) })
+		return w.read(ctx, l, c)
+	})
+}
+
+// sendWatches writes the requests, and then pings. It runs beside the reader, because a server stops
+// reading while its answers are not read. After a failure, the reader misses the pongs.
+func sendWatches(ctx context.Context, c *conn, births map[Process]string) {
+	var requests []byte
+	for p, birth := range births {
+		requests = transport.Watched{Host: p.Host, PID: p.PID, Birth: birth}.Append(requests)
+	}
+	_ = c.nc.SetWriteDeadline(time.Time{}) // a long list may take long; the reader has a deadline
+	_, err := c.nc.Write(requests)
+	for err == nil {
+		err = sleep(ctx, watchPing)
+		if err == nil {
+			err = c.send([]byte("PING\n"))
+		}
+	}
+}
+
+func (w *processWatch) read(ctx context.Context, l *Locker, c *conn) error {
+	for len(w.births) > 0 {
+		r, err := c.next(ctx, time.Now().Add(answerTime))
+		switch {
+		case err != nil:
+			return err
+		case r.Kind == transport.ReplyMoved:
+			l.servers.moved(c.at, r.Addrs)
+			return again("lock server %v is stopping", c.at)
+		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
+			return fromFault(r.Status.Fault)
+		case r.Kind == transport.ReplyProcess:
+			w.note(r.Process)
+		}
+	}
+	return nil
+}
+
+func (w *processWatch) note(r *transport.ProcessReport) {
+	p := Process{r.Host, r.PID}
+	birth, ok := w.births[p]
+	if !ok {
+		return
+	}
+	w.births[p] = r.Birth
+	if w.once || r.State == transport.ProcessEnded {
+		delete(w.births, p)
+	}
+	switch r.State {
+	case transport.ProcessAlive:
+		w.tell(p, ProcessStatus{Verdict: pidprobe.Alive})
+	case transport.ProcessEnded:
+		w.tell(p, ProcessStatus{Verdict: pidprobe.Dead})
+	case transport.ProcessNoNode:
+		w.tell(p, ProcessStatus{Doubt: noNodeError(transport.Printable(r.Reason))})
+	default:
+		if birth != r.Birth { // the server has skipped a report, because this client was slow
+			w.tell(p, ProcessStatus{Verdict: pidprobe.Alive})
+		}
+		w.tell(p, ProcessStatus{Doubt: errors.New(transport.Printable(r.Reason))})
+	}
+}
