@@ -56,7 +56,7 @@ func (o Order) apply(s *step) {
 	if (o.Cancel == syscall.SIGTERM || o.Cancel == syscall.SIGINT) && s.pause.abortAt == 0 {
 		s.pause.abortAt = s.now + s.Grace
 	}
-	if o.Lose && !s.Lost {
+	if o.Lose {
 		s.lose()
 	}
 	command := Process{PID: s.Command}

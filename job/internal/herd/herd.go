@@ -69,7 +69,7 @@ func (h *Herd) CutShort() bool { return h.Ended && (h.Cancelled || h.BySignal ||
 
 // Over reports whether the job has ended. Processes that may run on must be released first, because
 // the kernel kills a seized thread when its tracer exits.
-func (h *Herd) Over() bool { return h.finished() && (h.Empty || !h.Releasing) }
+func (h *Herd) Over() bool { return h.finished() && !h.Releasing }
 
 // finished is the rule for the end of a job.
 func (h *Herd) finished() bool {

@@ -38,7 +38,7 @@ type host struct {
 	all     []*simProcess // parents first
 	zombies []zombie
 	lastPID int
-	looks   int          // calls of Tree
+	looks   int          // calls of Tree and State
 	acted   func(Action) // called before each action
 }
 
@@ -213,6 +213,7 @@ func (h *host) Tree() (tree []Process) {
 }
 
 func (h *host) State(process Process) State {
+	h.looks++
 	switch p := h.find(process.PID); {
 	case p == nil:
 		return Gone

@@ -87,7 +87,6 @@ func (s *step) hold() {
 		s.Held, s.Releasing = true, false
 		p.passAt, p.checkAt = s.now, s.now+CheckInterval
 	}
-	s.Paused = s.Paused && s.late
 	switch {
 	case s.due(p.passAt):
 		s.pass()

@@ -28,9 +28,10 @@ import (
 //	cancel SIGNAL, pass SIGNAL, lose  orders of the wrapper
 //	late, renew                       the deadline passes, or is extended
 //	outer begins|ends|killed
-//	killed wrapper|shepherd
+//	killed wrapper|shepherd [reaping] the shepherd has reaped the command, and not said so
+//	reuse PID                         the next process gets this pid
 //	wait TIME, sleep TIME             during a sleep, the herd does not run
-//	looks                             how often the herd has listed the tree since the last "looks"
+//	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
 // barred, stubborn, shepherd, busy and forks: see simProcess. The output has the events that cause
@@ -116,7 +117,12 @@ func (h *host) play(t *testing.T, words []string) {
 		h.late, span = false, CheckInterval
 	case "outer":
 		event = OuterPause{Begins: has("begins"), Killed: has("killed")}
+	case "reuse":
+		h.lastPID = pid - 1
 	case "killed":
+		if has("reaping") {
+			h.zombies, h.herd.Ended = nil, true
+		}
 		if has("shepherd") {
 			h.killShepherd()
 		} else {
