@@ -82,6 +82,7 @@ type hold struct {
 
 	ending    atomic.Bool             // the hold counts as lost, but the cluster keeps it until we release it: see Options.Notice
 	confirmed atomic.Bool             // a server has said that the hold is ending
+	pinned    atomic.Bool             // the latest renewal has pinned the hold
 	moved     atomic.Pointer[process] // set by Move
 
 	unlockSent bool           // an UNLOCK for this hold may have reached a server
@@ -188,6 +189,7 @@ func (h *hold) renewal() *transport.Request {
 	q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
 	q.Processes = h.l.opts.pinnedBy(q.Pin)
+	h.pinned.Store(q.Pin.Pinned)
 	return &q
 }
 

@@ -195,7 +195,7 @@ type Hooks struct {
 	// grant and after each renewal. It runs in the goroutine that renews the lease, so it must
 	// return soon.
 	Renewed func(until time.Duration)
-	// Pinned is asked before each renewal of a hold with Options.Failover, and must return soon too.
+	// Pinned is asked every few seconds for a hold with Options.Failover, and must return soon too.
 	// True means that the work cannot be paused. The hold then does not fail over until a later renewal
 	// says otherwise.
 	Pinned func() bool

@@ -122,6 +122,7 @@ func (p *pinger) wakeIn(d time.Duration) {
 func (p *pinger) ping(now time.Duration) error {
 	h := p.h
 	renew := h.l.opts.Lease > 0 || p.confirm || h.standIn || p.untilRenewal(now) <= 0
+	renew = renew || !h.pinned.Load() && h.l.opts.pin().Pinned // a pin must reach the cluster before the host is cut off
 	p.sent, p.pending = now, true
 	p.wakeIn(p.timeout)
 	if !renew {
