@@ -125,6 +125,7 @@
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
 //	watchers.go                        the nodes at which a client can open an anchor
 //	hosts.go, internal/hosts           silent hosts, reboots and clones, forget and power-off
+//	pidwatch.go, internal/pidwatch     clients that wait for processes of any host
 //	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one

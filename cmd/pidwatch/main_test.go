@@ -45,6 +45,7 @@ func command(t *testing.T, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
 	// By default, a process with the race detector sleeps for a second before it exits.
 	cmd.Env = append(os.Environ(), "PIDWATCH_TEST_MAIN=pidwatch", "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=10")
+	cmd.Env = append(cmd.Env, "IPCLOCKER_HOST="+filepath.Join(t.TempDir(), "no-cluster")) // not the default port
 	cmd.WaitDelay = 20 * time.Second
 	return cmd
 }
