@@ -17,10 +17,12 @@ const (
 )
 
 // initScript runs once, in the farm's directory. Its arguments are the path of lockerd, and those of
-// lockctl init.
+// lockctl init. It links the programs if it can, because copies slow down the nodes' writes.
 const initScript = `install -d -m 755 bin
-install -m 755 "$1" bin/lockerd
-install -m 755 "${1%/*}/lockctl" "${1%/*}/lockersh" bin
+add() { [ "$(stat -c %a "$1")" = 755 ] && ln "$1" "bin/$2" || install -m 755 "$1" "bin/$2"; }
+add "$1" lockerd
+add "${1%/*}/lockctl" lockctl
+add "${1%/*}/lockersh" lockersh
 shift
 bin/lockctl init --dir folders "$@"`
 
