@@ -53,10 +53,13 @@ type route struct {
 	local bool // this host has the destination address
 }
 
+// lookupNetIP is replaced in tests.
+var lookupNetIP = net.DefaultResolver.LookupNetIP
+
 // routesTo returns a route for each usable address of host:port. It sends no packet to that host.
 func routesTo(ctx context.Context, addr string) (routes []route, err error) {
 	host, port, _ := splitAddress(addr)
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	ips, err := lookupNetIP(ctx, "ip", host)
 	own, _ := net.InterfaceAddrs()
 	for _, ip := range ips {
 		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, port)))

@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -345,8 +346,8 @@ func lookUpLoopback(ctx context.Context, host string) (bool, error) {
 	if host == "" {
 		return false, nil
 	}
-	addrs, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a net.IPAddr) bool { return !a.IP.IsLoopback() }), err
+	addrs, err := lookupNetIP(ctx, "ip", host)
+	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !a.IsLoopback() }), err
 }
 
 // clientPort returns the number of the client port. If no port was given, it is the port of

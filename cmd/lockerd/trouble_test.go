@@ -1,12 +1,16 @@
 package main
 
 import (
+	"context"
 	"crypto/x509"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
+	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster"
@@ -33,4 +37,26 @@ func TestPassingTroubleEndsWithAStatusThatTheUnitRestarts(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestSlowLookupsDelayAStartAndFailedOnesAreNamed(t *testing.T) {
+	defer func() { lookupNetIP = net.DefaultResolver.LookupNetIP }()
+	lookupNetIP = func(ctx context.Context, _, host string) ([]netip.Addr, error) {
+		time.Sleep(20 * time.Second)
+		if host == "lost" || ctx.Err() != nil {
+			return nil, &net.DNSError{Name: host, Err: "i/o timeout", IsTimeout: true}
+		}
+		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
+	}
+	synctest.Test(t, func(t *testing.T) {
+		for _, host := range []string{"slow", "lost"} {
+			o := options{gossip: ":1", peer: ":2", join: []string{host + ":1"}}
+			for _, err := range []error{o.chooseAdvertised(t.Context()), o.checkKeyless(t.Context(), host, "--peer", "is open")} {
+				named := strings.Contains(fmt.Sprint(err), "lookup lost") && printError(io.Discard, err) == exitServe
+				if host == "slow" && err != nil || host == "lost" && !named {
+					t.Errorf("%s: got the error %v", host, err)
+				}
+			}
+		}
+	})
 }
