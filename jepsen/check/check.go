@@ -98,7 +98,7 @@ func purpose(workload string) func(history.Op) bool {
 		return func(op history.Op) bool { return op.F == history.Frozen }
 	case "once":
 		return func(op history.Op) bool { return op.F == history.Acquire && op.Error == history.Skipped }
-	case "jobs", "failover":
+	case "jobs", "failover", "poweroff":
 		return func(op history.Op) bool {
 			return op.F == history.Job && op.Type == history.OK && op.Value != history.Finished
 		}

@@ -15,7 +15,9 @@ type Overlap struct {
 	Ran bool `json:"ran,omitempty"`
 }
 
-func isJobsRun(s *runData) bool { return s.End.Workload == "jobs" || isFailoverRun(s) }
+func isJobsRun(s *runData) bool {
+	return s.End.Workload == "jobs" || isFailoverRun(s) || isPowerOffRun(s)
+}
 
 // seesRequests says whether the history has the requests as the servers got them. In a run of real
 // jobs, lockersh chooses the owner's name and the moment of the release.

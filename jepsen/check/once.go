@@ -23,7 +23,7 @@ const (
 // promptFaults are the faults that delay no request in transit. Under these faults, a request
 // either arrives at once, or is lost and then retried with an updated age. A slow disk does delay a
 // request, but inside a server, which can measure the delay.
-var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "slowdisk"}
+var promptFaults = []string{"kill", "killall", "restart", "rolling", "transfer", "stall", "stallall", "slowdisk"}
 
 // onceRequest is an acquire with a window, and the time bounds that the clients know for it. If
 // the acquire is granted, its client runs a job. In this file, "run" means such a run of a job.

@@ -60,6 +60,7 @@ var Checks = []Check{
 	{Name: "no slot is given twice", needsData: true, applies: isPoolsRun, judge: distinctSlots},
 	{Name: "no grant exceeds the count", needsData: true, applies: isPoolsRun, judge: countsRespected},
 	{Name: "one job at a time", needsData: true, applies: isJobsRun, judge: oneJobAtATime},
+	{Name: "live hosts stay on", applies: isPowerOffRun, judge: sparedHosts},
 	{Name: Linearizable, applies: hasFixedRoom, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},
 }
 

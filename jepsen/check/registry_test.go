@@ -106,6 +106,10 @@ var badHistories = map[string]func(s *script){
 		freezeFor(s, 5000)
 		addProbe(s, "fs:n2", 2*time.Second)
 	},
+	"live hosts stay on": func(s *script) {
+		s.end.Workload = "poweroff"
+		s.add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.SwitchOff, Node: "a"})
+	},
 	"one job at a time": func(s *script) {
 		s.end.Workload, s.end.Overlaps = "jobs", []Overlap{{Earlier: "a", Later: "b"}}
 	},

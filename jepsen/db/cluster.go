@@ -42,6 +42,9 @@ type Options struct {
 	// JobHosts adds hosts for real jobs; see JobHost.
 	JobHosts bool
 
+	// PowerOffAfter gives the servers a power switch for the job hosts, and is their --power-off-after.
+	PowerOffAfter time.Duration
+
 	// Volumes gives each node executors, and a second file system that they can freeze.
 	Volumes bool
 
@@ -64,6 +67,8 @@ type Cluster struct {
 
 	net  *netns.Network
 	data string
+
+	powerSwitch string // path of the mock, or empty
 }
 
 // Far is a host that runs pidstatd but no node, like a client host of IPC::Locker.
@@ -182,6 +187,10 @@ func New(o Options) (*Cluster, error) {
 		}
 		access = []string{"--key-file", key}
 	}
+	switchArgs, err := c.addSwitch(o)
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
 	var join []string
 	for _, h := range w.Hosts() {
 		join = append(join, net.JoinHostPort(h.IP, gossipPort))
@@ -198,7 +207,7 @@ func New(o Options) (*Cluster, error) {
 			"--peer", net.JoinHostPort(h.IP, peerPort), "--gossip", net.JoinHostPort(h.IP, gossipPort),
 			"--http", net.JoinHostPort(h.IP, httpPort), "--advertise", h.IP, "--admin", admin,
 		}
-		args = append(args, access...)
+		args = slices.Concat(args, access, switchArgs)
 		if o.Nodes > 1 {
 			args = append(args, "--bootstrap-expect", fmt.Sprint(o.Nodes), "--join", strings.Join(join, ","))
 		}

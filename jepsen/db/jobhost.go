@@ -70,7 +70,14 @@ func (c *Cluster) CutOff(hosts ...*JobHost) (err error) {
 	return err
 }
 
-// Reconnect undoes CutOff.
+// CutFrom drops all packets between the host and one server. For Up, the host counts as cut off, so its
+// jobs keep their locks meanwhile.
+func (h *JobHost) CutFrom(n *Node) error {
+	h.cut.Store(true)
+	return errors.Join(h.Net.Cut(n.Host.IP), n.Host.Cut(h.Net.IP))
+}
+
+// Reconnect undoes CutOff and CutFrom.
 func (c *Cluster) Reconnect() (err error) {
 	for _, h := range c.net.Hosts() {
 		err = errors.Join(err, h.Heal())

@@ -60,6 +60,9 @@ const Control = "control"
 // of a dead one. If that hides the death from the cluster for good, Op.Owner names the dead one's user.
 const Reuse = "pidreuse"
 
+// SwitchOff is the Op.F of a note that a server has asked the power switch to switch Op.Node off.
+const SwitchOff = "switchoff"
+
 // Nemesis is the process number of the fault injector.
 const Nemesis = -1
 

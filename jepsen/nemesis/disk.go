@@ -56,18 +56,29 @@ const exitTime = 6 * time.Second
 
 // stall blocks all writes of a node.
 func stall(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
-	one := e.pickNode(ctx, rng)
-	e.reportFrozen(one, true)
-	one.Excuse() // a node ends when its disk hangs for too long
-	thaw := func() error {
-		defer e.reportFrozen(one, false)
-		if err := one.Disk.Thaw(); err != nil {
-			return fmt.Errorf("thaw %s: %w", one.Disk.Dir, err)
-		}
-		one.WithdrawExcuse(exitTime)
-		return startAll([]*db.Node{one})() // the node may have ended
+	return e.stalled([]*db.Node{e.pickNode(ctx, rng)})
+}
+
+// longStall is the shortest time of stallAll. A server takes its disk for hung after 11 s.
+const longStall = 13 * time.Second
+
+// stallAll blocks all writes of all nodes, as a failover of shared storage does.
+func stallAll(_ context.Context, e *Env, _ *rand.Rand) (string, func() error, error) {
+	return e.stalled(e.Cluster.Nodes)
+}
+
+func (e *Env) stalled(nodes []*db.Node) (did string, heal func() error, err error) {
+	for _, n := range nodes {
+		e.reportFrozen(n, true)
+		err = errors.Join(err, n.Disk.Freeze())
 	}
-	return one.Name, thaw, one.Disk.Freeze()
+	return namesOf(nodes), func() (err error) {
+		for _, n := range nodes {
+			err = errors.Join(err, n.Disk.Thaw())
+			e.reportFrozen(n, false)
+		}
+		return errors.Join(err, Supervise(e.Cluster))
+	}, err
 }
 
 // reportFrozen tells the parent process that a node's disk is frozen, or thawed. If this process dies,
@@ -114,7 +125,7 @@ func full(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, er
 	left := int64(rng.IntN(2)) * (32 << 20)
 	heal := func() error {
 		defer one.WithdrawExcuse(exitTime)
-		return errors.Join(one.Disk.Empty(), startAll([]*db.Node{one})())
+		return errors.Join(one.Disk.Empty(), Supervise(e.Cluster))
 	}
 	return fmt.Sprintf("%s has %d MiB left", one.Name, left>>20), heal, one.Disk.Fill(left)
 }

@@ -37,6 +37,7 @@ var kinds = map[string]fault{
 	"partition": partition,
 	"isolate":   isolate,
 	"ring":      ring,
+	"linkcut":   linkCut,
 	"oneway":    oneway,
 	"clientcut": clientCut,
 	"reset":     reset,
@@ -56,6 +57,7 @@ var kinds = map[string]fault{
 	"power":     power,
 	"powerall":  powerAll,
 	"stall":     stall,
+	"stallall":  stallAll,
 	"slowdisk":  slowDisk,
 	"full":      full,
 	"ioerror":   ioError,
@@ -130,6 +132,9 @@ func Run(ctx context.Context, e *Env, faults []gen.Fault) error {
 		if err := Supervise(e.Cluster); err != nil {
 			return err
 		}
+		if f.Kind == "stallall" && f.For < longStall {
+			began, f.For = began.Add(longStall-f.For), longStall // the later faults keep their pauses
+		}
 		if err := e.inject(ctx, f); err != nil {
 			return fmt.Errorf("fault %s at %v: %w", f.Kind, f.At, err)
 		}
@@ -137,9 +142,16 @@ func Run(ctx context.Context, e *Env, faults []gen.Fault) error {
 	return nil
 }
 
-// Supervise starts all nodes that do not run, as an init system does. A node may end long after
+// Supervise starts the nodes that have ended, as deploy/lockerd.service does. A node may end long after
 // a fault: for example, a node with a full disk exits only after a while.
-func Supervise(c *db.Cluster) error { return startAll(c.Nodes)() }
+func Supervise(c *db.Cluster) error {
+	return startAll(slices.DeleteFunc(slices.Clone(c.Nodes), staysDown))()
+}
+
+// staysDown says whether a node has ended with a status after which the unit does not restart it.
+func staysDown(n *db.Node) bool {
+	return slices.Contains([]string{"exit status 0", "exit status 64", "exit status 74", "exit status 78"}, n.Exit())
+}
 
 func (e *Env) inject(ctx context.Context, f gen.Fault) error {
 	rng := rand.New(rand.NewPCG(f.Seed, 1))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"time"
 
 	"github.com/lockerd/lockerd/jepsen/db"
@@ -83,6 +84,17 @@ func ring(_ context.Context, e *Env, rng *rand.Rand) (string, func() error, erro
 	return did, e.healNetwork, nil
 }
 
+// linkCut cuts one link: between the leader and a host of jobs, or between two servers.
+func linkCut(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
+	if len(e.Cluster.JobHosts) > 0 && rng.IntN(4) > 0 {
+		lead, h := e.leader(ctx, rng), e.pickHost(ctx, rng)
+		return lead.Name + " | " + h.Name, e.Cluster.Reconnect, h.CutFrom(lead)
+	}
+	one := e.pickNode(ctx, rng)
+	other := e.allBut(one)[rng.IntN(len(e.Cluster.Nodes)-1)]
+	return one.Name + " | " + other.Name, e.healNetwork, e.separate([]*db.Node{one}, []*db.Node{other})
+}
+
 // oneway drops all packets from the other nodes to one node, or from that node to the others.
 func oneway(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error, error) {
 	one := e.pickNode(ctx, rng)
@@ -139,10 +151,20 @@ func reorder(ctx context.Context, e *Env, rng *rand.Rand) (string, func() error,
 func (e *Env) delayed(nodes []*db.Node, least, most time.Duration, overtake bool) (string, func() error, error) {
 	heal := func() error {
 		idle := each(nodes, func(n *db.Node) error {
-			if n.Host.Delayed() == 0 {
+			// The node may have been silent, or the end of the run may have cut the fault short.
+			ctx, cancel := context.WithTimeout(context.Background(), injectTime)
+			defer cancel()
+			return db.Await(ctx, "the delay to show", func() error {
+				if n.Host.Delayed() > 0 {
+					return nil
+				}
+				conn, err := net.Dial("udp", n.Client()) // any packet will do
+				if err == nil {
+					_, _ = conn.Write([]byte{0})
+					_ = conn.Close()
+				}
 				return fmt.Errorf("no packet of %s was delayed", n.Name)
-			}
-			return nil
+			})
 		})
 		return errors.Join(idle, e.healNetwork())
 	}

@@ -394,7 +394,7 @@ func drift() Ticket {
 	{
 		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"job/herd.go", "	return !h.Working\n", "	return true\n"}},
+		Patches:  []Patch{{"job/internal/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
 		Lockersh: true, Workload: "jobs", Nodes: 3,
 	},
 	{
@@ -406,16 +406,24 @@ func drift() Ticket {
 	{
 		Name: "no-pause", About: "a job that has lost contact runs on",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"job/pause.go", "case late || h.outerPauses > 0:", "case h.outerPauses > 0:"}},
+		Patches:  []Patch{{"job/internal/herd/pause.go", "case late || h.outerPauses > 0:", "case h.outerPauses > 0:"}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 	{
 		Name: "early-resume", About: "a paused job goes on at the cluster's first answer, although no renewal has succeeded",
 		Check: "one job at a time",
 		Patches: []Patch{{
-			"job/herd.go", "func (h *herd) obey(o order) {\n",
+			"job/internal/herd/herd.go", "func (h *herd) obey(o order) {\n",
 			"func (h *herd) obey(o order) {\n	if o.Lose && h.pauser != nil && h.pauser.resume() {\n		h.pauser = nil\n		time.Sleep(200 * time.Millisecond)\n	}\n",
 		}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
+	},
+	{
+		Name: "lone-witness", About: "the leader switches off a host that only the other servers hear",
+		Check: "live hosts stay on",
+		Patches: []Patch{
+			{"cluster/internal/hosts/watch.go", "errors.Join(err, w.askServers(ctx, hosts, samples))", "err"},
+		},
+		Workload: "poweroff", Nemesis: []string{"linkcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 }

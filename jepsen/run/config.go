@@ -51,7 +51,10 @@ func (c Config) Validate() error {
 		if nemesis.NeedsClock(k) && w.TrueClocks {
 			return fmt.Errorf("workload %s cannot run under fault %s, because it needs servers whose clocks agree", c.Workload, k)
 		}
-		if nemesis.NeedsFailover(k) && w.Failover == 0 {
+		if w.Faults != nil && !Suits(w, k) {
+			return fmt.Errorf("workload %s cannot run under fault %s, only under %v", c.Workload, k, w.Faults)
+		}
+		if nemesis.NeedsFailover(k) && !Suits(w, k) {
 			return fmt.Errorf("fault %s is only for workload failover", k)
 		}
 		if nemesis.NeedsClock(k) && !c.Clocks {
@@ -91,11 +94,18 @@ func (c Config) Far() bool {
 // UsualFaults returns all faults under which a workload can run, except those that damage files.
 func UsualFaults(name string) []string {
 	w, _ := workload.Named(name)
-	return slices.DeleteFunc(nemesis.Usual(w.Far), func(k string) bool {
-		return w.TrueClocks && nemesis.NeedsClock(k) || w.Failover == 0 && nemesis.NeedsFailover(k)
-	})
+	return slices.DeleteFunc(nemesis.Usual(w.Far), func(k string) bool { return !Suits(w, k) })
+}
+
+// Suits says whether a workload can run under a fault.
+func Suits(w workload.Workload, kind string) bool {
+	if w.Faults != nil {
+		return slices.Contains(w.Faults, kind)
+	}
+	lacks := nemesis.NeedsFar(kind) && !w.Far || nemesis.NeedsClock(kind) && w.TrueClocks || nemesis.NeedsFailover(kind) && w.Failover == 0
+	return !lacks
 }
 
 func needsOthers(kind string) bool {
-	return slices.Contains([]string{"partition", "isolate", "ring", "oneway", "transfer"}, kind)
+	return slices.Contains([]string{"partition", "isolate", "ring", "linkcut", "oneway", "transfer"}, kind)
 }

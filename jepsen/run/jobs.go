@@ -36,6 +36,9 @@ func (s *session) prepareJobs() (*workload.Jobs, error) {
 		return s.cluster.Nodes[node].Break(ctx, db.Hold{Locks: []string{lock}, Fence: fence}, "operator")
 	}}
 	for _, h := range s.cluster.JobHosts {
+		if s.work.PowerOffAfter > 0 && h.Agent == nil {
+			continue
+		}
 		env := []string{"IPCLOCKER_KEY_FILE=" + key}
 		if h.NamesServers {
 			env = append(env, "IPCLOCKER_HOST="+strings.Join(s.env.Hosts, ","))

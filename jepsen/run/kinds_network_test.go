@@ -61,6 +61,10 @@ func oneWay(_ *testing.T, did string, _ []string) reachable {
 	}
 }
 
+func oneLink(_ *testing.T, did string, _ []string) reachable {
+	return func(from, to string) bool { return did != from+" | "+to && did != to+" | "+from }
+}
+
 func noClients(_ *testing.T, did string, _ []string) reachable {
 	some := nodeName.FindAllString(did, -1)
 	return func(from, to string) bool { return from != clients || !slices.Contains(some, to) }

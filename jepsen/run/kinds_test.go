@@ -40,6 +40,7 @@ var onHosts = map[string]faultTest{
 	"partition": cutsLinks("partition", 1, apart),
 	"isolate":   cutsLinks("isolate", 4, apart),
 	"ring":      cutsLinks("ring", 1, neighbours),
+	"linkcut":   cutsLinks("linkcut", 1, oneLink),
 	"oneway":    cutsLinks("oneway", 4, oneWay),
 	"clientcut": cutsLinks("clientcut", 2, noClients),
 	"flap":      cutsLinks("flap", 1, noLink),
@@ -56,7 +57,8 @@ var onHosts = map[string]faultTest{
 	"pauseall":  stopsProcesses("pauseall"),
 	"power":     losesUnsyncedData("power"),
 	"powerall":  losesUnsyncedData("powerall"),
-	"stall":     freezesDisk,
+	"stall":     freezesDisks("stall", 1),
+	"stallall":  freezesDisks("stallall", 5),
 	"slowdisk":  slowsDisks,
 	"full":      fillsDisks,
 	"ioerror":   breaksDisks,
@@ -99,6 +101,15 @@ func TestHostFaultsTakeEffect(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(onHosts)) {
 		t.Run(kind, func(t *testing.T) { onHosts[kind](t, g) })
 	}
+	// The replacement of a server delays later faults, so the end of the run may leave them no time.
+	t.Run("healed at once", func(t *testing.T) {
+		for _, kind := range slices.Repeat([]string{"delay", "reorder"}, 3) {
+			err := nemesis.Run(t.Context(), &nemesis.Env{Cluster: g.c, Rec: history.NewRecorder()}, []gen.Fault{{Kind: kind, Seed: 2}})
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }
 
 // bareHosts returns n hosts with disks and with processes that sleep.
@@ -306,16 +317,22 @@ func losesUnsyncedData(kind string) faultTest {
 	}
 }
 
-func freezesDisk(t *testing.T, g *testbed) {
-	g.inject(t, "stall", 1, func(did string) {
-		some, _ := g.affected(t, did)
-		if err := some[0].Disk.Freeze(); !errors.Is(err, unix.EBUSY) {
-			t.Errorf("%q: freezing the disk again returned %v, want EBUSY", did, err)
-		}
-	})
-	for _, n := range g.c.Nodes {
-		if err := put(filepath.Join(n.Disk.Dir, "f"), "x", true); err != nil {
-			t.Error(err)
+func freezesDisks(kind string, disks int) faultTest {
+	return func(t *testing.T, g *testbed) {
+		g.inject(t, kind, 1, func(did string) {
+			some, _ := g.affected(t, did)
+			for _, n := range some {
+				err := n.Disk.Freeze()
+				if !errors.Is(err, unix.EBUSY) || len(some) != disks {
+					t.Errorf("%q: freezing the disk again returned %v, want EBUSY on %d disks", did, err, disks)
+				}
+			}
+		})
+		for _, n := range g.c.Nodes {
+			err := put(filepath.Join(n.Disk.Dir, "f"), "x", true)
+			if err != nil {
+				t.Error(err)
+			}
 		}
 	}
 }

@@ -83,7 +83,7 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 
 // clusterOptions describes the cluster of this run.
 func (s *session) clusterOptions() db.Options {
-	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: s.dir, Logs: s.Store, JobHosts: s.work.Jobs}
+	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: s.dir, Logs: s.Store, JobHosts: s.work.Jobs, PowerOffAfter: s.work.PowerOffAfter}
 	if s.work.Far {
 		o.Pidstatd = s.Pidstatd
 	}
@@ -162,10 +162,12 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 
 // faultsAndClients injects the faults while the clients work. After the last fault, the cluster
 // has to recover, and the clients work for a while longer.
-func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
+func (s *session) faultsAndClients(ctx context.Context, end *check.End) (err error) {
 	background, stop := context.WithCancel(ctx)
 	var watchers sync.WaitGroup
-	defer func() { stop(); watchers.Wait() }()
+	var switchErr error
+	defer func() { stop(); watchers.Wait(); err = errors.Join(err, switchErr) }()
+	watchers.Go(func() { switchErr = s.cluster.ServeSwitch(background, s.noteSwitchOff) })
 	watchers.Go(func() { s.watchLeader(background) })
 	watchers.Go(func() { s.janitor(background) })
 	watchers.Go(func() { s.watchClocks(background) })
@@ -181,11 +183,11 @@ func (s *session) faultsAndClients(ctx context.Context, end *check.End) error {
 	if rhythm == (gen.Rhythm{}) {
 		rhythm = gen.DefaultRhythm
 	}
-	if s.work.Failover > 0 {
-		rhythm = gen.Outages(s.work.Failover, s.Time)
+	if silence := max(s.work.Failover, s.work.PowerOffAfter); silence > 0 {
+		rhythm = gen.Outages(silence, s.Time)
 	}
 	schedule := gen.Schedule(s.Seed, s.Nemesis, s.Time, rhythm)
-	err := nemesis.Run(faults, &nemesis.Env{Cluster: s.cluster, Rec: s.rec, Freezing: s.freezing, Clocks: s.Clocks}, schedule)
+	err = nemesis.Run(faults, &nemesis.Env{Cluster: s.cluster, Rec: s.rec, Freezing: s.freezing, Clocks: s.Clocks}, schedule)
 	if err == nil {
 		<-faults.Done()
 		end.Healed = s.rec.Now()

@@ -31,6 +31,10 @@ func (s *session) watchLeader(ctx context.Context) {
 	}
 }
 
+func (s *session) noteSwitchOff(host string) {
+	s.rec.Add(history.Op{Process: history.Nemesis, Type: history.Info, F: history.SwitchOff, Node: host})
+}
+
 // janitorProcess is the process number of the janitor.
 const janitorProcess = 1_000_000
 

@@ -145,6 +145,10 @@ type Workload struct {
 	Jobs bool
 	// Failover is the jobs' --failover. If it is set, faults may hit their hosts.
 	Failover time.Duration
+	// PowerOffAfter is the servers' --power-off-after. If it is set, jobs run only on hosts with agents.
+	PowerOffAfter time.Duration
+	// Faults lists the only faults under which the workload can be judged. It may be nil.
+	Faults []string
 	// TrueClocks says that the servers' clocks must be right, so no fault may change them.
 	TrueClocks bool
 }

@@ -170,6 +170,15 @@ var All = []Workload{
 		Mix: func(m *gen.Mix) { m.Hold = 300 * time.Millisecond },
 		Act: runFailoverJob,
 	},
+	{
+		Name: "poweroff", About: "like jobs, but the servers can switch silent hosts off, and under faults of up to 25 s", Loses: true, Jobs: true,
+		PowerOffAfter: 10 * time.Second,
+		Faults:        []string{"hostcut", "hostcutall", "kill", "linkcut", "stall", "stallall", "transfer"},
+		Mix:           func(m *gen.Mix) { m.Hold = 2 * time.Second },
+		Act: func(ctx context.Context, c *Client, a gen.Action) error {
+			return c.runJob(ctx, a, pick(c, testjob.Shapes), pick(c, jobEnds))
+		},
+	},
 }
 
 // Named returns the workload of that name.

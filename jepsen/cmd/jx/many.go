@@ -63,6 +63,7 @@ var sets = [][]string{
 	{"partition", "kill", "power", "pause", "clockjump"},
 	{"mute"},
 	{"hostcut", "hostcutall", "hostpower"},
+	{"linkcut", "stallall"},
 }
 
 // maxJobs is how many runs may go on at the same time.
@@ -185,9 +186,7 @@ func selects(filter []string, names ...string) bool {
 
 // canRun says whether a workload can run under all of the faults.
 func canRun(w workload.Workload, faults []string) bool {
-	return !slices.ContainsFunc(faults, func(k string) bool {
-		return nemesis.NeedsFar(k) && !w.Far || nemesis.NeedsClock(k) && w.TrueClocks || nemesis.NeedsFailover(k) && w.Failover == 0
-	})
+	return !slices.ContainsFunc(faults, func(k string) bool { return !run.Suits(w, k) })
 }
 
 func cmdSoak(ctx context.Context, args []string, out io.Writer) (int, error) {
