@@ -68,6 +68,8 @@ _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held
 _PROBE_TIME = 0.4  # the shortest time between two probes of a waiter, and the first timeout of a probe or ping
+_HOME_PATIENCE = 5  # replaces _STAGGER and _PROBE_TIME for the node of this host: see _Home
+_HOME_PAUSE = 20  # the longest time between two checks whether that node works again
 _REATTACH_INTERVAL = 15  # see _Request._keep
 _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a waiter's place this long
 _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
@@ -853,6 +855,7 @@ class _Request:
         self.running = False
         self.next_anchor = 0.0  # after a failure, forks go without an anchor until this time
         self.names = [_Name(server) for server in self.cluster.servers]
+        self.home = _Home(self.names, self.terms.lease)
         self._first, self._inside = use, inside
         self._settings = self._process = ""
         self._turn = 0
@@ -1029,6 +1032,9 @@ class _Request:
                 now = time.monotonic()
                 if now >= self._first.deadline:
                     raise self._timed_out(conn)
+                leave = self.home.seek(self, conn)
+                if leave:
+                    return None
                 try:
                     while probe and (reply := probe.read()):
                         if reply.error != "no_leader":
@@ -1042,7 +1048,7 @@ class _Request:
                             probe.send(f"{self._settings}STATUS\n")
                         else:
                             probe = _Connection(conn.address, self.cluster)
-                        pinged, due = True, time.monotonic() + self._tolerance
+                        pinged, due = True, time.monotonic() + max(self._tolerance, self.home.patience(conn.address))
                 except OSError:  # the server may be full; if it has ended, conn fails too
                     if probe:
                         probe.close()
@@ -1114,8 +1120,12 @@ class _Request:
                     return conn.cause
                 if conn.ending:
                     self._report(conn.ending)
+                leave = not pending and self.home.seek(self, conn)
+                if leave:
+                    return ""
                 now, renew = _lease_clock(), self._renewed + interval
-                due = conn.asked + min(self._tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
+                tolerance = max(self._tolerance, self.home.patience(conn.address))
+                due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
                 if now < due:
                     _poll([conn], min(due - now, self._lease_left()))
                 elif pending:
@@ -1267,6 +1277,7 @@ class _Barrier:
         self.ended: list[str] = []
         self.cluster = _find_cluster(servers)
         self.names = [_Name(server) for server in self.cluster.servers]
+        self.home = _Home(self.names)
         self.problem = "silent"  # the last failure of a server
         self._any, self._deadline = any, time.monotonic() + (math.inf if timeout is None else timeout)
         here = ("localhost", socket.gethostname().lower(), _hostname().lower())
@@ -1303,6 +1314,9 @@ class _Barrier:
         pinged, answered = time.monotonic(), True
         while self._births:
             self._check()
+            leave = self.home.seek(self, conn)
+            if leave:
+                return None
             now = time.monotonic()
             if answered and (unsent or now >= pinged + _PING_INTERVAL):
                 conn.send("".join(unsent[:_WATCH_BATCH]) + "PING\n")
@@ -1428,6 +1442,60 @@ class _Name:
             self.problem = f"{host}: {e}"
 
 
+class _Home:
+    """The node of this host, if the list of servers begins with localhost.
+
+    The servers are not sized for a connection from every job. So a request is patient with its home, and
+    returns when that node works again.
+    """
+
+    def __init__(self, names: list[_Name], lease: float = 0) -> None:
+        self._patience = min(_HOME_PATIENCE, lease / 8 or math.inf)
+        self._names = [name for name in names[:1] if name.server[0] == "localhost"]
+        self._pause = random.uniform(0.25, 1) * _HOME_PAUSE
+        self._due = math.inf
+        self._check: _Background[bool] | None = None
+
+    def _has(self, address: _Address) -> bool:
+        return any(address in name.addresses for name in self._names)
+
+    def patience(self, address: _Address) -> float:
+        """Returns how long the silence of a server keeps the request from the others."""
+        return self._patience if self._has(address) and address not in _failures else 0
+
+    def rank(self, address: _Address) -> float:
+        """Puts the servers that have failed last. A failure of the home counts only for a while."""
+        failed = _failures.get(address, 0)
+        return 0 if self._has(address) and time.monotonic() > failed + self._pause else failed
+
+    def note_answer(self, address: _Address) -> None:
+        if self._has(address):
+            _failures.pop(address, None)
+
+    def seek(self, request: _Request | _Barrier, conn: _Connection) -> bool:
+        """Reports whether to leave conn for the home. Now and then it starts a check in the background."""
+        now = time.monotonic()
+        if not self._names or self._has(conn.address):
+            self._due, self._check = math.inf, None
+        elif self._check and self._check.wait(0):
+            works, self._due, self._check = self._check.result(), math.inf, None
+            return works
+        elif not self._check and now >= self._due:
+            self._check = _Background(lambda: self._works(request))
+        else:
+            self._due = min(self._due, now + self._pause)
+        return False
+
+    def _works(self, request: _Request | _Barrier) -> bool:
+        """A PING is enough, because a node without a leader closes its port."""
+        try:
+            conn, _ = _Search(request, lambda _: "PING\n", names=self._names).run(_TICK)
+        except Error:
+            return False
+        conn.close()
+        return True
+
+
 def _note_failure(address: _Address) -> None:
     if len(_failures) > 1024:
         _failures.clear()
@@ -1465,10 +1533,12 @@ class _Search:
         self._next_dial = self._next_send = 0.0
         self._answer_delay, self._pause = _STAGGER, 0.02
         self._refusal = ""
+        self._patient_until = 0.0  # leaves other servers half of the time
 
     def run(self, patience: float, deadline: float = math.inf) -> tuple[_Connection, _Reply]:
         """Returns the answer and its connection. Raises Unavailable after patience seconds, or at the deadline."""
         give_up = time.monotonic() + patience
+        self._patient_until = (time.monotonic() + min(give_up, deadline)) / 2
         try:
             self._resolve()
             while True:
@@ -1505,11 +1575,11 @@ class _Search:
         taken = self._tried | {conn.address for conn in self._open}
         untried = [a for name in self._names for a in name.addresses if a not in taken]
         if untried:
-            address = min(untried, key=lambda a: _failures.get(a, 0))
+            address = min(untried, key=self._request.home.rank)
             self._tried.add(address)
             try:
                 self._open[_Connection(address, self._request.cluster)] = now + _CONNECT_TIME
-                self._next_dial = now + _STAGGER
+                self._next_dial = self._overdue(address, _STAGGER)
                 if self._request.problem == "silent":
                     self._request.problem = f"{_show(address)}: no answer"
             except OSError as e:
@@ -1525,6 +1595,11 @@ class _Search:
         for name in self._names:
             name.refresh()
 
+    def _overdue(self, address: _Address, delay: float) -> float:
+        """Returns when to try the next server too."""
+        now = time.monotonic()
+        return max(now + delay, min(now + self._request.home.patience(address), self._patient_until))
+
     def _send(self, conn: _Connection) -> None:
         now = time.monotonic()
         if self._latest:  # the whole cluster may be slow, and then the latest copy needs time to get its answer
@@ -1532,7 +1607,8 @@ class _Search:
         try:
             text = self._text(conn)
             self.sent += 1
-            self._latest, self._next_send, self._open[conn] = conn, now + self._answer_delay, now + _ANSWER_TIME
+            self._latest, self._open[conn] = conn, now + _ANSWER_TIME
+            self._next_send = self._overdue(conn.address, self._answer_delay)
             conn.send(text)
         except OSError as e:
             self._discard(conn, e)
@@ -1562,6 +1638,7 @@ class _Search:
         for conn in itertools.takewhile(lambda conn: conn is not winner, self._open):
             _note_failure(conn.address)
         del self._open[winner]
+        self._request.home.note_answer(winner.address)
         return winner
 
     def _discard(self, conn: _Connection, error: OSError) -> None:
@@ -1579,6 +1656,8 @@ class _Search:
         _note_failure(address)
         problem = f"{_show(address)}: {error}"
         if isinstance(error, _Refusal):
+            if isinstance(self._request, _Request) and self._request.fence and not self._refusal:
+                _log.warning("lockerd: the holder of %s cannot use the lock server %s", self._request.granted[0], problem)
             self._refusal = problem
         self._request.problem = self._refusal or problem
 

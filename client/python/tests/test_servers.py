@@ -41,6 +41,33 @@ class Servers(Case):
             Lock(self.name, servers=[relay.address, NODE])(self.table)()
         self.assertEqual(relay.accepted, before)
 
+    @mock.patch.object(lockerd, "_HOME_PATIENCE", PATIENCE)
+    def test_short_stall_of_the_agent_sends_nobody_to_a_server(self):
+        agent, server = self.relay(), self.relay()
+        servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
+        with mock.patch.object(lockerd, "_STAGGER", 1), Lock(self.name, servers=servers):
+            jobs = [in_thread(Lock(self.name, servers=servers)(self.table))]
+            self.await_table("hold", "waiter")
+            agent.running.clear()
+            jobs.append(in_thread(Lock(self.name, servers=servers)(self.table)))
+            time.sleep(1.5)
+            agent.running.set()
+        for job in jobs:
+            job.result(PATIENCE)
+        self.assertEqual(server.accepted, 0)
+
+    @mock.patch.multiple(lockerd, _HOME_PATIENCE=0.5, _HOME_PAUSE=0.2)
+    def test_holder_and_waiter_return_to_the_agent(self):
+        agent, server = self.relay(hang_at=b"VERSION"), self.relay()
+        servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
+        with Lock(self.name, servers=servers):
+            job = in_thread(Lock(self.name, servers=servers)(self.table))
+            self.await_table("hold", "waiter")
+            agent.running.set()
+            wait_for(lambda: server.finished == server.accepted)
+            self.assertEqual(self.table(), ["hold", "waiter"])
+        job.result(PATIENCE)
+
     def test_slow_servers_grant_one_hold(self):
         relays = [self.relay(delay=lambda: random.uniform(0, 0.03)) for _ in range(3)]
         with mock.patch.object(lockerd, "_STAGGER", 0.002):
