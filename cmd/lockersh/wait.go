@@ -23,6 +23,9 @@ func (s *settings) setHooks() {
 	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
 	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
 	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
+	s.locker.Hooks.KeyRefused = func(err error) {
+		s.notice("the cluster refuses the key of this job, which holds %s: %v; put the current key into the job's key file", s.shownNames(), err)
+	}
 	switch {
 	case s.verbose && s.printEnv:
 		s.locker.Verbose = stderr // a shell executes standard output
