@@ -17,14 +17,20 @@ import (
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
+	module + "/internal/request",
 }
 
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
+	checkDeterministic(t, "fsm")
+	checkDeterministic(t, "internal/request")
+}
+
+func checkDeterministic(t *testing.T, dir string) {
 	fset := token.NewFileSet()
 	var files []*ast.File
-	for _, name := range packages(t)["fsm"] {
+	for _, name := range packages(t)[dir] {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
@@ -40,7 +46,7 @@ func TestFSMIsDeterministic(t *testing.T) {
 		}
 	}
 	if len(files) == 0 {
-		t.Fatal("found no Go files in fsm")
+		t.Fatal("found no Go files in", dir)
 	}
 	for _, v := range nondeterminism(t, fset, files) {
 		t.Errorf("%s: %s", fset.Position(v.pos), v.what)

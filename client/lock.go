@@ -364,7 +364,7 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 		for _, name := range a.opts.Locks {
 			ok = ok && slices.Contains(st.Locks, name)
 		}
-	} else if take := int(max(1, a.opts.Take)); len(st.Slots) == 0 {
+	} else if take := int(max(1, a.opts.Take)); len(st.Slots) == 0 || st.Takes != nil {
 		ok = ok && len(st.Locks) == take
 	} else {
 		ok = ok && len(st.Locks) == 1 && len(st.Slots) == take

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -80,7 +81,7 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	if fsm.FormatOf(cmd) > 1 {
 		var refusal error
 		if cmd, refusal, err = n.fitFormat(ctx, cmd); refusal != nil {
-			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error()}, err
+			return fsm.Result{Code: fsm.Refused, Reason: refusal.Error(), Unsupported: errors.Is(refusal, fsm.ErrFormat)}, err
 		}
 		if err != nil {
 			return fsm.Result{}, err

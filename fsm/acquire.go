@@ -12,6 +12,9 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if m.turns.late(me, a.Turn) {
 		return Result{Code: Superseded}
 	}
+	if by := m.retryCancelledBy(&a); by != "" {
+		return Result{Code: Cancelled, Owner: by}
+	}
 	if a.Turn > 1 { // turn 1 needs no record: there is no earlier request that could arrive late
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}
@@ -79,6 +82,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		return h.granted(m.blocker(a.Locks), checks)
 	}
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
+	r.Behind = !a.Block && m.format >= FormatAmounts && m.onlyQueued(a.Locks) && r.Owner == m.blocker(a.Locks)
 	m.respiteUnwanted(&next)
 	m.want(&a)
 	if a.Block {
@@ -140,7 +144,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 			brief(h.Locks[0]), h.Slots, a.Slots))
 	}
 	t, d := a.Wants(), h.Details()
-	otherAmount := h.Mode == Slots && h.Take() != max(1, t.Take) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
+	otherAmount := !h.hasAmountsOf(&a) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
 	if d.Pass != t.Pass || otherAmount && h.Under() == 0 {
 		return refused(fmt.Sprintf("this owner already holds %[1]s, and now takes another amount or has another ticket: release %[1]s first", brief(h.Locks[0])))
 	}
@@ -229,7 +233,7 @@ func (m *Machine) enqueue(next *Wait, r *Result) {
 // over a's place in the queue. With Once, b's Turn must be at least a's. Whether ranFor skips a request
 // depends on its Turn: with a lower Turn, b might have to be skipped although a was allowed to wait.
 func sameRequest(a, b Acquire) bool {
-	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) &&
+	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) && slices.Equal(a.Amounts, b.Amounts) &&
 		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn) && sameTerms(a.Wants(), b.Wants())
 }
 
@@ -244,7 +248,7 @@ func (m *Machine) Repeats(a Acquire) bool {
 
 // grantable returns the locks that can be granted at once, or nil. A new request must also be first
 // in the queue. It overtakes only waiters that are passed over (claim.aside), or that rank behind it
-// because of priorities. Holds whose Contact is from or higher count as ended.
+// because of priorities, or that it cannot delay (mayPass). Holds whose Contact is from or higher count as ended.
 // next is the waiter that the request would become.
 func (m *Machine) grantable(next *Wait, from Contact) []string {
 	a, place := &next.Request, next.rank()
@@ -254,7 +258,7 @@ func (m *Machine) grantable(next *Wait, from Contact) []string {
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return m.chooseLocks(a, from, func(i int) (*lock, bool) {
 		l := m.locks[a.Locks[i]]
-		return l, l == nil || first(l)
+		return l, l == nil || first(l) || m.mayPass(l, a, place)
 	})
 }
 

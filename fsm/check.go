@@ -222,8 +222,7 @@ func (l *lock) check(format uint64) error {
 
 // checkSeat verifies the seat s, which follows prev in row r. For the head of the row, prev is nil.
 func (l *lock) checkSeat(r *row, prev, s *seat) error {
-	mode, _ := s.claim.mode()
-	firstMode, _ := r.head.claim.mode()
+	mode, firstMode := s.share().Mode, r.head.share().Mode
 	laterHolder, laterWaiter := prev != nil && r == &l.holders, prev != nil && r == &l.queue
 	switch {
 	case s.prev != prev || s.lock != l || l.row(s.claim) != r:

@@ -55,11 +55,16 @@ const (
 )
 
 const (
-	kindAcquireReturned byte = iota + 80
+	kindAcquireTagged byte = iota + 80
 	kindNodeReturned
 	kindRenewPinnedBy
 	kindForgetWait
 	kindReclaim
+)
+
+const (
+	kindCancel byte = iota + 96
+	kindExtend
 )
 
 // Flags of requests and of holds.
@@ -72,6 +77,8 @@ const (
 	flagRun
 	flagMore   // the hold has fields of FormatNotice
 	flagDetail // the hold has fields of FormatPools
+
+	flagTags = flagBlock // the hold ends with tagged fields; only a request can block
 )
 
 // versionUnix is the encoding version of an entry whose Unix field is set.
@@ -156,7 +163,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireReturned || kind > kindReclaim) {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindExtend) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -172,8 +179,8 @@ func (r *reader) proposal() Proposal {
 func kindOf(c Command) byte {
 	switch v := c.(type) {
 	case Acquire:
-		if v.Returned {
-			return kindAcquireReturned
+		if tagsOf(&v) != nil {
+			return kindAcquireTagged
 		}
 		if v.needsNotice() {
 			return kindAcquireNotice
@@ -236,6 +243,10 @@ func kindOf(c Command) byte {
 		return kindUnreserve
 	case Note:
 		return kindNote
+	case Cancel:
+		return kindCancel
+	case Extend:
+		return kindExtend
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -273,9 +284,16 @@ func kindOf(c Command) byte {
 func appendCommand(b []byte, c Command) []byte {
 	switch c := c.(type) {
 	case Acquire:
-		if b = appendAcquire(b, c); !c.isZero() || c.Returned {
+		b = appendAcquire(b, c)
+		if fields := tagsOf(&c); fields != nil {
+			b = appendTags(appendExtras(b, c.Extras), fields)
+		} else if !c.isZero() {
 			b = appendExtras(b, c.Extras)
 		}
+	case Cancel:
+		b = appendString(appendNumbers(b, c.Tickets), c.By)
+	case Extend:
+		b = appendUvarints(appendPass(b, c.Pass), c.For)
 	case Release:
 		b = appendString(b, c.Owner)
 		b = appendID(b, c.ID)
@@ -365,10 +383,15 @@ func (r *reader) command(kind byte) Command {
 			r.fail("a request without the extras that its kind announces")
 		}
 		return c
-	case kindAcquireReturned:
+	case kindAcquireTagged:
 		c := r.acquire()
-		c.Extras, c.Returned = r.extras(), true
+		c.Extras = r.extras()
+		r.someTags(c.tagged)
 		return c
+	case kindCancel:
+		return Cancel{Tickets: readNumbers[Ticket](r), By: r.text(MaxOwner, "user name")}
+	case kindExtend:
+		return Extend{Pass: r.pass(), For: r.millis()}
 	case kindNodeReturned:
 		return NodeReturned{}
 	case kindReclaim:

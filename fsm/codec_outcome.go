@@ -17,10 +17,11 @@ const maxDecodedReason = 2 * MaxReason
 // fields.
 const resultOfOrder = 0x80
 
-// These bits are like resultOfOrder, for Result.Ending and then Result.Slots.
+// These bits are like resultOfOrder, for Result.Ending, Result.Slots and then the tagged fields.
 const (
 	resultEnding = 0x40
 	resultSlots  = 0x20
+	resultTags   = 0x10
 )
 
 // AppendResult appends the encoding of r, which includes its length:
@@ -45,7 +46,8 @@ func DecodeResult(b []byte) (Result, []byte, error) {
 }
 
 func appendResult(b []byte, r Result) []byte {
-	code := byte(r.Code) | flagIf(r.Ending != nil, resultEnding) | flagIf(len(r.Slots) > 0, resultSlots)
+	fields := tagsOf(&r)
+	code := byte(r.Code) | flagIf(fields != nil, resultTags) | flagIf(r.Ending != nil, resultEnding) | flagIf(len(r.Slots) > 0, resultSlots)
 	if r.Order != 0 {
 		code |= resultOfOrder
 	}
@@ -72,13 +74,16 @@ func appendResult(b []byte, r Result) []byte {
 	if len(r.Slots) > 0 {
 		b = appendSlots(b, r.Slots)
 	}
+	if fields != nil {
+		b = appendTags(b, fields)
+	}
 	return b
 }
 
 func (r *reader) result() Result {
 	code := r.byte()
-	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding | resultSlots))}
-	if v.Code > Replaced {
+	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding | resultSlots | resultTags))}
+	if v.Code > Cancelled {
 		r.fail("unknown result code %d", v.Code)
 	}
 	v.Fence = Fence(r.uvarint())
@@ -105,6 +110,9 @@ func (r *reader) result() Result {
 	}
 	if code&resultSlots != 0 {
 		v.Slots = r.someSlots()
+	}
+	if code&resultTags != 0 {
+		r.someTags(v.tagged)
 	}
 	return v
 }
@@ -140,7 +148,9 @@ func AppendEvent(dst []byte, e Event) []byte {
 	if e.Kind == EventSuspended {
 		dst = appendString(dst, e.Context)
 	}
-	if len(e.Slots) > 0 {
+	if fields := tagsOf(&e); fields != nil {
+		dst = appendTags(appendSlots(dst, e.Slots), fields)
+	} else if len(e.Slots) > 0 {
 		dst = appendSlots(dst, e.Slots)
 	}
 	return prefixLen(dst, start)
@@ -184,7 +194,10 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 		e.Context = body.text(MaxContext, "context")
 	}
 	if len(body.b) > 0 {
-		e.Slots = body.someSlots()
+		e.Slots = body.slots()
+		if e.Slots == nil || len(body.b) > 0 {
+			body.someTags(e.tagged)
+		}
 	}
 	if err := body.end(); err != nil {
 		return Event{}, nil, fmt.Errorf("reading an event: %w", err)

@@ -92,6 +92,9 @@ func fullCommands() []Command {
 		Renew{Owner: "ann", Fence: 5, Pin: Pin{Turn: 300, Pinned: true}, PinnedBy: "sudo (pid 4711)"},
 		Forget{Origins: []Origin{{"n1", "b1"}}, Fence: 300, By: "root", Wait: true},
 		Reclaim{Scope: ScopeHost, Name: "h1"},
+		Acquire{Locks: []string{"a", "b"}, Choice: All, Amounts: []Amount{{Take: 2, Count: 300}, {}}},
+		Cancel{Tickets: []Ticket{1, 300}, By: "root"},
+		Extend{Pass{300, Seal(id)}, 5000},
 	}
 }
 
@@ -148,6 +151,8 @@ func TestEncodingsNeverChange(t *testing.T) {
 	line("event with slots", AppendEvent(nil, Event{Kind: EventGranted, Slots: []uint32{0, 300}}))
 	line("snapshot with pools", encode(t, tableWithPools(t)))
 	line("snapshot after an outage", encode(t, tableAfterOutage(t)))
+	line("result with tags", AppendResult(nil, taggedResult()))
+	line("event with tags", AppendEvent(nil, taggedEvent()))
 
 	const path = "testdata/golden.txt"
 	if *update {
@@ -261,7 +266,7 @@ func TestDecodeOutcomeRefuses(t *testing.T) {
 		return list
 	}
 	for name, r := range map[string]Result{
-		"code":           {Code: Replaced + 1},
+		"code":           {Code: Cancelled + 1},
 		"too many names": {Locks: names(maxResultNames+1, 1)},
 		"too much text":  {Broken: names(100, 1000)},
 		"checks":         {Checks: make([]Check, MaxLocks+1)},

@@ -83,8 +83,9 @@ type Acquire struct {
 	Limit      Millis // longest time held; 0 = none
 	Lease      Millis // the hold ends unless it is renewed within this time; 0 = none
 	Process    Process
-	Autounlock bool // the hold or the waiter ends when Process ends
-	Returned   bool `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
+	Autounlock bool     // the hold or the waiter ends when Process ends
+	Returned   bool     `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
+	Amounts    []Amount `json:",omitempty"` // one for each of Locks, or none; needs Choice All and [FormatAmounts]
 	Extras
 }
 

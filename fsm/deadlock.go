@@ -32,7 +32,7 @@ type step struct {
 type stepKey struct {
 	kind   stepKind
 	claim  *claim // for stepClaim
-	seat   *seat  // for stepSeat and stepQueue
+	seat   *seat  // for stepSeat and stepQueue; for stepHolders if the waiters ahead of it count like holders
 	lock   *lock  // for stepHolders
 	demand demand // for stepHolders
 }
@@ -48,18 +48,21 @@ const (
 
 func (s *step) isStuck() bool {
 	if len(s.limits) > 0 {
-		return !s.demand.fits(uint32(s.stuck), s.limits[0].claim.hold.Slots)
+		return !s.demand.fits(uint32(min(s.stuck, MaxSlots)), s.shareOf(s.limits[0]).Count)
 	}
 	return s.expanded && s.stuck >= s.need
 }
 
 // weight returns how much a dependency counts. That is 1, but the holder of a pool counts by its slots.
 func (s *step) weight(dep *step) int {
-	if s.kind != stepHolders || s.demand.mode != Slots || dep.claim.hold.Mode != Slots {
+	if s.kind != stepHolders || s.demand.mode != Slots {
 		return 1
 	}
-	return int(dep.claim.hold.Take())
+	return int(cmp.Or(s.shareOf(dep).Take, s.demand.count)) // a claim in another mode needs the whole pool
 }
+
+// shareOf returns what the claim of a dependency has or wants of the lock of a stepHolders.
+func (s *step) shareOf(dep *step) Share { return dep.claim.shareOf(s.lock.name) }
 
 // findLimits sets step.limits.
 func (s *step) findLimits() {
@@ -67,11 +70,11 @@ func (s *step) findLimits() {
 		return
 	}
 	for _, dep := range s.on {
-		if count := dep.claim.hold.Slots; count != 0 && count < s.demand.count {
+		if count := s.shareOf(dep).Count; count != 0 && count < s.demand.count {
 			s.limits = append(s.limits, dep)
 		}
 	}
-	slices.SortFunc(s.limits, func(a, b *step) int { return cmp.Compare(a.claim.hold.Slots, b.claim.hold.Slots) })
+	slices.SortFunc(s.limits, func(a, b *step) int { return cmp.Compare(s.shareOf(a).Count, s.shareOf(b).Count) })
 }
 
 // discount takes note that a dependency is free.
@@ -185,7 +188,11 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		}
 		return len(s.claim.seats()) - s.claim.wait.Request.names() + 1
 	case s.kind == stepHolders:
-		return s.lock.blockingHolders(s.demand, add)
+		s.lock.blockingClaims(s.demand, s.seat, add)
+		return int(s.demand.count - s.demand.take + 1)
+	case s.kind == stepSeat && m.mayBePassing(s.seat):
+		l := s.seat.lock
+		add(stepKey{kind: stepHolders, lock: l, seat: s.seat, demand: m.demand(&s.seat.claim.wait.Request, l.name)})
 	default: // stepSeat or stepQueue
 		c := s.seat.claim
 		if s.kind == stepSeat {
@@ -200,22 +207,21 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	return 1
 }
 
-// blockingHolders does the work of dependencies for a stepHolders. Guests count through their reservation.
-func (l *lock) blockingHolders(d demand, add func(stepKey) bool) (need int) {
-	if l.holders.head == nil {
-		return 1
+// blockingClaims adds the dependencies of a stepHolders. Guests count through their reservation. If passer
+// is not nil, the waiters ahead of it count too.
+func (l *lock) blockingClaims(d demand, passer *seat, add func(stepKey) bool) {
+	more := true
+	for s := l.holders.head; s != nil && more; s = s.next {
+		if d.mode == Shared && s.share().Mode == Shared {
+			return
+		}
+		if s.claim.hold.Under() == 0 {
+			more = add(stepKey{claim: s.claim})
+		}
 	}
-	held, _ := l.holders.head.claim.mode()
-	if held == Shared && d.mode == Shared {
-		return 1
+	for s := l.queue.head; passer != nil && s != passer && more; s = s.next {
+		more = add(stepKey{claim: s.claim})
 	}
-	for holder := l.holders.head; holder != nil && (holder.claim.hold.Under() != 0 || add(stepKey{claim: holder.claim})); {
-		holder = holder.next
-	}
-	if held == Slots && d.mode == Slots {
-		return int(d.count - d.take + 1)
-	}
-	return 1
 }
 
 // describeCycle names every hold and every wait of the cycle that leads from root back to root.

@@ -46,7 +46,8 @@
 // # Queues
 //
 // Every lock has one queue, which is first come, first served, apart from priorities. Only the
-// head may be granted. A new request waits behind the queue, even if it could share the lock with
+// head may be granted, but see Pools.
+// A new request waits behind the queue, even if it could share the lock with
 // the holders. All queues share one sequence of tickets, so all have the same order.
 //
 // A waiter for [Any] is in the queues of all its locks. It can be granted a lock if it is at the
@@ -73,6 +74,13 @@
 // In other modes, Take is the number of names that a request for [Any] gets. Like a waiter for All, it
 // blocks the waiters behind it. An exclusive request with Take changes to slots mode if it has no choice
 // of names, or if one of them has a stored count.
+//
+// From format 7 on, a request for All may have an [Amount] for each lock. It is in slots mode on the locks
+// with a Take, and in its own Mode on the others: see [Share]. An exclusive hold of a lock with a stored
+// count gets all the numbers.
+//
+// Also from format 7 on, a request for slots passes up to 256 waiters for slots, if the pool has room for
+// the holders, these waiters and the request together. The smallest count among all of them applies.
 //
 // # Newest wins
 //
@@ -366,16 +374,24 @@
 //	     Failover excludes a lease, and is allowed where I22 allows a Notice. Only a pinned hold
 //	     has a PinnedBy. No Returned is in the future. Both need format 7.
 //	I24  The records of hosts are sorted and unique. A table with a format below 6 has none.
-//	I25  Stored counts are sorted and unique. From format 6 on, exactly the holds in slots
-//	     mode have numbers. Every waiter would fit if its locks were free.
+//	I25  Stored counts are sorted and unique. From format 6 on, a hold has a number for each
+//	     slot, and otherwise only for a whole pool. Every waiter would fit if its locks were free.
 //	I26  A lock has at most one waiter with Newest. The newest requests are sorted and unique.
 //	I27  A guest has the locks and slots of its reservation, and never waits. A reservation has
 //	     no holder. It is ending only while it has guests, and those with a Notice are ending too.
 //
+// Two invariants are about steps, so only the tests verify them:
+//
+//	I28  A grant never delays a waiter that is ahead in a queue: it leaves room for all such
+//	     waiters together.
+//	I29  A numbered request whose waiter a [Cancel] has ended gets no claim again, as long as the
+//	     table remembers its turn.
+//
 // # Cost
 //
 // Acquire, Release, Withdraw and Renew cost at most O(log n) for each lock that they name (at most
-// [MaxLocks]), in a table of n holds. The length of the queues does not matter. A command that ends
+// [MaxLocks]), in a table of n holds. The length of the queues matters only to requests that pass
+// waiters (see Pools). A command that ends
 // several claims, or sets them aside, costs that much for each. Putting waiters back may scan their
 // queues.
 //

@@ -1,10 +1,10 @@
 package fsm
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // Extras are the options of an [Acquire] that need [FormatRuns] or a later format. The package
@@ -36,9 +36,9 @@ type Outer struct {
 
 // Bounds of Extras.
 const (
-	MaxPriority = 10_000
-	MaxInside   = 16
-	MaxProgram  = 128 // bytes of Command
+	MaxPriority = request.MaxPriority
+	MaxInside   = request.MaxInside
+	MaxProgram  = request.MaxCommand // bytes of Command
 )
 
 func (x *Extras) isZero() bool {
@@ -52,26 +52,6 @@ func (x *Extras) needsNotice() bool {
 
 // Ages reports whether the request's Age matters: see [Aged].
 func (x *Extras) Ages() bool { return x.Once != 0 || x.Terms != nil && x.Terms.Newest }
-
-func (a *Acquire) validateExtras() error {
-	switch {
-	case a.Priority < -MaxPriority || a.Priority > MaxPriority:
-		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", a.Priority, MaxPriority)
-	case a.Once != 0 && (len(a.Locks) != 1 || a.Mode != Exclusive):
-		return errors.New("a request to run once needs exactly one lock, in exclusive mode")
-	case a.Once == 0 && a.Retry || !a.Ages() && a.Age != 0:
-		return errors.New("a retry and an age are allowed only in a request to run once")
-	case a.Notice > MaxNotice:
-		return fmt.Errorf("a notice of %d ms is too long; at most %d are allowed", a.Notice, MaxNotice)
-	case a.Failover > MaxFailover:
-		return fmt.Errorf("a failover time of %d ms is too long; at most %d are allowed", a.Failover, MaxFailover)
-	case a.Failover != 0 && a.Lease != 0:
-		return errors.New("a lease and a failover time exclude each other")
-	case len(a.Inside) > MaxInside:
-		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", len(a.Inside), MaxInside)
-	}
-	return cmp.Or(checkText("command", a.Command, MaxProgram), a.validateTerms())
-}
 
 // NeedsRuns reports whether a command sets fields that need [FormatRuns]. See also [FormatOf].
 func NeedsRuns(c Command) bool {
@@ -113,7 +93,7 @@ func Aged(c Command, by Millis) Command {
 	return c
 }
 
-// Flags of Extras.
+// Flags of Extras. The list is closed: a new field gets a tag.
 const (
 	flagRecord = 1 << iota
 	flagRetry
@@ -125,8 +105,8 @@ const (
 )
 
 func appendExtras(b []byte, x Extras) []byte {
-	b = append(b, flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|
-		flagIf(x.Notice != 0, flagNotice)|flagIf(x.Failover != 0, flagFailover)|flagIf(x.Terms != nil, flagTerms)|flagIf(x.Command != "", flagCommand))
+	b = appendUvarints(b, uint64(flagIf(x.Record, flagRecord)|flagIf(x.Retry, flagRetry)|flagIf(x.NoDeadlock, flagNoDeadlock)|
+		flagIf(x.Notice != 0, flagNotice)|flagIf(x.Failover != 0, flagFailover)|flagIf(x.Terms != nil, flagTerms)|flagIf(x.Command != "", flagCommand)))
 	b = appendUvarints(b, uint64(int64(x.Priority)+MaxPriority), uint64(x.Once), uint64(x.Age), uint64(len(x.Inside)))
 	for _, o := range x.Inside {
 		b = appendID(binary.AppendUvarint(b, uint64(o.Fence)), o.ID)

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 const (
 	// MaxFailover is the longest [Extras].Failover: one week.
-	MaxFailover = Millis(7 * 24 * 3_600_000)
+	MaxFailover = Millis(request.MaxFailover)
 
 	// RollCallTime is how long a waiter has to show a sign of life after an [EventRollCall].
 	RollCallTime = Millis(2000)
@@ -22,6 +24,10 @@ const (
 	// start of silent holders. The node should repeat the request until the result changes.
 	ReasonHeadStart = "a silent holder has a few seconds left to return"
 )
+
+// HeadStart reports whether the result is the one that [ReasonHeadStart] describes. In every format, no
+// other Busy result has a Reason.
+func (r Result) HeadStart() bool { return r.Code == Busy && r.Reason != "" }
 
 // Contact says how far a hold with Failover is from losing its locks: see the package comment.
 type Contact uint8

@@ -22,7 +22,14 @@ import (
 // Format 7 adds the periods of schedules to snapshots.
 // It also adds Renew.PinnedBy, Forget.Wait, Acquire.Returned, [NodeReturned] and [Reclaim]. Its snapshots
 // include Wait.Returned and Node.Returned.
+// And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
 const LatestFormat = 7
+
+// FormatTags is the first format in which optional fields have tags.
+const FormatTags = 7
+
+// FormatAmounts is the first format with amounts by name, requests that pass waiters, [Cancel] and [Extend].
+const FormatAmounts = 7
 
 // FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
 const FormatPeriods = 7
@@ -60,11 +67,15 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
-	if a, ok := c.(Acquire); ok && !a.Returned && strings.HasSuffix(a.Process.Boot, ByName) {
+	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) && tagsOf(&a) == nil {
 		return FormatHosts
 	}
 	switch kindOf(c) {
-	case kindAcquireReturned, kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
+	case kindAcquireTagged:
+		return FormatTags
+	case kindCancel, kindExtend:
+		return FormatAmounts
+	case kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
 		return FormatOutages
 	case kindNoteHosts, kindForget:
 		return FormatHosts
@@ -87,6 +98,9 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		switch v := c.(type) {
 		case Acquire:
 			v.Returned = false
+			if tagsOf(&v) != nil {
+				return nil, ErrFormat
+			}
 			c = v
 		case Renew:
 			v.PinnedBy = ""
@@ -145,6 +159,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	}
 	m.format = max(m.format, c.Format)
 	m.syncClock()
+	if c.Format >= FormatAmounts {
+		m.grantPassers()
+	}
 	return Result{}
 }
 

@@ -6,8 +6,9 @@ import "cmp"
 // markDirty was called. The head of the queue may change before grantWaiters checks the lock, but
 // only to a waiter with a later rank.
 type candidate struct {
-	rank rank
-	lock *lock
+	rank   rank
+	lock   *lock
+	passes bool // rank belongs to a waiter behind the head: see findPasser
 }
 
 func (c candidate) before(d candidate) bool { return c.rank.before(d.rank) }
@@ -18,7 +19,7 @@ func (candidate) movedTo(int) {} // only the first candidate is ever removed
 func (m *Machine) markDirty(l *lock) {
 	if !l.dirty && l.queue.head != nil {
 		l.dirty = true
-		m.dirty.push(candidate{l.queue.head.claim.wait.rank(), l})
+		m.dirty.push(candidate{rank: l.queue.head.claim.wait.rank(), lock: l})
 	}
 }
 
@@ -29,6 +30,13 @@ func (m *Machine) grantWaiters() {
 	for len(m.dirty) > 0 {
 		next := m.dirty.remove(0)
 		l := next.lock
+		if next.passes {
+			if c := m.waits.byKey[uint64(next.rank.ticket)]; c != nil {
+				m.tryGrant(c)
+			}
+			m.markDirty(l)
+			continue
+		}
 		l.dirty = false
 		switch head := l.queue.head; {
 		case head == nil:
@@ -36,6 +44,9 @@ func (m *Machine) grantWaiters() {
 			m.markDirty(l) // the head has changed: queue the lock again, under the new head's rank
 		default:
 			m.tryGrant(head.claim)
+			if l.queue.head == head {
+				m.findPasser(l)
+			}
 		}
 	}
 }
@@ -55,16 +66,16 @@ func (m *Machine) tryGrant(c *claim) {
 
 // granted returns the result that tells a client of its hold.
 func (h *Hold) granted(owner string, checks []Check) Result {
-	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Owner: owner, Checks: checks}
+	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Takes: h.Details().Takes, Owner: owner, Checks: checks}
 }
 
 // ready returns the locks that a waiter can be granted now, or nil. Only the head of a lock's
-// queue can be granted the lock. All queues have the same order, so waiters that need several locks
+// queue can be granted the lock, but see mayPass. All queues have the same order, so waiters that need several locks
 // (Choice All) cannot deadlock.
 func (m *Machine) ready(c *claim) []string {
 	return m.chooseLocks(&c.wait.Request, ContactForfeit, func(i int) (*lock, bool) {
 		s := &c.seats()[i]
-		return s.lock, s.lock.queue.head == s
+		return s.lock, s.lock.queue.head == s || !c.aside && m.mayPass(s.lock, &c.wait.Request, c.wait.rank())
 	})
 }
 
@@ -132,13 +143,14 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		h.Run = m.start(&a, w)
 	}
 	t := a.Wants()
-	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace}
+	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace, Amounts: a.Amounts}
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
+		d.Amounts, d.Takes = from.Details().Amounts, from.Details().Takes
 	}
 	if m.format >= FormatPools {
-		if from == nil && a.Mode == Slots {
-			d.Numbers = m.freeNumbers(locks, max(1, int(t.Take)))
+		if from == nil {
+			d.Numbers, d.Takes = m.numbersFor(&a, locks)
 		}
 		if h.Detail, h.Began = d.orNil(), m.ago(0); w != nil {
 			h.Waited = w.Waited(h.Began)
@@ -216,10 +228,12 @@ func (m *Machine) supersede(c *claim, ask Ask) {
 func (m *Machine) holdEvent(kind EventKind, h *Hold) Event {
 	e := Event{
 		Kind: kind, Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks,
-		Fence: h.Fence, Mode: h.Mode, Process: h.Process, Autounlock: h.Autounlock, At: m.now, Hold: h,
+		Fence: h.Fence, Mode: h.ShownMode(), Process: h.Process, Autounlock: h.Autounlock, At: m.now, Hold: h,
 	}
-	if h.Mode == Slots {
-		e.Slots = h.Details().Numbers
+	if d := h.Detail; d != nil {
+		e.Slots, e.Takes = d.Numbers, d.Takes
+	}
+	if e.Mode == Slots || len(m.pools) > 0 {
 		_, e.Count = m.Slots(h.Locks[0])
 	}
 	return e
@@ -229,6 +243,6 @@ func (m *Machine) waitEvent(kind EventKind, w *Wait) Event {
 	r := &w.Request
 	return Event{
 		Kind: kind, Ask: w.Ask, Owner: r.Owner, ID: r.ID, Locks: r.Locks,
-		Ticket: w.Ticket, Mode: r.Mode, Process: r.Process, Autounlock: r.Autounlock, At: m.now, Wait: w,
+		Ticket: w.Ticket, Mode: r.ShownMode(), Process: r.Process, Autounlock: r.Autounlock, At: m.now, Wait: w,
 	}
 }

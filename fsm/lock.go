@@ -165,7 +165,7 @@ func (l *lock) admitsWithout(from Contact, d demand) bool {
 	if holders == 0 {
 		return true
 	}
-	held, _ := l.holders.head.claim.mode()
+	held := l.holders.head.share().Mode
 	switch mode := d.mode; {
 	case held != mode || mode == Exclusive:
 		return false

@@ -235,6 +235,10 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		m.notes = append(m.notes, c)
 	case SetSlots:
 		return m.setSlots(c)
+	case Cancel:
+		return m.cancel(c)
+	case Extend:
+		return m.extend(c)
 	case Reserve:
 		return m.reserve(c.Pass, nil)
 	case Unreserve:

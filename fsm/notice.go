@@ -3,11 +3,13 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 const (
 	// MaxNotice is the longest [Extras].Notice: one hour.
-	MaxNotice = Millis(3_600_000)
+	MaxNotice = Millis(request.MaxNotice)
 
 	// MoveTime is how long an orphaned hold waits for a [Move]: see [ProcessGone].
 	MoveTime = Millis(2000)

@@ -16,10 +16,11 @@ const (
 	Skipped                // Acquire with Once: the job has run or is running; Owner is that run's owner
 	Deadlocked             // Acquire with NoDeadlock: not queued; Reason describes the cycle
 	Replaced               // Acquire with Newest: a newer request has come first; Owner is its owner
+	Cancelled              // Acquire: a Cancel has ended an earlier attempt of this request; Owner is its user
 )
 
 func (c Code) String() string {
-	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked", "replaced")
+	return word(int(c), "done", "granted", "queued", "busy", "not-held", "refused", "stranger", "stale", "superseded", "skipped", "deadlocked", "replaced", "cancelled")
 }
 
 // Result answers one command. The comments on the fields name the codes and the commands for which
@@ -48,6 +49,14 @@ type Result struct {
 	Order  OrderID     // OrderOpen, OrderEnd
 	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
 	Ending *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
+
+	// These fields are zero below [FormatAmounts].
+	Takes   []uint32 `json:",omitempty"` // with Slots: see Detail.Takes
+	Behind  bool     `json:",omitempty"` // Busy: Owner is a waiter
+	Tickets []Ticket `json:",omitempty"` // Cancel: the waiters that have ended
+
+	// Unsupported marks the refusal of a node that got [ErrFormat] for the command. It is not encoded.
+	Unsupported bool `json:"-"`
 }
 
 // Check names a holder that may be dead. The client gets it as the reply autounlock_check.
@@ -130,12 +139,13 @@ const (
 	CauseReplaced          // by a newer request, whose owner is Event.By
 	CauseUnreserved        // Event.By has ended the reservation with its ticket
 	CauseUnfit             // the waiter takes more slots than its lock has now; Event.By says so in words
+	CauseCancelled         // Event.By has cancelled the waiter
 
-	lastCause = CauseUnfit
+	lastCause = CauseCancelled
 )
 
 func (c Cause) String() string {
-	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover", "replaced", "unreserved", "unfit")
+	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover", "replaced", "unreserved", "unfit", "cancelled")
 }
 
 // word returns words[i], or "unknown" if i is too large. The String methods use it.
@@ -167,12 +177,13 @@ type Event struct {
 	Cycle      *Cycle   // EventDeadlock
 	Context    string   // EventSuspended
 	Slots      []uint32 // see Detail.Numbers
+	Takes      []uint32 `json:",omitempty"` // see Detail.Takes
 
 	// These fields are not encoded, so only the replica that has made the event has them.
 	Hold  *Hold  `json:"-"` // for an event of a hold
 	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
 	Exit  Exit   `json:"-"` // EventReleased
-	Count uint32 `json:"-"` // for a hold in slots mode: the count of its first lock; see [Machine.Slots]
+	Count uint32 `json:"-"` // for a hold: the count of its first lock; see [Machine.Slots]
 }
 
 // OfOrder reports whether the event is about an order.

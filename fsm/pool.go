@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 const (
 	// MaxTake is the largest number of slots of one hold, in all its locks together.
-	MaxTake = 4096
+	MaxTake = request.MaxTake
 	// MaxSlots is the largest stored count. A larger count in a request acts like MaxSlots.
 	MaxSlots = 1 << 24
 
@@ -51,15 +53,19 @@ func (p Pools) Count(lock string) uint32 {
 func (m *Machine) Pools() Pools { return m.pools }
 
 // Slots returns how many slots of a lock are held, and its count: the stored one, or else the smallest
-// among the holders, or else 0.
+// among the holders, or else 0. A pool that is held in another mode than Slots is full.
 func (m *Machine) Slots(name string) (used, count uint32) {
-	if l := m.locks[name]; l != nil && l.pool != nil {
+	switch l := m.locks[name]; {
+	case l == nil || l.holders.head == nil:
+	case l.holders.head.share().Mode != Slots:
+		used = m.pools.Count(name)
+	default:
 		used, count = l.pool.used, l.pool.smallest()
 	}
 	return used, cmp.Or(m.pools.Count(name), count)
 }
 
-// Take returns how many slots the hold has in each of its locks. It is 0 in other modes.
+// Take returns how many slots the hold has in each of its locks. It is 0 in other modes: see [Hold.ShareOf].
 func (h *Hold) Take() uint32 {
 	if h.Mode != Slots {
 		return 0
@@ -69,9 +75,8 @@ func (h *Hold) Take() uint32 {
 
 // SlotsOf returns the hold's slot numbers in Locks[i], rising. There are none below [FormatPools].
 func (h *Hold) SlotsOf(i int) []uint32 {
-	all := h.Details().Numbers
-	n := len(all) / len(h.Locks)
-	return all[i*n : (i+1)*n : (i+1)*n]
+	d := h.Details()
+	return request.Part(d.Numbers, d.Takes, len(h.Locks), i)
 }
 
 // names returns how many of its locks the request needs.
@@ -93,11 +98,12 @@ type demand struct {
 }
 
 func (m *Machine) demand(a *Acquire, lock string) demand {
-	if a.Mode != Slots {
-		return demand{mode: a.Mode}
+	share := a.ShareOf(lock)
+	if share.Mode != Slots {
+		return demand{mode: share.Mode}
 	}
 	stored := m.pools.Count(lock)
-	return demand{Slots, stored != 0, max(1, a.Wants().Take), min(cmp.Or(stored, a.Slots), MaxSlots)}
+	return demand{Slots, stored != 0, share.Take, min(cmp.Or(stored, share.Count), MaxSlots)}
 }
 
 // fits reports whether there is room beside holders with these slots, and with this smallest count.
@@ -130,6 +136,7 @@ func (m *Machine) resolveTake(a *Acquire, earlier *claim) {
 // unfit says why a request could not be granted even if its locks were free, or returns "".
 func (m *Machine) unfit(a *Acquire) string {
 	switch take := int(a.Wants().Take); {
+	case len(a.Amounts) > 0:
 	case take == 0:
 		return ""
 	case a.Mode != Slots && (take > len(a.Locks) || take != a.names()):
@@ -139,6 +146,7 @@ func (m *Machine) unfit(a *Acquire) string {
 	}
 	for _, name := range a.Locks {
 		switch d := m.demand(a, name); {
+		case d.mode != Slots:
 		case d.count == 0:
 			return fmt.Sprintf("%s has no stored count of slots: give one in the request (--slots), or store one with lockctl slots", brief(name))
 		case d.take > d.count:
@@ -213,12 +221,9 @@ func (m *Machine) checkPools() error {
 		}
 	}
 	for _, c := range m.holds.claims {
-		h, want := c.hold, 0
-		if m.format >= FormatPools {
-			want = int(h.Take()) * len(h.Locks)
-		}
-		if len(h.Details().Numbers) != want || h.needsPools() && m.format < FormatPools {
-			return fmt.Errorf("I25: the details of fence %d do not fit its mode, or format %d", h.Fence, m.format)
+		err := m.checkNumbers(c.hold)
+		if err != nil {
+			return err
 		}
 	}
 	for _, c := range m.waits.claims {

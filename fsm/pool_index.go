@@ -11,6 +11,7 @@ import (
 // pool sums up the seats of a lock that are in slots mode, so that a grant need not visit the holders.
 type pool struct {
 	seats  int    // of holders and waiters
+	joint  int    // the seats of waiters that need several locks
 	agreed uint32 // below FormatPools: the count, which all seats share
 
 	// These fields describe the holders, without guests.
@@ -35,8 +36,9 @@ func (p *pool) smallest() uint32 {
 
 // countSlots adds a seat to the lock's pool if n is 1, and removes it if n is -1.
 func (l *lock) countSlots(s *seat, n int) {
-	mode, count := s.claim.mode()
-	if mode != Slots {
+	share := s.share()
+	count := share.Count
+	if share.Mode != Slots {
 		return
 	}
 	if l.pool == nil {
@@ -46,10 +48,13 @@ func (l *lock) countSlots(s *seat, n int) {
 	if p.seats += n; p.seats == 0 {
 		l.pool = nil
 	}
+	if h == nil && s.claim.wait.Request.names() > 1 {
+		p.joint += n
+	}
 	if h == nil || h.Under() != 0 {
 		return
 	}
-	p.used = uint32(int(p.used) + n*int(h.Take()))
+	p.used = uint32(int(p.used) + n*int(share.Take))
 	for _, number := range h.SlotsOf(slices.Index(h.Locks, l.name)) {
 		p.taken.put(number, n > 0)
 	}
@@ -69,7 +74,8 @@ func (l *lock) countSlots(s *seat, n int) {
 func (l *lock) slotsWithout(from Contact) (used, smallest uint32) {
 	for s := l.holders.head; s != nil; s = s.next {
 		if h := s.claim.hold; h.Contact < from && h.Under() == 0 {
-			used, smallest = used+h.Take(), smaller(smallest, h.Slots)
+			share := s.share()
+			used, smallest = used+share.Take, smaller(smallest, share.Count)
 		}
 	}
 	return used, smallest
@@ -135,7 +141,7 @@ func (l *lock) checkPool(format uint64) error {
 		return fmt.Errorf("I1: %s has %d holders for %d slots", brief(l.name), want.used, want.agreed)
 	case format >= FormatPools && numbers != int(want.used):
 		return fmt.Errorf("I1: the %d held slots of %s have %d different numbers", want.used, brief(l.name), numbers)
-	case got.seats != want.seats || got.used != want.used || !slices.Equal(got.counts, want.counts) || !slices.Equal(got.taken.words, want.taken.words):
+	case got.seats != want.seats || got.joint != want.joint || got.used != want.used || !slices.Equal(got.counts, want.counts) || !slices.Equal(got.taken.words, want.taken.words):
 		return fmt.Errorf("I8: the slots of %s are miscounted", brief(l.name))
 	}
 	return nil

@@ -172,7 +172,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 		m.skipWaiters(updated.Locks[0])
 		m.grantWaiters()
 	}
-	return Result{Fence: updated.Fence, Locks: updated.Locks, Slots: updated.Details().Numbers, Ending: updated.Ending}
+	return Result{Fence: updated.Fence, Locks: updated.Locks, Slots: updated.Details().Numbers, Takes: updated.Details().Takes, Ending: updated.Ending}
 }
 
 // names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events

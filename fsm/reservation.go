@@ -97,7 +97,7 @@ func (m *Machine) reserve(p Pass, locks []string) Result {
 		m.replaceHold(c, &h)
 		m.events = append(m.events, m.holdEvent(EventRenewed, &h))
 	}
-	return Result{Fence: p.Fence, Locks: c.hold.Locks, Slots: c.hold.Detail.Numbers}
+	return Result{Fence: p.Fence, Locks: c.hold.Locks, Slots: c.hold.Detail.Numbers, Takes: c.hold.Detail.Takes}
 }
 
 // admitGuest answers a request under a reservation.

@@ -152,7 +152,7 @@ func (r *reader) hold() *Hold {
 		known |= flagSuspended | flagResumed
 	}
 	if r.runs {
-		known |= flagRun | flagMore | flagDetail // check refuses the last two below their format
+		known |= flagRun | flagMore | flagDetail | flagTags // check refuses the last three below their format
 	}
 	if flags&^known != 0 {
 		r.fail("unknown flags %#x", flags)
@@ -173,6 +173,13 @@ func (r *reader) hold() *Hold {
 	if flags&flagDetail != 0 {
 		r.detail(h)
 	}
+	switch {
+	case flags&flagTags == 0:
+	case h.Detail == nil:
+		r.fail("a hold with tagged fields, but without details")
+	default:
+		r.someTags(h.Detail.tagged)
+	}
 	return h
 }
 
@@ -190,6 +197,7 @@ func (r *reader) waits(m *Machine) {
 		}
 		if m.format >= FormatOutages {
 			w.Returned = r.millis()
+			r.tags(w.Request.tagged)
 		}
 		if r.err == nil && w.Ticket <= last {
 			r.fail("ticket %d after %d", w.Ticket, last)
@@ -210,6 +218,9 @@ func (r *reader) turns(m *Machine) {
 	last := Millis(0)
 	for range r.count(maxTurns, leastTurn, "turns") {
 		v := turn{who: claimant{r.text(MaxOwner, "owner"), r.id()}, last: r.uvarint(), released: r.bool(), at: r.millis()}
+		if m.format >= FormatTags {
+			r.tags(v.tagged)
+		}
 		if _, ok := m.turns.get(v.who); r.err == nil && (ok || v.at < last || v.at > m.now || m.now-v.at >= turnSpan) {
 			r.fail("the turn of %s is repeated, or its time is wrong", brief(v.who.owner))
 		}

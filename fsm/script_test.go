@@ -16,7 +16,8 @@ import (
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
-//	        [take=N] [newest] [replace] [reason=R] [seal=N [fence=N]]
+//	        [take=N] [newest] [replace] [reason=R] [seal=N [fence=N]] [amounts=TAKE[/COUNT],...]
+//	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
 //	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
@@ -211,6 +212,10 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	switch cmd {
 	case "slots":
 		p.Command = SetSlots{Lock: a.word(0), Count: uint32(a.wordNumber(1))}
+	case "cancel":
+		p.Command = Cancel{numbers[Ticket](a, "tickets"), a.values["by"]}
+	case "extend":
+		p.Command = Extend{pass, Millis(a.number("for"))}
 	case "reserve":
 		p.Command = Reserve{pass}
 	case "unreserve":
@@ -232,7 +237,12 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		if terms := (Terms{uint32(a.number("take")), a.has("newest") || a.has("replace"), a.has("replace"), a.values["reason"], pass}); terms != (Terms{}) {
 			c.Terms = &terms
 		}
-		if a.has("all") {
+		for _, word := range strings.FieldsFunc(a.values["amounts"], func(r rune) bool { return r == ',' }) {
+			var v Amount
+			fmt.Sscanf(word, "%d/%d", &v.Take, &v.Count) // the count is optional
+			c.Amounts = append(c.Amounts, v)
+		}
+		if a.has("all") || c.Amounts != nil {
 			c.Choice = All
 		}
 		if a.has("shared") {
@@ -515,6 +525,15 @@ func printResult(b *strings.Builder, r Result) {
 	}
 	for _, c := range r.Checks {
 		fmt.Fprintf(b, " check=%s:%s:%d", c.Lock, c.Process.Host, c.Process.PID)
+	}
+	if r.Takes != nil {
+		fmt.Fprintf(b, " takes=%v", r.Takes)
+	}
+	if r.Tickets != nil {
+		fmt.Fprintf(b, " tickets=%v", r.Tickets)
+	}
+	if r.Behind {
+		fmt.Fprint(b, " behind")
 	}
 	if r.Node != 0 {
 		fmt.Fprintf(b, " node=%d", r.Node)

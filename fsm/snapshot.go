@@ -152,10 +152,10 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
 //	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked,
-//	    from format 6 on with Missed, and from format 7 on with Returned
+//	    from format 6 on with Missed, and from format 7 on with Returned and tagged fields
 //	the Clock, uvarint count, known deadlocks by ticket; only from format 6 on
 //	uvarint Node.Returned of each session; only from format 7 on
-//	uvarint count, turns by time
+//	uvarint count, turns by time; from format 7 on, each ends with tagged fields
 //	uvarint count, incarnations of disconnected nodes, rising; left out if there are none
 //	zero, uvarint count, removed servers by time; left out without removed servers
 //	only if there has ever been an order:
@@ -200,7 +200,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 			w.b = appendUvarints(w.b, o.node.Returned)
 		}
 	}
-	writeList(w, s.turns, appendTurn)
+	writeList(w, s.turns, s.appendTurn)
 
 	// The remaining sections are optional. Snapshots of the first release have none of them.
 	if away := s.away(); len(away) > 0 {
@@ -283,23 +283,31 @@ func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
 		b = appendUvarints(b, w.Missed)
 	}
 	if s.format >= FormatOutages {
-		b = appendUvarints(b, w.Returned)
+		b = appendTags(appendUvarints(b, w.Returned), tagsOf(&w.Request))
 	}
 	return b
 }
 
-func appendTurn(b []byte, v turn) []byte {
+func (s *Snapshot) appendTurn(b []byte, v turn) []byte {
 	b = appendString(b, v.who.owner)
 	b = appendID(b, v.who.id)
 	b = binary.AppendUvarint(b, v.last)
 	b = appendBool(b, v.released)
-	return appendUvarints(b, v.at)
+	b = appendUvarints(b, v.at)
+	if s.format >= FormatTags {
+		b = appendTags(b, tagsOf(&v))
+	}
+	return b
 }
 
 // hasSuspension reports whether the hold is suspended, or was resumed and not renewed since.
 func (h *Hold) hasSuspension() bool { return h.Suspended != nil || h.Resumed != nil }
 
 func appendHold(b []byte, h *Hold) []byte {
+	var fields []byte
+	if h.Detail != nil {
+		fields = tagsOf(h.Detail)
+	}
 	b = binary.AppendUvarint(b, uint64(h.Fence))
 	b = appendAsk(b, h.Ask)
 	b = appendString(b, h.Owner)
@@ -311,7 +319,7 @@ func appendHold(b []byte, h *Hold) []byte {
 	b = appendProcess(b, h.Process)
 	b = append(b, flagIf(h.Autounlock, flagAutounlock)|flagIf(h.Attached, flagAttached)|
 		flagIf(h.Suspended != nil, flagSuspended)|flagIf(h.Resumed != nil, flagResumed)|flagIf(h.Run != nil, flagRun)|
-		flagIf(h.noticeFlags() != 0, flagMore)|flagIf(h.needsPools(), flagDetail))
+		flagIf(h.noticeFlags() != 0, flagMore)|flagIf(h.needsPools(), flagDetail)|flagIf(fields != nil, flagTags))
 	for _, s := range [...]*Suspension{h.Suspended, h.Resumed} {
 		if s != nil {
 			b = appendSuspension(b, s)
@@ -325,6 +333,9 @@ func appendHold(b []byte, h *Hold) []byte {
 	}
 	if h.needsPools() {
 		b = appendDetail(b, h)
+	}
+	if fields != nil {
+		b = appendTags(b, fields)
 	}
 	return b
 }

@@ -1,12 +1,9 @@
 package fsm
 
-import (
-	"errors"
-	"fmt"
-)
+import "github.com/lockerd/lockerd/internal/request"
 
 // MaxHoldReason is the largest size of [Terms].Reason, in bytes.
-const MaxHoldReason = 256
+const MaxHoldReason = request.MaxReason
 
 // Terms are the options of an [Acquire] that need [FormatPools]. Few requests have any. The package
 // comment explains them under Pools, Newest wins and Reservations.
@@ -31,11 +28,15 @@ func (x *Extras) Wants() Terms {
 
 // Detail has the fields of [FormatPools] that few holds need. It is never changed.
 type Detail struct {
-	Numbers  []uint32 // in slots mode: the same amount for each lock, in the order of the locks; see [Hold.SlotsOf]
+	Numbers  []uint32 // of its slots, in the order of the locks; see [Hold.SlotsOf]
 	Reason   string
 	Pass     Pass // as in the request
 	Replace  bool
 	Reserved bool // the hold is a reservation, and no longer depends on its requester
+
+	// These fields need [FormatAmounts].
+	Amounts []Amount `json:",omitempty"` // as in the request
+	Takes   []uint32 `json:",omitempty"` // how many of Numbers each lock has; nil in slots mode, where all have the same amount
 }
 
 // Details returns the hold's Detail, or the zero value.
@@ -48,39 +49,21 @@ func (h *Hold) Details() Detail {
 
 // orNil returns the value for Hold.Detail.
 func (d Detail) orNil() *Detail {
-	if d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved {
+	if d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved && tagsOf(&d) == nil {
 		return nil
 	}
 	return new(d)
 }
 
-func (a *Acquire) validateTerms() error {
-	t := a.Terms
-	if t == nil {
-		return nil
+// rules returns the request in the form in which package request checks it.
+func (a *Acquire) rules() request.Terms {
+	t := a.Wants()
+	return request.Terms{
+		Locks: len(a.Locks), All: a.Choice == All, Shared: a.Mode == Shared, Try: !a.Block,
+		Slots: a.Slots, Take: t.Take, Amounts: a.Amounts, Priority: int(a.Priority), Inside: len(a.Inside),
+		Newest: t.Newest, Replace: t.Replace, Retry: a.Retry, Reserve: t.Pass.Reserves(), Guest: t.Pass.Fence != 0,
+		Once: uint64(a.Once), Notice: uint64(a.Notice), Lease: uint64(a.Lease), Failover: uint64(a.Failover),
 	}
-	switch {
-	case t.Take > MaxTake || a.Choice == All && int(t.Take)*len(a.Locks) > MaxTake:
-		return fmt.Errorf("a request can take at most %d slots", MaxTake)
-	case t.Take > 0 && a.Once != 0:
-		return errors.New("a request to run once cannot take slots")
-	case t.Newest && !a.Block:
-		return errors.New("a request that drops older ones must wait for the lock")
-	case t.Replace && (!t.Newest || a.Notice == 0):
-		return errors.New("a request to replace a job must also drop older waiters, and needs a notice")
-	case t.Replace && (a.Mode != Exclusive || t.Take > 0 || a.Choice == Any && len(a.Locks) > 1 || a.Once != 0):
-		return errors.New("a request to replace a job must take all its locks in exclusive mode, and cannot run once")
-	case t.Pass == Pass{}:
-	case t.Pass.Seal == Seal{}:
-		return errPass
-	case t.Replace || a.Once != 0 || a.Mode == Shared:
-		return errors.New("a request with a ticket cannot be shared, replace a job or run once")
-	case t.Pass.Fence != 0 && (t.Take > 0 || t.Newest || a.Mode != Exclusive):
-		return errors.New("a request under a reservation gets the reservation's mode and slots, and does not queue")
-	case t.Pass.Fence != 0 && a.Failover != 0 && a.Notice == 0:
-		return errors.New("a failover time under a reservation needs a notice")
-	}
-	return checkText("reason", t.Reason, MaxHoldReason)
 }
 
 // sameTerms reports whether two requests have the same Terms, apart from their reasons.

@@ -13,6 +13,9 @@ type turn struct {
 	last     uint64 // the highest Acquire.Turn that has arrived
 	released bool   // a Release with its ID and no fence has arrived: all its requests are outdated
 	at       Millis
+
+	cancelled   Ask    // the latest request whose waiter a Cancel has ended
+	cancelledBy string // empty if there is none
 }
 
 // turns contains the latest turn of each claimant. A new turn is appended to list, and live records
@@ -46,6 +49,9 @@ func (t *turns) late(who claimant, n uint64) bool {
 func (t *turns) note(v turn) {
 	if old, ok := t.get(v.who); ok {
 		v.last, v.released = max(v.last, old.last), v.released || old.released
+		if v.cancelledBy == "" {
+			v.cancelled, v.cancelledBy = old.cancelled, old.cancelledBy
+		}
 	}
 	if len(t.list) > 2*len(t.live)+64 {
 		list := t.all()

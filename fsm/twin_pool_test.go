@@ -114,7 +114,7 @@ func mayRepeat(h Hold, terms Terms) bool {
 }
 
 func (t *twin) unfit(a Acquire) bool {
-	if take := int(a.Wants().Take); a.Mode != Slots {
+	if take := int(a.Wants().Take); a.Mode != Slots && a.Amounts == nil {
 		return take > len(a.Locks) || take > 0 && a.Choice == All && take < len(a.Locks)
 	}
 	return slices.ContainsFunc(a.Locks, func(name string) bool { return !t.fits(a, name) })
@@ -122,12 +122,14 @@ func (t *twin) unfit(a Acquire) bool {
 
 // fits reports whether a request can have a lock beside these holders.
 func (t *twin) fits(a Acquire, name string, holders ...Hold) bool {
+	a = narrowed(a, name)
 	used, count := max(1, a.Wants().Take), a.Slots
 	for _, h := range holders {
+		h := h.ShareOf(name)
 		if h.Mode != a.Mode || h.Mode == Exclusive {
 			return false
 		}
-		used, count = used+h.Take(), min(count, cmp.Or(h.Slots, count))
+		used, count = used+h.Take, min(count, cmp.Or(h.Count, count))
 	}
 	return a.Mode != Slots || used <= cmp.Or(t.stored(name), count)
 }
@@ -142,7 +144,11 @@ func (t *twin) room(a Acquire, name string, ignored ...Contact) bool {
 func (t *twin) mayFit(a Acquire, name string, holders []twinClaim) bool {
 	var all []Hold
 	for _, c := range holders {
-		all = append(all, *t.hold(c.fence))
+		if i := slices.IndexFunc(t.waits, func(w Wait) bool { return w.Ticket == c.ticket }); i >= 0 {
+			all = append(all, asHold(t.waits[i], name))
+		} else {
+			all = append(all, *t.hold(c.fence))
+		}
 	}
 	return t.fits(a, name, all...)
 }
@@ -181,7 +187,10 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	if h.Mode == Slots && from.Numbers == nil {
 		from.Numbers = t.freeNumbers(h.Locks, max(1, terms.Take))
 	}
-	h.Detail = Detail{Numbers: from.Numbers, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
+	if resumed := w.Request.Locks == nil; t.format >= 7 && h.Mode != Slots && terms.Pass.Fence == 0 && !resumed {
+		from = t.namedNumbers(w.Request, h.Locks)
+	}
+	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
 	if h.Began = (Moment{t.now, t.unix}); waited {
 		h.Waited = elapsed(cmp.Or(w.Asked, Moment{Table: w.Since}), h.Began)
 	}
@@ -276,7 +285,7 @@ func (t *twin) reserve(p Pass, locks []string) Result {
 		h.Detail, h.Process = &d, Process{}
 		t.event(EventRenewed, holdEvent(*h))
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Detail.Numbers}
+	return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Detail.Numbers, Takes: h.Detail.Takes}
 }
 
 func (t *twin) admitGuest(ask Ask, a Acquire) Result {
@@ -287,7 +296,7 @@ func (t *twin) admitGuest(ask Ask, a Acquire) Result {
 	}
 	d := t.hold(a.Terms.Pass.Fence).Details()
 	t.grant(Wait{Ask: ask, Request: a}, a.Locks, false, d)
-	return Result{Code: Granted, Fence: t.fence, Locks: a.Locks, Slots: d.Numbers, Owner: t.busy(a.Locks)}
+	return Result{Code: Granted, Fence: t.fence, Locks: a.Locks, Slots: d.Numbers, Takes: d.Takes, Owner: t.busy(a.Locks)}
 }
 
 func (t *twin) awaitGuests(h Hold, cause Cause, by string) (found bool) {

@@ -136,19 +136,22 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 			open := 0
 			for _, name := range w.Request.Locks {
 				var found []twinClaim
-				shares := false
+				passing := !away(w) && t.mayPass(w, name)
 				for _, h := range t.holds {
 					if slices.Contains(h.Locks, name) && h.Under() == 0 && !ends[twinClaim{fence: h.Fence}] {
-						found, shares = append(found, twinClaim{fence: h.Fence}), h.Mode == w.Request.Mode && h.Mode != Exclusive
+						found = append(found, twinClaim{fence: h.Fence})
 					}
 				}
-				if shares && (w.Request.Mode == Shared || t.mayFit(w.Request, name, found)) {
+				if !passing && t.mayFit(w.Request, name, found) {
 					found = nil
 				}
 				for _, o := range t.waits {
 					if queueOrder(o, w) < 0 && !away(o) && !away(w) && slices.Contains(o.Request.Locks, name) && !ends[twinClaim{ticket: o.Ticket}] {
 						found = append(found, twinClaim{ticket: o.Ticket})
 					}
+				}
+				if passing && t.mayFit(w.Request, name, found) {
+					found = nil
 				}
 				if len(found) == 0 {
 					open++

@@ -24,6 +24,7 @@ type twin struct {
 	answers     map[Ask]Result
 	turns       map[claimant]uint64 // the highest Turn
 	over        map[claimant]bool   // the claimant has sent a Release with its ID
+	cancelled   map[claimant]string // by whom
 	events      []Event
 	notes       []Note
 	order       OrderID
@@ -43,7 +44,7 @@ type twin struct {
 }
 
 func newTwin() *twin {
-	return &twin{turns: map[claimant]uint64{}, over: map[claimant]bool{}, floors: map[Incarnation]uint64{}, answers: map[Ask]Result{}, runs: map[string][]Run{}}
+	return &twin{cancelled: map[claimant]string{}, turns: map[claimant]uint64{}, over: map[claimant]bool{}, floors: map[Incarnation]uint64{}, answers: map[Ask]Result{}, runs: map[string][]Run{}}
 }
 
 func (t *twin) apply(e Entry) Outcome {
@@ -98,8 +99,10 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:
 		return t.poolCommand(c)
+	case Cancel, Extend:
+		return t.amountCommand(c)
 	case Acquire:
-		if t.format < 6 && (c.Failover != 0 || c.Terms != nil) {
+		if t.format < 7 && c.Amounts != nil || t.format < 6 && (c.Failover != 0 || c.Terms != nil) {
 			return Result{Code: Refused}
 		}
 		if t.format < 5 {
@@ -248,7 +251,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 					t.skip()
 					t.settle()
 				}
-				return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Ending: h.Ending}
+				return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Takes: h.Details().Takes, Ending: h.Ending}
 			}
 		}
 		return Result{Code: NotHeld, Fence: c.Fence}
@@ -293,6 +296,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		t.format = max(t.format, c.Format)
 		t.numberHolders()
 		t.compareClocks()
+		t.settle()
 	case RevokeToken:
 		known := slices.Contains(t.revoked, c.ID)
 		if t.format < 3 || !known && len(t.revoked) == 65_536 {
@@ -399,7 +403,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	t.holds[len(t.holds)-1].Resumed, t.holds[len(t.holds)-1].Run = h.Suspended, h.Run
 	t.holdEnded(h.Fence)
 	t.settle()
-	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner, Slots: h.Details().Numbers}
+	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner, Slots: h.Details().Numbers, Takes: h.Details().Takes}
 }
 
 // mark marks nodes as disconnected if away is true, and as connected otherwise.
@@ -503,6 +507,9 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	if a.Turn != 0 && (t.over[who] || a.Turn < t.turns[who]) {
 		return Result{Code: Superseded}
 	}
+	if by := t.cancelled[who]; by != "" && a.Turn != 0 && a.ID != (RequestID{}) {
+		return Result{Code: Cancelled, Owner: by}
+	}
 	t.turns[who] = max(t.turns[who], a.Turn)
 	terms := a.Wants()
 	if terms.Pass.Fence != 0 {
@@ -518,7 +525,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if h.Owner != a.Owner || h.ID != a.ID || !slices.Contains(h.Locks, name) {
 				continue
 			}
-			if h.Suspended != nil || h.Ending != nil || !mayRepeat(h, terms) {
+			if h.Suspended != nil || h.Ending != nil || !mayRepeat(h, terms) || h.Under() == 0 && !h.hasAmountsOf(&a) {
 				return Result{Code: Refused}
 			}
 			if a.Choice == All && len(union(h.Locks, a.Locks)) > len(h.Locks) || h.Mode != a.Mode || h.Slots != a.Slots {
@@ -540,7 +547,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			h.Detail = d.orNil()
 			t.holds[i] = h
 			t.event(EventRenewed, holdEvent(h))
-			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks), Slots: d.Numbers}
+			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks), Slots: d.Numbers, Takes: d.Takes}
 		}
 	}
 	if terms.Pass.Fence != 0 {
@@ -568,7 +575,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if !own(w) || !slices.Contains(r.Locks, name) {
 				continue
 			}
-			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots &&
+			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots && slices.Equal(r.Amounts, a.Amounts) &&
 				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) && sameTerms(r.Wants(), terms) {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
@@ -588,7 +595,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 						checks := t.checks(a, locks[0])
 						f := t.fence + 1
 						t.settle()
-						return Result{Code: Granted, Fence: f, Slots: t.hold(f).Details().Numbers, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
+						return Result{Code: Granted, Fence: f, Slots: t.hold(f).Details().Numbers, Takes: t.hold(f).Details().Takes, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 					}
 				}
 				t.settle()
@@ -619,9 +626,10 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		t.grant(w, locks, false, Detail{})
 		h := *t.hold(t.fence)
 		t.settle()
-		return Result{Code: Granted, Fence: h.Fence, Slots: h.Details().Numbers, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
+		return Result{Code: Granted, Fence: h.Fence, Slots: h.Details().Numbers, Takes: h.Details().Takes, Locks: locks, Owner: t.busy(a.Locks), Checks: checks}
 	}
 	r := Result{Code: Busy, Owner: t.obstacle(a), Checks: t.checks(a, "")}
+	r.Behind = t.behind(a, r.Owner)
 	t.spareUnwanted(w)
 	t.want(w, t.queuedLocks())
 	if !a.Block && t.readyWithout(w, ContactWanted, ContactForfeit) != nil {
@@ -672,7 +680,7 @@ func (t *twin) readyWithout(w Wait, ignored ...Contact) []string {
 		for _, o := range t.waits {
 			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name))
 		}
-		if free && t.room(w.Request, name, ignored...) {
+		if free && t.room(w.Request, name, ignored...) || !free && t.passes(w, name) {
 			locks = append(locks, name)
 		}
 	}
@@ -721,7 +729,7 @@ func (t *twin) grant(w Wait, locks []string, waited bool, from Detail) {
 	e := holdEvent(h)
 	if waited {
 		e.Waited, e.Ticket = true, w.Ticket
-		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner, Slots: e.Slots})
+		t.follow(w.Ask, Result{Code: Granted, Fence: h.Fence, Locks: locks, Owner: h.Owner, Slots: e.Slots, Takes: e.Takes})
 	}
 	t.event(EventGranted, e)
 }
@@ -818,15 +826,15 @@ func (t *twin) checks(a Acquire, granted string) (checks []Check) {
 
 func holdEvent(h Hold) Event {
 	return Event{
-		Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks, Fence: h.Fence, Mode: h.Mode, Process: h.Process, Autounlock: h.Autounlock,
-		Slots: h.Details().Numbers,
+		Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks, Fence: h.Fence, Mode: h.ShownMode(), Process: h.Process, Autounlock: h.Autounlock,
+		Slots: h.Details().Numbers, Takes: h.Details().Takes,
 	}
 }
 
 func waitEvent(w Wait) Event {
 	r := w.Request
 	return Event{
-		Ask: w.Ask, Owner: r.Owner, ID: r.ID, Locks: r.Locks, Ticket: w.Ticket, Mode: r.Mode, Process: r.Process, Autounlock: r.Autounlock,
+		Ask: w.Ask, Owner: r.Owner, ID: r.ID, Locks: r.Locks, Ticket: w.Ticket, Mode: r.ShownMode(), Process: r.Process, Autounlock: r.Autounlock,
 	}
 }
 
@@ -852,7 +860,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(520) {
+	for seed := range int64(600) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -869,6 +877,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.failover, s.outages, s.pools = true, true, seed >= 510
 			m.format = min(FormatNotice+uint64(seed%10), FormatOutages)
 			simple.format = m.format
+		}
+		if seed >= 520 {
+			s.amounts, s.failover, s.outages = true, seed%4 == 0, false
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -961,7 +972,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}
 	}
-	for _, what := range []string{"withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
+	for _, what := range []string{"withdrawn, cancelled", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
 		if extras[what] < 5 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

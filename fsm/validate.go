@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // Bounds of what a command, an entry and a result may carry.
 const (
-	MaxLocks     = 64                  // names in a request
-	MaxName      = 1024                // bytes of a lock's name
+	MaxLocks     = request.MaxLocks    // names in a request
+	MaxName      = request.MaxName     // bytes of a lock's name
 	MaxOwner     = 1024                // bytes of an owner, and of Break.By
 	MaxHost      = 256                 // bytes of a host, a boot id, a node's name
 	MaxReason    = 1024                // bytes of Result.Reason
@@ -101,6 +103,10 @@ func Validate(c Command) error {
 		return c.validate()
 	case SetSlots:
 		return c.validate()
+	case Cancel:
+		return c.validate()
+	case Extend:
+		return c.validate()
 	case Reserve:
 		return c.Pass.validate()
 	case Unreserve:
@@ -147,8 +153,13 @@ func (a Acquire) Validate() error {
 		return errNoSlots
 	case a.Mode != Slots && a.Slots != 0:
 		return errSlots
+	case !a.Ages() && a.Age != 0:
+		return errors.New("an age is allowed only in a request to run once, or to drop older ones")
+	case a.Wants().Pass.Fence != 0 && a.Wants().Pass.Seal == Seal{}:
+		return errPass
 	}
-	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.validateExtras())
+	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.rules().Check(),
+		checkText("command", a.Command, MaxProgram), checkText("reason", a.Wants().Reason, MaxHoldReason))
 }
 
 func checkNames(names []string) error {

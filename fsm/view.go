@@ -45,7 +45,11 @@ func (m *Machine) Status(owner string, locks []string) Result {
 			}
 		}
 		if mine != nil {
-			return Result{Code: Granted, Fence: mine.Fence, Locks: []string{name}, Slots: mine.SlotsOf(slices.Index(mine.Locks, name)), Owner: owner}
+			r := Result{Code: Granted, Fence: mine.Fence, Locks: []string{name}, Owner: owner}
+			if mine.ShareOf(name).Mode == Slots {
+				r.Slots = mine.SlotsOf(slices.Index(mine.Locks, name))
+			}
+			return r
 		}
 		if !held {
 			held, busy = true, l.first().claimant().owner

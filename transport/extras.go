@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // Words in the answer to FEATURES. If a server lacks a feature, it ignores the settings and verbs
@@ -17,18 +19,19 @@ const (
 	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
 	FeatureFailover = "failover" // the settings failover, pinned and stand_in; early servers ignore returned
 	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
+	FeatureAmounts  = "amounts"  // the setting amount, and the verb EXTEND
 )
 
 // Limits of Extras.
 const (
-	MaxPriority  = 10_000
-	MaxInside    = 16
-	MaxNotice    = time.Hour
-	MaxFailover  = 7 * 24 * time.Hour
-	MaxProcesses = 512 // bytes
-	MaxReason    = 256 // bytes
-	MaxCommand   = 128 // bytes
-	MaxTake      = 4096
+	MaxPriority  = request.MaxPriority
+	MaxInside    = request.MaxInside
+	MaxNotice    = request.MaxNotice * time.Millisecond
+	MaxFailover  = request.MaxFailover * time.Millisecond
+	MaxProcesses = 512                // bytes
+	MaxReason    = request.MaxReason  // bytes
+	MaxCommand   = request.MaxCommand // bytes
+	MaxTake      = request.MaxTake
 )
 
 // Extras are the settings of proto 2 that apply to the next verb only.
@@ -67,6 +70,8 @@ type Extras struct {
 	Reason  string // for a LOCK: one line of text for waiters
 	Command string // for a LOCK: one line that names the job's program
 	Ticket  Ticket // without a Fence, a LOCK asks for a reservation with this Secret
+
+	Amounts []Amount // for a LOCK: at most one for each lock
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -179,6 +184,9 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.Take != 0 {
 		dst = appendLine(dst, "take", strconv.Itoa(int(x.Take)))
 	}
+	for _, a := range x.Amounts {
+		dst = a.appendTo(dst)
+	}
 	if x.Newest {
 		dst = appendBool(dst, "newest", true)
 	}
@@ -273,6 +281,8 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 			return Faultf(WordBadRequest, "take must be a whole number from 1 to %d, not %s", MaxTake, quote(firstWord(rest)))
 		}
 		x.Take = uint32(n)
+	case "amount":
+		return x.takeAmount(rest)
 	case "newest":
 		x.Newest = isTrue(rest)
 	case "replace":

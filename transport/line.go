@@ -5,16 +5,18 @@ import (
 	"fmt"
 	"io"
 	"sync/atomic"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // Limits of the line protocol. All but MaxNames are in bytes.
 const (
-	MaxLine      = 64 << 10  // a request line with its newline
-	MaxPending   = 256 << 10 // requests that arrive while a LOCK waits
-	MaxReplyLine = 1 << 20   // a reply line with its newline
-	MaxName      = 1024      // a lock name or a user
-	MaxNames     = 64        // number of lock names in one request
-	MaxHost      = 255       // a host name
+	MaxLine      = 64 << 10         // a request line with its newline
+	MaxPending   = 256 << 10        // requests that arrive while a LOCK waits
+	MaxReplyLine = 1 << 20          // a reply line with its newline
+	MaxName      = request.MaxName  // a lock name or a user
+	MaxNames     = request.MaxLocks // number of lock names in one request
+	MaxHost      = 255              // a host name
 )
 
 // Error words: the first word of an "error" line. Programs use them to distinguish errors.

@@ -15,7 +15,12 @@ type Status struct {
 	Locks    []string // if Locked: the locks that the user holds
 	Fence    uint64   // if Locked: the hold's fence; sent only in proto 2
 	Fault    *Fault
-	Slots    []uint32 // like Fence: the hold's slot numbers, the same amount for each of Locks
+	Slots    []uint32 // like Fence: the hold's slot numbers, in the order of Locks
+
+	// These fields are sent only in proto 2.
+	Takes       []uint32 // how many of Slots belong to each of Locks; nil if the request took the same amount of each
+	Behind      bool     // Owner is not a holder, but an earlier waiter
+	CancelledBy string   // with WordRefused: the user who has dropped the request from the queue
 }
 
 // Append writes the block for a client that speaks version proto of the protocol. An IPC::Locker
@@ -37,9 +42,17 @@ func (s Status) Append(dst []byte, proto int) []byte {
 		if proto >= 2 {
 			dst = appendLine(dst, "fence", strconv.FormatUint(s.Fence, 10))
 		}
-		if proto >= 2 && len(s.Slots) > 0 {
+		if proto >= 2 && len(s.Takes) > 0 { // older clients would reject these numbers in a line "slots"
+			dst = appendLine(dst, "numbers", JoinNumbers(s.Slots, s.Takes, len(s.Locks)))
+		} else if proto >= 2 && len(s.Slots) > 0 {
 			dst = appendLine(dst, "slots", JoinSlots(s.Slots, len(s.Locks)))
 		}
+	}
+	if proto >= 2 && s.Behind {
+		dst = appendBool(dst, "behind", true)
+	}
+	if proto >= 2 && s.CancelledBy != "" {
+		dst = appendLine(dst, "cancelled_by", oneLine(s.CancelledBy))
 	}
 	if s.Fault != nil {
 		if proto >= 2 && s.Fault.Text != "" {
@@ -70,7 +83,7 @@ func AppendDeadlock(dst []byte, cycle string) []byte {
 
 // AppendFeatures answers FEATURES.
 func AppendFeatures(dst []byte) []byte {
-	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy, FeatureJobs, FeatureFailover, FeaturePools, FeatureWatch)
+	return appendLine(dst, "features", FeatureDeadlock, FeaturePriority, FeatureRuns, FeatureWhy, FeatureJobs, FeatureFailover, FeaturePools, FeatureWatch, FeatureAmounts)
 }
 
 // AppendWhy answers WHY. The parameter json must not contain a newline.

@@ -134,6 +134,12 @@ func (r *ReplyReader) take(line []byte) (reply Reply, err error) {
 		r.block.Fence, err = replyNumber(rest, 64)
 	case "slots":
 		r.block.Slots, err = parseSlots(firstWord(rest))
+	case "numbers":
+		r.block.Slots, r.block.Takes, err = parseNumbers(firstWord(rest))
+	case "behind":
+		r.block.Behind = isTrue(rest)
+	case "cancelled_by":
+		r.block.CancelledBy = string(rest)
 	case "error":
 		w, text := word(rest)
 		r.block.Fault = &Fault{Word: string(w), Text: string(text)}

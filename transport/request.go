@@ -36,6 +36,7 @@ const (
 	VerbReserve
 	VerbUnreserve
 	VerbWatch
+	VerbExtend
 )
 
 var verbNames = [...]string{
@@ -63,6 +64,7 @@ var verbNames = [...]string{
 	VerbReserve:   "RESERVE",
 	VerbUnreserve: "UNRESERVE",
 	VerbWatch:     "WATCH",
+	VerbExtend:    "EXTEND",
 }
 
 // String returns the verb as clients send it.

@@ -166,7 +166,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve:
+		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -278,6 +278,7 @@ var settingsOf = [...][]int{
 	VerbWhy:     {setUser, setLocks},
 
 	VerbReserve:   {setUser, setExtras},
+	VerbExtend:    {setUser, setTimeout, setExtras},
 	VerbUnreserve: {setUser, setLocks, setExtras},
 }
 
@@ -297,12 +298,14 @@ func (r *Reader) request(verb Verb) Request {
 	case q.Fault != nil:
 	case verb == VerbLock && q.User == "":
 		q.Fault = errNoUser
+	case verb == VerbLock && q.hasStrayAmount():
+		q.Fault = Faultf(WordBadRequest, "an amount is for a lock that the line \"locks\" does not name")
 	case verb == VerbLock && q.Autounlock:
 		q.Fault = r.fault(processSettings)
 		if q.Fault == nil && q.PID == 0 {
 			q.Fault = Faultf(WordBadRequest, "autounlock needs the pid of a process")
 		}
-	case (verb == VerbReserve || verb == VerbUnreserve) && q.Ticket.Fence == 0:
+	case (verb == VerbReserve || verb == VerbUnreserve || verb == VerbExtend) && q.Ticket.Fence == 0:
 		q.Fault = Faultf(WordBadRequest, "%v needs a ticket", verb)
 	case verb == VerbKeptBy && (q.Fence == 0 || q.User == ""):
 		q.Fault = Faultf(WordBadRequest, "KEPT_BY needs the fence and the user of a hold")

@@ -23,12 +23,7 @@ func JoinSlots(numbers []uint32, locks int) string {
 
 // SlotsOf returns the part of a hold's slot numbers that belongs to one of its locks.
 func SlotsOf(numbers []uint32, locks []string, name string) []uint32 {
-	for i, lock := range locks {
-		if each := len(numbers) / len(locks); lock == name {
-			return numbers[i*each : (i+1)*each : (i+1)*each]
-		}
-	}
-	return nil
+	return NumbersOf(numbers, nil, locks, name)
 }
 
 // parseSlots is the inverse of JoinSlots.

@@ -35,7 +35,7 @@ func (s *session) checkRules(q *transport.Request) *transport.Fault {
 		if err = s.cfg.Access.MayTake(s.caller(q), q.Locks); err == nil && q.Ticket.Fence != 0 {
 			err = s.checkTicket(q)
 		}
-	case transport.VerbReserve, transport.VerbUnreserve:
+	case transport.VerbReserve, transport.VerbUnreserve, transport.VerbExtend:
 		err = s.checkTicket(q)
 	case transport.VerbStatus, transport.VerbWhy:
 		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)

@@ -73,7 +73,7 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	}
 	switch res.Code {
 	case fsm.Granted:
-		return s.answerGranted(h, res.Fence, res.Locks, res.Slots, false)
+		return s.answerGranted(h, res.Fence, res.Locks, res.Slots, res.Takes, false)
 	case fsm.Queued:
 		place := 0
 		if q.Proto >= 2 {
@@ -91,10 +91,12 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	h.claim.Forget()
 	switch res.Code {
 	case fsm.Busy:
-		if res.Reason == fsm.ReasonHeadStart {
+		if res.HeadStart() {
 			return s.awaitHeadStart(h)
 		}
-		return s.answer(transport.Status{Owner: res.Owner})
+		return s.answer(transport.Status{Owner: res.Owner, Behind: res.Behind})
+	case fsm.Cancelled:
+		return s.answer(cancelledStatus(res.Owner))
 	case fsm.Superseded:
 		return s.refuse(errSuperseded)
 	case fsm.Skipped:
@@ -348,7 +350,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		if h.request.Probe {
 			return s.probe(h, n.event)
 		}
-		return s.answerGranted(h, n.event.Fence, n.event.Locks, n.event.Slots, true)
+		return s.answerGranted(h, n.event.Fence, n.event.Locks, n.event.Slots, n.event.Takes, true)
 	}
 	if n.event.Kind == fsm.EventDeadlock {
 		s.withdraw(h.claim)
@@ -367,6 +369,8 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		return s.refuse(transport.Faultf(transport.WordRefused, "%s", n.event.By))
 	case fsm.CauseReplaced:
 		return s.refuse(replacedFault(n.event.By))
+	case fsm.CauseCancelled:
+		return s.answer(cancelledStatus(n.event.By))
 	case fsm.CauseSkipped:
 		return s.refuse(skippedFault(n.event.By))
 	}
@@ -389,13 +393,13 @@ func (s *session) holder(q *transport.Request) string {
 
 // answerGranted tells the client which locks it holds. If the answer cannot be written, the
 // grant is undone.
-func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots []uint32, waited bool) bool {
+func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots, takes []uint32, waited bool) bool {
 	q := &h.request
 	h.fence, h.locks = fence, locks
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
 	}
-	ok := s.answer(transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence), Slots: slots})
+	ok := s.answer(transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence), Slots: slots, Takes: takes})
 	switch {
 	case !ok:
 		h.claim.Cancel()
@@ -460,6 +464,12 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: passOf(q.Ticket)}); t != (fsm.Terms{}) {
 		a.Terms = new(t)
 	}
+	if len(q.Amounts) > 0 {
+		a.Choice, a.Amounts = fsm.All, make([]fsm.Amount, len(q.Locks))
+		for _, v := range q.Amounts { // the reader has refused an amount for another lock
+			a.Amounts[slices.Index(q.Locks, v.Lock)] = fsm.Amount{Take: v.Take, Count: v.Count}
+		}
+	}
 	if a.Ages() {
 		a.Age = millis(q.Age)
 	}
@@ -499,8 +509,13 @@ func replacedFault(owner string) *transport.Fault {
 	return transport.Faultf(transport.WordReplaced, "%s has made a newer request", owner)
 }
 
+// cancelledStatus has the word for a refusal, because released clients ask again after other words.
+func cancelledStatus(by string) transport.Status {
+	return transport.Status{CancelledBy: by, Fault: transport.Faultf(transport.WordRefused, "the request was cancelled by %s", by)}
+}
+
 func refusedFault(res fsm.Result) *transport.Fault {
-	if res.Reason == fsm.ErrFormat.Error() {
+	if res.Unsupported {
 		return transport.Faultf(transport.WordUnsupported, "%s", res.Reason)
 	}
 	return transport.Faultf(transport.WordRefused, "%s", res.Reason)

@@ -25,7 +25,7 @@ func (s *session) checkTicket(q *transport.Request) error {
 	return err
 }
 
-// useTicket answers RESERVE and UNRESERVE. The answer is "locked" if the reservation still holds its locks.
+// useTicket answers RESERVE, EXTEND and UNRESERVE. The answer is "locked" if the reservation still holds its locks.
 func (s *session) useTicket(q *transport.Request, c fsm.Command) bool {
 	if s.flush() != nil {
 		return false
@@ -39,8 +39,8 @@ func (s *session) useTicket(q *transport.Request, c fsm.Command) bool {
 	case res.Code == fsm.Refused:
 		return s.refuse(refusedFault(res))
 	}
-	held := q.Verb == transport.VerbReserve || res.Ending != nil
-	return s.answer(transport.Status{Locked: held, Locks: res.Locks, Fence: q.Ticket.Fence, Slots: res.Slots})
+	held := q.Verb != transport.VerbUnreserve || res.Ending != nil
+	return s.answer(transport.Status{Locked: held, Locks: res.Locks, Fence: q.Ticket.Fence, Slots: res.Slots, Takes: res.Takes})
 }
 
 func staleFault(reason string) *transport.Fault {

@@ -35,7 +35,7 @@ func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
 	var f *transport.Fault
 	switch err := s.awaitHere(h); {
 	case err == nil:
-		return s.answerGranted(h, grant.Fence, grant.Locks, grant.Slots, true)
+		return s.answerGranted(h, grant.Fence, grant.Locks, grant.Slots, grant.Takes, true)
 	case errors.Is(err, errNoSign):
 		s.withdraw(h.claim)
 		return s.waitWhileStopped(h, func() bool { return !s.in.TakeHere() })

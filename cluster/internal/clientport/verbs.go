@@ -88,6 +88,8 @@ func (s *session) execute(q *transport.Request) bool {
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbReserve:
 		return s.useTicket(q, fsm.Reserve{Pass: passOf(q.Ticket)})
+	case transport.VerbExtend:
+		return s.useTicket(q, fsm.Extend{Pass: passOf(q.Ticket), For: millis(q.Timeout)})
 	case transport.VerbUnreserve:
 		return s.useTicket(q, fsm.Unreserve{Pass: passOf(q.Ticket), Locks: q.Locks, By: q.User})
 	case transport.VerbWatch:
@@ -272,7 +274,7 @@ func (s *session) status(q *transport.Request) bool {
 		return s.refuse(fault(err))
 	case res.Code == fsm.Granted:
 		s.in.Narrow(q.LocksGen, res.Locks)
-		return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: uint64(res.Fence), Slots: res.Slots})
+		return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: uint64(res.Fence), Slots: res.Slots, Takes: res.Takes})
 	}
 	return s.answer(transport.Status{Owner: res.Owner})
 }
@@ -327,7 +329,7 @@ func (s *session) renew(q *transport.Request) bool {
 		h.locks = res.Locks
 	}
 	s.addHold(h)
-	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots})
+	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots, Takes: res.Takes})
 }
 
 // amend answers MOVE and KEPT_BY. Unlike RENEW, they leave the hold's notices with their connection.

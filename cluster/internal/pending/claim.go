@@ -167,7 +167,7 @@ func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
 	}
 	switch e := c.earlyEvents[len(c.earlyEvents)-1]; {
 	case e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner:
-		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks, Slots: e.Slots}, false
+		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks, Slots: e.Slots, Takes: e.Takes}, false
 	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted, e.Kind == fsm.EventEnding, e.Kind == fsm.EventDeadlock:
 		return res, true
 	default:

@@ -50,6 +50,9 @@ type ClaimState struct {
 	Ending  *fsm.Ending `json:",omitempty"`
 	Warned  bool        `json:",omitempty"` // the table has told the waiter of a deadlock
 	Slots   []uint32    `json:",omitempty"`
+	Takes   []uint32    `json:",omitempty"`
+
+	CancelledBy string `json:",omitempty"` // the user who has dropped the waiter
 }
 
 func (c *Claim) state() ClaimState {
@@ -65,7 +68,9 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	s.OnDisk = h != nil && h.Suspended != nil
 	if hold != nil {
 		s.Fence, s.Locks, s.Ending, s.Slots = hold.Fence, hold.Locks, hold.Ending, hold.Details().Numbers
+		s.Takes = hold.Details().Takes
 	}
+	s.CancelledBy = m.CancelledBy(s.Ask, s.Owner, s.ID)
 	s.Waiting = wait != nil
 	s.Warned = s.Waiting && m.Warned(wait.Ticket)
 }
@@ -75,6 +80,8 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 // then still waiting, so the node must send the request again.
 func (s *ClaimState) end() (kind fsm.EventKind, known bool) {
 	switch {
+	case s.CancelledBy != "":
+		return fsm.EventWithdrawn, true
 	case s.Heir:
 		return fsm.EventSuperseded, true
 	case s.OnDisk:
@@ -91,7 +98,10 @@ func (p *Requests) Reconcile(table []ClaimState) {
 	defer p.notifyMu.Unlock()
 	var calls []func()
 	tell := func(c *Claim, kind fsm.EventKind, s ClaimState) {
-		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence, Slots: s.Slots}
+		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence, Slots: s.Slots, Takes: s.Takes}
+		if s.CancelledBy != "" {
+			e.Cause, e.By = fsm.CauseCancelled, s.CancelledBy
+		}
 		calls = append(calls, func() { c.notify(e) })
 	}
 	p.mu.Lock()
@@ -169,7 +179,7 @@ func (c *Claim) resumeCall() *Call {
 	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
 		switch res.Code {
 		case fsm.Granted:
-			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence, Slots: res.Slots})
+			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence, Slots: res.Slots, Takes: res.Takes})
 		case fsm.Queued:
 			if res.Reason != "" {
 				c.notify(fsm.Event{Kind: fsm.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &fsm.Cycle{Text: res.Reason, Locks: res.Locks}})
@@ -178,6 +188,8 @@ func (c *Claim) resumeCall() *Call {
 			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
 		case fsm.Replaced:
 			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseReplaced, By: res.Owner})
+		case fsm.Cancelled:
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseCancelled, By: res.Owner})
 		case fsm.Superseded:
 			c.notify(fsm.Event{Kind: fsm.EventSuperseded, Ask: ask, Owner: c.request.Owner})
 		default:

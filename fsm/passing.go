@@ -1,0 +1,59 @@
+package fsm
+
+// maxPassed is how many waiters of one queue a request can pass. It bounds the work of a command.
+const maxPassed = 256
+
+// mayPass reports whether the pool l has room for a request of this rank, beside all holders and all
+// waiters ahead of it. These waiters then find their slots free whenever their other locks are.
+func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
+	if m.format < FormatAmounts || l.pool == nil {
+		return false
+	}
+	d := m.demand(a, l.name)
+	if d.mode != Slots || !l.admits(d) {
+		return false
+	}
+	used, smallest, passed := l.pool.used, l.pool.smallest(), 0
+	for s := l.queue.head; s != nil && s.claim.wait.rank().before(place); s = s.next {
+		ahead := s.share()
+		used, smallest, passed = used+ahead.Take, smaller(smallest, ahead.Count), passed+1
+		if ahead.Mode != Slots || !d.fits(used, smallest) || passed > maxPassed {
+			return false
+		}
+	}
+	return true
+}
+
+// findPasser makes grantWaiters try the first waiter behind the head of l's queue that can be granted.
+func (m *Machine) findPasser(l *lock) {
+	for s := l.queue.head.next; s != nil && m.mayPass(l, &s.claim.wait.Request, s.claim.wait.rank()); s = s.next {
+		if m.ready(s.claim) != nil {
+			m.dirty.push(candidate{rank: s.claim.wait.rank(), lock: l, passes: true})
+			return
+		}
+	}
+}
+
+// mayBePassing reports whether a waiter's seat could be granted while an earlier waiter stays in the queue.
+// That takes a waiter for several locks: any other one is granted as soon as it has room.
+func (m *Machine) mayBePassing(s *seat) bool {
+	return m.format >= FormatAmounts && !s.claim.aside && s.share().Mode == Slots && s.lock.pool.joint > 0
+}
+
+// onlyQueued reports whether the result of blocker is a waiter.
+func (m *Machine) onlyQueued(names []string) bool {
+	for _, name := range names {
+		if l := m.locks[name]; l != nil && l.first() != nil {
+			return l.holders.head == nil
+		}
+	}
+	return false
+}
+
+// grantPassers applies the queue rule of FormatAmounts to the waiters of an earlier format.
+func (m *Machine) grantPassers() {
+	for _, c := range m.waits.claims {
+		m.markAllDirty(c)
+	}
+	m.grantWaiters()
+}

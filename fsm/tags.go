@@ -1,0 +1,155 @@
+package fsm
+
+import "math"
+
+// The methods named tagged list the optional fields of [FormatTags], by rising tag. One line both writes
+// and reads a field. A tag is never reused.
+
+func (a *Acquire) tagged(t *tags) {
+	t.flag(1, &a.Returned)
+	t.amounts(2, &a.Amounts)
+}
+
+func (d *Detail) tagged(t *tags) {
+	t.amounts(1, &d.Amounts)
+	t.numbers(2, &d.Takes)
+}
+
+func (r *Result) tagged(t *tags) {
+	t.numbers(1, &r.Takes)
+	t.flag(2, &r.Behind)
+	t.tickets(3, &r.Tickets)
+}
+
+func (e *Event) tagged(t *tags) {
+	t.numbers(1, &e.Takes)
+}
+
+func (v *turn) tagged(t *tags) {
+	t.text(1, &v.cancelledBy, MaxOwner)
+	t.number(2, (*uint64)(&v.cancelled.Node))
+	t.number(3, &v.cancelled.Seq)
+}
+
+// tags writes or reads optional fields. Each field that is not zero is a tag byte and a value. A zero byte
+// ends the list. Values have no length, because a replica must not skip a field: an unknown tag is [ErrNewer].
+type tags struct {
+	written []byte
+	reads   bool
+	r       reader
+}
+
+// tagsOf encodes the optional fields of v, without the end of the list. A call through an interface would
+// move every request and result to the heap.
+func tagsOf[T Acquire | Detail | Result | Event | turn](v *T) []byte {
+	var t tags
+	switch v := any(v).(type) {
+	case *Acquire:
+		v.tagged(&t)
+	case *Detail:
+		v.tagged(&t)
+	case *Result:
+		v.tagged(&t)
+	case *Event:
+		v.tagged(&t)
+	case *turn:
+		v.tagged(&t)
+	}
+	return t.written
+}
+
+func appendTags(b, fields []byte) []byte { return append(append(b, fields...), 0) }
+
+// tags reads the result of appendTags.
+func (r *reader) tags(tagged func(*tags)) {
+	t := tags{reads: true, r: *r}
+	tagged(&t)
+	*r = t.r
+	tag := r.byte()
+	if tag != 0 {
+		r.failNewer("the field with tag %d is not known here", tag)
+	}
+}
+
+// someTags reads a list that is left out if it is empty.
+func (r *reader) someTags(tagged func(*tags)) {
+	if len(r.b) > 0 && r.b[0] == 0 {
+		r.fail("an empty list of optional fields")
+	}
+	r.tags(tagged)
+}
+
+// begin writes or consumes the tag of a field, and says what to do with the value.
+func (t *tags) begin(tag byte, set bool) (write, read bool) {
+	switch {
+	case !t.reads && set:
+		t.written = append(t.written, tag)
+		return true, false
+	case !t.reads || len(t.r.b) == 0 || t.r.b[0] != tag:
+		return false, false
+	}
+	t.r.byte()
+	if len(t.r.b) > 0 && t.r.b[0] == 0 { // every value begins with a number or a length
+		t.r.fail("the field with tag %d is empty", tag)
+	}
+	return false, true
+}
+
+func (t *tags) flag(tag byte, v *bool) {
+	write, read := t.begin(tag, *v)
+	if write {
+		t.written = appendBool(t.written, true)
+	} else if read {
+		*v = t.r.bool()
+	}
+}
+
+func (t *tags) number(tag byte, v *uint64) {
+	write, read := t.begin(tag, *v != 0)
+	if write {
+		t.written = appendUvarints(t.written, *v)
+	} else if read {
+		*v = t.r.uvarint()
+	}
+}
+
+func (t *tags) text(tag byte, v *string, bound int) {
+	write, read := t.begin(tag, *v != "")
+	if write {
+		t.written = appendString(t.written, *v)
+	} else if read {
+		*v = t.r.text(bound, "optional text")
+	}
+}
+
+func (t *tags) numbers(tag byte, v *[]uint32) {
+	write, read := t.begin(tag, len(*v) > 0)
+	if write {
+		t.written = appendSlots(t.written, *v)
+	} else if read {
+		*v = t.r.slots()
+	}
+}
+
+func (t *tags) amounts(tag byte, v *[]Amount) {
+	write, read := t.begin(tag, len(*v) > 0)
+	if write {
+		t.written = appendUvarints(t.written, uint64(len(*v)))
+		for _, a := range *v {
+			t.written = appendUvarints(t.written, uint64(a.Take), uint64(a.Count))
+		}
+	} else if read {
+		for range t.r.count(MaxLocks, 2, "amounts") {
+			*v = append(*v, Amount{Take: uint32(t.r.upTo(MaxTake, "slots to take")), Count: uint32(t.r.upTo(math.MaxUint32, "slots"))})
+		}
+	}
+}
+
+func (t *tags) tickets(tag byte, v *[]Ticket) {
+	write, read := t.begin(tag, len(*v) > 0)
+	if write {
+		t.written = appendNumbers(t.written, *v)
+	} else if read {
+		*v = readNumbers[Ticket](&t.r)
+	}
+}

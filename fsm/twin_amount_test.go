@@ -1,0 +1,119 @@
+package fsm
+
+import (
+	"slices"
+)
+
+// addAmounts gives many requests amounts by name, and makes the commands of FormatAmounts.
+func (s *script) addAmounts(c Command) Command {
+	if !s.amounts {
+		return c
+	}
+	switch a := c.(type) {
+	case Acquire:
+		if t := a.Wants(); t.Pass.Fence != 0 || s.next(6) == 0 {
+			return a
+		}
+		a.Choice, a.Mode, a.Slots, a.Once, a.Retry, a.Age = All, a.Mode%Slots, 0, 0, false, 0
+		a.Terms = &Terms{Pass: a.Wants().Pass}
+		for _, name := range a.Locks {
+			amount := Amount{Take: uint32(1 + s.next(2)), Count: uint32(4 + s.next(8))}
+			if name == "a" || s.next(16) == 0 {
+				amount = Amount{}
+			}
+			a.Amounts = append(a.Amounts, amount)
+		}
+		return a
+	case Reserve:
+		return Extend{a.Pass, Millis(s.next(4) * 100)}
+	case NodeJoin, Renew:
+		if s.next(2) == 0 {
+			return Cancel{[]Ticket{s.table.ticket, Ticket(s.next(20))}, "root"}
+		}
+	}
+	return c
+}
+
+// narrowed returns the request that a would be if it named only one of its locks.
+func narrowed(a Acquire, name string) Acquire {
+	if i := slices.Index(a.Locks, name); a.Amounts != nil && a.Amounts[i].Take > 0 {
+		a.Mode, a.Slots, a.Terms = Slots, a.Amounts[i].Count, &Terms{Take: a.Amounts[i].Take}
+	}
+	return a
+}
+
+// asHold returns the hold that a waiter would have of one lock.
+func asHold(w Wait, name string) Hold {
+	a := narrowed(w.Request, name)
+	return Hold{Locks: []string{name}, Mode: a.Mode, Slots: a.Slots, Detail: &Detail{Numbers: make([]uint32, a.Wants().Take)}}
+}
+
+// passes reports whether w would get its slots of a lock if all earlier waiters had theirs.
+func (t *twin) passes(w Wait, name string) bool {
+	others := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) || h.Under() != 0 })
+	for _, o := range t.waits {
+		if queueOrder(o, w) < 0 && !t.away(o) && slices.Contains(o.Request.Locks, name) {
+			others = append(others, asHold(o, name))
+		}
+	}
+	return t.format >= 7 && !t.paused(name) && narrowed(w.Request, name).Mode == Slots && t.fits(w.Request, name, others...)
+}
+
+// mayPass reports whether the search for deadlocks counts the waiters ahead of w like holders.
+func (t *twin) mayPass(w Wait, name string) bool {
+	return t.format >= 7 && narrowed(w.Request, name).Mode == Slots && slices.ContainsFunc(t.waits, func(o Wait) bool {
+		return slices.Contains(o.Request.Locks, name) && wantedNames(o.Request) > 1 && narrowed(o.Request, name).Mode == Slots
+	})
+}
+
+// namedNumbers returns the numbers of a new hold that is not in slots mode.
+func (t *twin) namedNumbers(a Acquire, locks []string) Detail {
+	d := Detail{Amounts: a.Amounts}
+	for _, name := range locks {
+		one := narrowed(a, name)
+		n := map[Mode]uint32{Slots: one.Wants().Take, Exclusive: t.stored(name)}[one.Mode]
+		d.Numbers, d.Takes = append(d.Numbers, t.freeNumbers([]string{name}, n)...), append(d.Takes, n)
+	}
+	if d.Numbers == nil {
+		return Detail{}
+	}
+	return d
+}
+
+// behind reports whether the owner of a Busy result only waits.
+func (t *twin) behind(a Acquire, owner string) bool {
+	for _, name := range a.Locks {
+		if slices.ContainsFunc(t.holds, func(h Hold) bool { return slices.Contains(h.Locks, name) }) {
+			return false
+		}
+		if slices.Contains(t.queuedLocks(), name) {
+			return t.format >= 7 && !a.Block && owner == t.busy(a.Locks)
+		}
+	}
+	return false
+}
+
+func (t *twin) amountCommand(c Command) (r Result) {
+	if t.format < 7 {
+		return Result{Code: Refused}
+	}
+	switch c := c.(type) {
+	case Cancel:
+		for _, ticket := range c.Tickets {
+			if i := slices.IndexFunc(t.waits, func(w Wait) bool { return w.Ticket == ticket }); i >= 0 {
+				w := t.waits[i]
+				t.leave(w, EventWithdrawn, CauseCancelled)
+				t.events[len(t.events)-1].By, t.cancelled[claimant{w.Request.Owner, w.Request.ID}] = c.By, c.By
+				r.Tickets = append(r.Tickets, ticket)
+			}
+		}
+		t.settle()
+	case Extend:
+		r = t.reserve(c.Pass, nil)
+		if h := t.hold(c.Pass.Fence); r.Code == Done {
+			h.Limit = t.now + c.For - h.Granted
+			t.event(EventRenewed, holdEvent(*h))
+		}
+	}
+	return r
+}
