@@ -210,6 +210,14 @@ func pinAndStandIn(t *testing.T) {
 	wantErrorIs(t, standIn(), client.ErrLost)
 	wantNotice(t, must1(client.Adopt(o, grant))(t), client.CauseFailover)
 
+	// A new pin does not wait for the next renewal, which is hours away here.
+	o = options("holder", "slow")
+	var reported atomic.Bool
+	o.Failover, o.Hooks = 24*time.Hour, client.Hooks{Pinned: pinned.Load, PinnedBy: func() string { reported.Store(true); return "sudo" }}
+	holdWith(t, o)
+	pinned.Store(true)
+	await(t, time.Minute, "the report of the pin", isTrue(reported.Load))
+
 	o = options("next", "lock")
 	o.HoldLimit, o.Locks = time.Second, []string{"limited"}
 	wantErrorIs(t, client.StandIn(limited(t, 30*time.Second), o, holdWith(t, o).Grant()), client.ErrLost)
