@@ -24,10 +24,12 @@ type driver struct {
 	timer  *time.Timer // for Herd.Next; nil before the first use
 	timed  bool        // the deadline is set and watched
 	tracer *tracer     // nil outside a pause
+
+	monitors map[int]bool // caches isMonitor for our children, which are listed after each end of one
 }
 
 func newDriver(j *Job, terms herd.Terms) *driver {
-	d := &driver{job: j, epoch: time.Now()}
+	d := &driver{job: j, epoch: time.Now(), monitors: make(map[int]bool)}
 	d.Terms, d.Command = terms, j.command
 	return d
 }
@@ -53,6 +55,7 @@ func (d *driver) handle(e herd.Event) {
 func (d *driver) postTick() { d.job.post(func() { d.handle(herd.Tick{}) }) }
 
 func (d *driver) reaped(c change) {
+	delete(d.monitors, c.pid)
 	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: bySignal(c.status)})
 }
 
@@ -111,9 +114,14 @@ func (d *driver) Tree() []herd.Process { return treeOf(os.Getpid(), &d.Progress)
 func (d *driver) Children() (all []herd.Child) {
 	for _, pid := range children() {
 		c := herd.Child{PID: pid, Session: sessionOf(pid)}
+		if _, known := d.monitors[pid]; !known {
+			d.monitors[pid] = isMonitor(pid)
+		}
+		c.Monitor = d.monitors[pid]
 		if !d.Ended && pid != d.Command { // only the census needs more
 			c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
 			c.Shepherd = c.Session == pid && isShepherd(pid)
+			c.Attached = c.Monitor && isAttached(pid)
 		}
 		all = append(all, c)
 	}

@@ -32,3 +32,7 @@ func newTracer() *tracer                { return nil }
 func (*tracer) seize(herd.Process) bool { return false }
 func (*tracer) release() bool           { return true }
 func awaitStop(herd.Process)            {}
+
+// Podman runs its containers in a virtual machine here.
+func isMonitor(int) bool  { return false }
+func isAttached(int) bool { return false }

@@ -49,10 +49,10 @@ func (s *step) takeCensus() {
 	for _, child := range s.view.Children() {
 		session := child.Session
 		// If the session's leader is still below the command, the job itself works in that session.
-		// The shepherd of an inner job only looks like a daemon.
+		// The shepherd of an inner job only looks like a daemon, and so does an attached container.
 		detached := child.Leaderless || child.PID == session && !child.Shepherd
 		own := child.PID == s.Command || session == c.session || slices.Contains(c.claimed, session)
-		if !detached || own || c.detached[session] != 0 || len(c.detached) == maxDaemons {
+		if !detached || own || child.Attached || c.detached[session] != 0 || len(c.detached) == maxDaemons {
 			continue
 		}
 		c.detached[session] = cmp.Or(before[session], s.now)

@@ -14,14 +14,18 @@ const (
 	KillInterval = 20 * time.Millisecond
 	// stuckInterval replaces KillInterval after KillPatience.
 	stuckInterval = time.Second
+	// cleanupTime is how long the monitor of a killed container may take to remove it. It is less
+	// than KillPatience.
+	cleanupTime = 4 * time.Second
 )
 
 // ending is the state of a job whose processes were told to end.
 type ending struct {
-	signal  syscall.Signal // the first signal; 0 before it
-	told    map[int]bool   // the processes that have got it, if one of them was hidden
-	killAt  time.Duration  // the next round of SIGKILL
-	stuckAt time.Duration  // when the survivors count as stuck; 0 before the first round
+	signal   syscall.Signal // the first signal; 0 before it
+	told     map[int]bool   // the processes that have got it, if one of them was hidden
+	killAt   time.Duration  // the next round of SIGKILL
+	stuckAt  time.Duration  // when the survivors count as stuck; 0 before the first round
+	monitors []int          // the sessions that SIGKILL spares for cleanupTime
 }
 
 func (e Reaped) apply(s *step) {
@@ -43,6 +47,7 @@ func (s *step) countRest() {
 		left := s.view.Children()
 		s.Empty = len(left) == 0
 		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
+		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Monitor && !s.isDaemon(c.Session) })
 	}
 }
 
@@ -97,11 +102,12 @@ func (s *step) abort() {
 	s.kill()
 }
 
-// endRest ends the processes that a command has left running, if Terms.Rest asks for that.
+// endRest ends the processes that a command has left running, if Terms.Rest asks for that. A
+// container is ended too: if its client was killed during its start, it would wait for ever.
 func (s *step) endRest() {
 	switch {
 	case !s.CutShort() || !s.Working || s.ending.signal != 0:
-	case s.Rest == EndRest:
+	case s.Rest == EndRest, s.Rest == AwaitRest && s.hasContainer && !s.WaitAll:
 		s.end(syscall.SIGTERM, s.Grace)
 	case s.Rest == KillRest && (!s.WaitAll || s.alone):
 		s.Daemons = nil
@@ -161,6 +167,11 @@ func (s *step) killWhenDue() {
 	}
 	if e.stuckAt == 0 { // counted from now, because this process may have been stopped
 		e.stuckAt = s.now + KillPatience
+		for _, c := range s.view.Children() {
+			if c.Monitor && c.PID == c.Session {
+				e.monitors = append(e.monitors, c.Session)
+			}
+		}
 	}
 	e.killAt, s.Stuck = s.now+KillInterval, s.due(e.stuckAt)
 	if s.Stuck {
@@ -171,6 +182,8 @@ func (s *step) killWhenDue() {
 	workers := s.workers()
 	if s.Held {
 		slices.Reverse(workers)
+	} else if !s.due(e.stuckAt - KillPatience + cleanupTime) {
+		workers = slices.DeleteFunc(workers, func(p Process) bool { return slices.Contains(e.monitors, p.Session) })
 	}
 	s.send(syscall.SIGKILL, workers...)
 }

@@ -36,6 +36,8 @@ type Child struct {
 	PID, Session int
 	Leaderless   bool // the leader of its session has ended
 	Shepherd     bool // it is the shepherd of an inner job
+	Monitor      bool // it is the parent of a container of Podman, and cleans up after it
+	Attached     bool // a client is attached to that container
 }
 
 // State is the result of [View.State].

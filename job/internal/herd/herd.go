@@ -9,10 +9,11 @@ import (
 type Herd struct {
 	Terms
 	Progress
-	alone  bool // the wrapper or the shepherd was killed
-	census census
-	ending ending
-	pause  pause
+	alone        bool // the wrapper or the shepherd was killed
+	hasContainer bool // after Ended: a container is left that is not a daemon
+	census       census
+	ending       ending
+	pause        pause
 }
 
 // Terms say how a job ends. job.Options explains the fields.

@@ -17,11 +17,11 @@ const (
 // simProcess is a process of a simulated host.
 type simProcess struct {
 	Process
-	untraceable bool
-	stubborn    bool // it ignores all signals that it can
-	shepherd    bool
-	busy        bool // it is in a system call, so it neither stops nor can be released
-	forksOnStop bool // it forks just before it is seized
+	untraceable                 bool
+	stubborn                    bool // it ignores all signals that it can
+	shepherd, monitor, attached bool
+	busy                        bool // it is in a system call, so it neither stops nor can be released
+	forksOnStop                 bool // it forks just before it is seized
 
 	seized, stopped bool
 	stopping        bool // it is on its way to a stop, and can still see a child stop
@@ -192,7 +192,7 @@ func (h *host) Late() bool         { return h.late }
 func (h *host) Children() (children []Child) {
 	for _, p := range h.all {
 		if p.Parent == reaper {
-			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd})
+			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached})
 		}
 	}
 	for _, z := range h.zombies {

@@ -34,7 +34,7 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, stubborn, shepherd, busy and forks: see simProcess. The output has the events that cause
+// barred, stubborn, shepherd, monitor, attached, busy and forks: see simProcess. The output has the events that cause
 // actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -79,6 +79,7 @@ func traitsOf(has func(string) bool) simProcess {
 	return simProcess{
 		Process:     Process{Hidden: has("hidden"), Barred: has("barred")},
 		untraceable: has("untraceable"), stubborn: has("stubborn"), shepherd: has("shepherd"), busy: has("busy"), forksOnStop: has("forks"),
+		monitor: has("monitor"), attached: has("attached"),
 	}
 }
 
