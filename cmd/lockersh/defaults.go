@@ -24,7 +24,7 @@ type defaultRule struct {
 var defaultRules = map[string]defaultRule{
 	"local": {}, "connect-tries": {}, "connect-delay": {},
 	"timeout": {}, "busy-status": {}, "priority": {}, "fail-on-deadlock": {}, "quiet": {},
-	"lease": {}, "failover": {}, "on-lost": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {},
+	"lease": {}, "failover": {}, "on-lost": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {}, "docker": {},
 
 	"hold":             {commandOnly: true}, // the process would lose its lock without notice
 	"verbose":          {commandOnly: true}, // its lines would mix with the output of --fence-fd 1

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"time"
@@ -36,18 +37,26 @@ func (s *settings) readFailover(r *raw, hasPID bool) error {
 
 // setDeadlineHooks makes each renewal of a hold move the deadline of its job. With --failover, the job
 // pauses when a quarter of the time is left.
-func setDeadlineHooks(o *client.Options, j *job.Job) {
+func setDeadlineHooks(o *client.Options, j *job.Job, c *containers) {
 	margin := max(leaseMargin(o.Lease), o.Failover/4)
-	o.Hooks.Renewed = func(until time.Duration) { j.Extend(until - margin) }
-	o.Hooks.Pinned = j.Pinned
+	o.Hooks.Renewed = func(until time.Duration) {
+		j.Extend(until - margin)
+		c.extend(until - margin)
+	}
+	o.Hooks.PinnedBy = func() string { return pinnedBy(j, c) }
+	o.Hooks.Pinned = func() bool { return pinnedBy(j, c) != "" }
 }
 
-func (s *settings) reportPause(j *job.Job, paused bool) {
+func (s *settings) reportPause(j *job.Job, c *containers, paused bool) {
 	if !paused {
 		s.notice("the job still has the lock %s, and goes on", s.shownNames())
 		return
 	}
-	if pin := j.PinnedBy(); pin != "" {
+	pin := cmp.Or(j.PinnedBy(), c.unpaused())
+	if clients := findClients(j, c); len(clients) > 0 {
+		pin = "the work of " + clients[0].Name
+	}
+	if pin != "" {
 		s.notice("no contact with the cluster; the job of the lock %s may work on in part, because lockersh has no control of %s; any other process of it waits for the cluster", s.shownNames(), transport.Printable(pin))
 		return
 	}

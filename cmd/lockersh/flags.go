@@ -157,6 +157,8 @@ type settings struct {
 	process int32 // the process that gets the lock; 0 if the command gets it
 	release bool
 
+	docker, dockerIsDefault bool
+
 	namesProcess bool     // the command line has --for
 	shells       lineage  // with --for: see findLineage
 	warnings     []string // about a command line that may not do what the user means
@@ -228,6 +230,7 @@ type raw struct {
 	local, quiet           bool
 	onceRetry, reentrant   bool
 	ignoreDefaults         bool
+	docker                 bool
 	failOnDeadlock         bool
 	priority, busyStatus   int
 	onLostRun, command     string
@@ -274,6 +277,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.wait, "checkpoint-wait", "if the command catches signal 40 or 41, how long to wait until it requests its checkpoint")
 	fs.BoolVar(&r.waitAll, "wait-all", false, "hold the lock until all processes that the command has started have ended, including daemons")
 	fs.VarPF(&r.killRest, "kill-rest", "", "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace; --kill-rest=always does that after any end, and to daemons too").NoOptDefVal = "true"
+	fs.BoolVar(&r.docker, "docker", false, "the containers that the command starts and attaches to are part of the job: they keep the lock, and are paused and ended with the job")
 	fs.BoolVar(&r.exec, "exec", false, "run the command in the process of lockersh, as IPC::Locker does")
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
 	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
@@ -292,7 +296,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)
-	getopt.Later(fs, "failover", "take", "ticket", "reason", "newest", "replace", "print-env")
+	getopt.Later(fs, "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "docker")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -312,7 +316,12 @@ func parseArgs(args []string) (*settings, error) {
 	case s.ignoreDefaults:
 		return s, nil
 	default:
-		return at.addDefaults(s, args)
+		explicit := s.docker
+		s, err = at.addDefaults(s, args)
+		if err == nil {
+			s.dockerIsDefault = !explicit
+		}
+		return s, err
 	}
 }
 
@@ -325,6 +334,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
+	s.docker = r.docker
 	s.config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil
@@ -426,6 +436,9 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
+	if r.docker && (r.exec || s.batch != nil) {
+		return errors.New("--docker cannot be used with --exec or checkpoints: lockersh has to keep running, and cannot save a container")
+	}
 	err = s.readRest(r)
 	if err != nil {
 		return err
@@ -445,6 +458,8 @@ func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) 
 	switch {
 	case len(words) > 0:
 		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
+	case r.docker:
+		return errors.New("--docker needs a command, but --for and --release run no command")
 	case r.exec || r.waitAll || r.killRest.on:
 		return errors.New("--kill-rest, --exec and --wait-all need a command, but --for and --release run no command")
 	case r.lease > 0:

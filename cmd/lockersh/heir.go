@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/local"
@@ -42,6 +43,8 @@ type keptLock struct {
 	// MustRelease says that the end of the process cannot replace a release: no node watches the
 	// process, or --once-retry needs the exit status.
 	MustRelease bool
+	Docker      *docker.Setup // nil without a relay
+	containers  *containers   // decode makes it from Docker
 
 	// Only the keeper needs these.
 	ID         string // the mark of the command's processes: see newID
@@ -75,6 +78,9 @@ func (k *keptLock) decode(text []byte) error {
 	if err := json.Unmarshal(text, k); err != nil {
 		return err
 	}
+	if k.Docker != nil {
+		k.containers = &containers{Setup: *k.Docker}
+	}
 	files := transport.ListFromUTF8(k.Keys[:])
 	clientconfig.Pin(clientconfig.Config{
 		Servers: transport.ListFromUTF8(k.Servers),
@@ -95,7 +101,7 @@ func (k *keptLock) hold(j *job.Job) (client.Options, client.Grant) {
 		o.Dial = local.Dial
 	}
 	if j != nil && k.Failover > 0 {
-		setDeadlineHooks(&o, j)
+		setDeadlineHooks(&o, j, k.containers)
 	}
 	return o, client.Grant{Locks: o.Locks, Fence: k.Fence, ID: k.Request, Since: k.Since, Slots: k.Slots}
 }
@@ -121,6 +127,7 @@ func inherit(j *job.Job, will []byte) {
 	defer flushMessages()
 	err := k.decode(will)
 	if err == nil {
+		k.containers.order(docker.Order{End: syscall.SIGTERM, Ending: true}) // no server may be in reach
 		l, err = k.adopt(j)
 	}
 	switch {
@@ -134,7 +141,8 @@ func inherit(j *job.Job, will []byte) {
 		if k.MustRelease {
 			r.patience = longReleaseTime
 		}
-		r.lossKnown = j.Losing()
+		r.containers, r.lostSignal, r.lossKnown = k.containers, k.LostSignal, j.Losing()
+		r.cutShort(syscall.SIGTERM, true)
 		r.keep()
 		r.onLost.wait(nil)
 	}

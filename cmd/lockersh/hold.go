@@ -38,13 +38,13 @@ func runAsChild(s *settings) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
-	r := &lockedJob{patience: releaseTime, grace: s.job.Grace, onLost: lostHook{command: s.onLostRun}}
+	r := &lockedJob{patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
 	signals := s.batch.notify(s, r.paused.Load)
 	s.job.Shepherd = true
 	if s.locker.Failover > 0 {
 		s.job.Pause = func(paused bool) {
 			r.paused.Store(paused)
-			s.reportPause(r.job, paused)
+			s.reportPause(r.job, r.containers, paused)
 		}
 	}
 	if err := checkTree(); err != nil {
@@ -53,6 +53,11 @@ func runAsChild(s *settings) (code int, err error) {
 	if r.job, err = job.Prepare(s.job); err != nil {
 		return job.StartCode(err), err
 	}
+	r.containers, err = s.startRelay(r.job)
+	if err != nil {
+		r.job.Abandon()
+		return exitUnavailable, err
+	}
 	if code, err := r.takeLock(s, signals); err != nil {
 		r.job.Abandon()
 		return code, err
@@ -60,6 +65,7 @@ func runAsChild(s *settings) (code int, err error) {
 	// If the shepherd is killed, our copy of the anchor keeps the hold until we have released it.
 	defer func() { _ = r.anchor.Close() }()
 	hasJob.Store(true)
+	r.cancels = notifyCancels()
 	if code, err := r.start(s, signals); err != nil {
 		return code, err
 	}
@@ -82,7 +88,7 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		o.PID = os.Getpid() // this system has no shepherds, and the hold must outlast the command
 	}
 	o.Notice = s.endingTime()
-	setDeadlineHooks(o, r.job)
+	setDeadlineHooks(o, r.job, r.containers)
 	if r.lock, err = client.New(*o); err != nil {
 		return exitUsage, misuse{err}
 	}
@@ -93,6 +99,9 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		o.Hooks.Renewed(r.lock.Grant().Since + term)
 	}
 	will := s.describe(r.lock, o.PID)
+	if r.containers != nil {
+		will.Docker = &r.containers.Setup
+	}
 	r.job.Bequeath(will.encode())
 	if err := writeFence(s.fenceFD, r.lock.Fence()); err != nil {
 		release(r.lock)
@@ -117,7 +126,8 @@ func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err 
 		inherited = nil // CRIU cannot save the connection
 	}
 	undo := sync.OnceFunc(func() { release(r.lock) })
-	if err = r.job.OpenOrUndo(s.environment(r.lock, newID(), r.job.PID()), inherited, undo); err == nil {
+	err = r.job.OpenOrUndo(append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...), inherited, undo)
+	if err == nil {
 		return 0, nil
 	}
 	undo()

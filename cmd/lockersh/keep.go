@@ -8,11 +8,13 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -27,6 +29,8 @@ const (
 	lastNaming  = 5 * time.Second
 	// maxNamed is how many processes a message names.
 	maxNamed = 8
+	// lastSignal is the highest signal of Linux.
+	lastSignal = 64
 	// notableTime is the processor time of a job from which lockersh delays its exit to report it.
 	notableTime = 500 * time.Millisecond
 	// cutOffReleaseTime replaces releaseTime for a job that has ended without contact to the cluster.
@@ -46,6 +50,15 @@ type lockedJob struct {
 	anchor   *os.File // nil if no node watches the job
 	warn     func()   // if not nil, it is called before the job is ended after a loss
 
+	// See docker.go and handoff.go.
+	containers *containers
+	lostSignal syscall.Signal                 // --on-lost
+	anyEnd     bool                           // --kill-rest=always
+	cancels    <-chan os.Signal               // nil in the shepherd
+	endSignal  syscall.Signal                 // the first signal for the containers; 0 until the job is cut short
+	client     atomic.Pointer[handoff.Client] // one that ran at the last look
+	abandoned  *handoff.Client                // one that ran when the job was cut short
+
 	mustRelease bool // see keptLock.MustRelease
 	lossKnown   bool // the loss has been reported
 }
@@ -58,6 +71,7 @@ func (r *lockedJob) names() string {
 // the job to the shepherd. The code of the result is the exit status of lockersh.
 func (r *lockedJob) keep() job.Exit {
 	exit, left := r.watch()
+	r.reportAbandoned()
 	if left {
 		return exit
 	}
@@ -97,20 +111,34 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 	if watched || r.heir {
 		duties.Go(func() { r.renewAnchor(ctx) })
 	}
-	duties.Go(func() { r.describeRest(ctx) })
+	duties.Go(func() {
+		r.nameContainers(ctx)
+		r.describeRest(ctx)
+	})
+	duties.Go(func() { r.watchClients(ctx) })
 	var leaveAt <-chan time.Time
 	for lost, said := r.lock.Lost(), r.heir; ; {
 		select {
 		case <-r.job.Done():
-			return r.job.Wait(), false
+			exit = r.job.Wait()
+			if exit.Lost || exit.Code > 128 && exit.Code <= 128+lastSignal || len(r.cancels) > 0 {
+				r.cutShort(syscall.SIGTERM, true)
+			} else if r.anyEnd {
+				r.endSignal = syscall.SIGTERM
+			}
+			return r.awaitContainers(exit, lost)
+		case sig := <-r.cancels:
+			r.cutShort(syscall.SIGTERM, sig == syscall.SIGTERM)
 		case loss := <-lost:
 			lost, leaveAt = nil, nil
 			r.reportLoss(loss)
 			if r.warn != nil {
 				r.warn()
 			}
+			r.cutShort(r.lostSignal, true)
 			r.job.Lost()
 		case exit = <-r.job.Lingers():
+			r.cutShort(syscall.SIGTERM, true)
 			// Our caller expects us to end with the command. But the end of a service or a container
 			// then kills the shepherd too, and only a node would free the lock. So without a node, we
 			// stay until a further signal comes.
@@ -175,9 +203,12 @@ func (r *lockedJob) reportRest(exit job.Exit) {
 	}
 }
 
-// running names the job's processes for a message.
+// running names the job's processes and containers for a message.
 func (r *lockedJob) running() string {
-	all := r.job.Running()
+	return listNames(append(r.containers.report().Work, r.job.Running()...))
+}
+
+func listNames(all []string) string {
 	text := transport.Printable(strings.Join(all[:min(len(all), maxNamed)], ", "))
 	if len(all) > maxNamed {
 		text += fmt.Sprintf(" and %d more", len(all)-maxNamed)

@@ -4,15 +4,12 @@
 package batch
 
 import (
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/product"
 )
 
 const (
@@ -77,16 +74,9 @@ func FileName(lock string) (string, error) {
 // Find returns the path of [Program]. It looks beside the running program first, and then in
 // PATH.
 func Find() (string, error) {
-	own, err := os.Executable()
+	path, err := product.FindPart(Program)
 	if err != nil {
-		return "", fmt.Errorf("find the directory of lockersh: %w", err)
-	}
-	path, err := exec.LookPath(filepath.Join(filepath.Dir(own), Program))
-	if errors.Is(err, os.ErrNotExist) {
-		path, err = exec.LookPath(Program)
-	}
-	if err != nil {
-		return "", fmt.Errorf("cannot run the program that makes checkpoints: %w: install %s beside lockersh", err, Program)
+		return "", fmt.Errorf("cannot run the program that makes checkpoints: %w", err)
 	}
 	return path, nil
 }

@@ -3,11 +3,15 @@ package explain
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/transport"
 )
+
+// WithCommand begins the KeptBy of a hold whose command still runs.
+const WithCommand = "its command and "
 
 // Name takes a name as the HTTP API sends it, and returns it in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }
@@ -39,10 +43,13 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		switch {
 		case h.Suspended != nil:
 			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
-		case h.KeptBy != "":
+		case h.KeptBy != "" && !strings.HasPrefix(h.KeptBy, WithCommand):
 			say("  its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 		case h.Command != "":
 			say("  its command is %s", transport.Printable(h.Command))
+		}
+		if parts, ok := strings.CutPrefix(h.KeptBy, WithCommand); ok {
+			say("  its job includes %s", Name(parts))
 		}
 		switch {
 		case h.Pinned:

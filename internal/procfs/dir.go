@@ -50,6 +50,12 @@ func (d Dir) Argv0() string {
 	return word
 }
 
+// Args returns the words of the command line that are not empty. There are none if it cannot be read.
+func (d Dir) Args() []string {
+	text, _ := d.read("cmdline", maxFile)
+	return strings.FieldsFunc(text, func(r rune) bool { return r == 0 })
+}
+
 // Environ returns the NAME=VALUE entries that the process was started with (proc_pid_environ(5)).
 // There are none for a zombie, and for a moment during execve(2). The sequence is never nil.
 func (d Dir) Environ() (iter.Seq[string], error) {

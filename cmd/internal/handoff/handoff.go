@@ -1,0 +1,96 @@
+// Package handoff finds the processes of a job that hand work to something outside the job: a Docker
+// engine, sshd or Kubernetes. That work goes on when the job is paused or killed.
+//
+// The package goes by the names and arguments of the usual programs. It misses a library that does
+// the same.
+package handoff
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// Kind says where a [Client] sends its work.
+type Kind int
+
+const (
+	none Kind = iota
+	Docker
+	SSH
+	Kubernetes
+)
+
+// Client is a process that hands work off.
+type Client struct {
+	Kind Kind
+	Name string // such as "ssh (4711)"
+}
+
+var kinds = map[string]Kind{"docker": Docker, "docker-compose": Docker, "ssh": SSH, "kubectl": Kubernetes}
+
+// Find lists the clients below the process root. It leaves out Docker clients that use the
+// DOCKER_HOST relay, unless that is empty.
+func Find(root int, relay string) (clients []Client) {
+	childrenOf, seen := procfs.ChildLister(), make(map[int]bool)
+	for next := []int{root}; len(next) > 0; next = next[1:] {
+		pid, dir := next[0], procfs.Of(next[0])
+		stat, err := dir.Stat()
+		if err != nil || seen[pid] {
+			continue
+		}
+		seen[pid] = true
+		children, _ := childrenOf(dir)
+		next = append(next, children...)
+		kind := kinds[stat.Name()]
+		if kind == none {
+			continue
+		}
+		host, _ := dir.Getenv("DOCKER_HOST")
+		if handsOff(kind, dir.Args(), relay != "" && host == relay) {
+			clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", stat.Name(), pid)})
+		}
+	}
+	return clients
+}
+
+var (
+	// The remote side of these connections ends with them, or holds the lock as a guest.
+	harmlessCommand = regexp.MustCompile(`git-(upload|receive|lfs)-|rsync\S* --server|\bscp( -\w+)* -[tf] | sftp$|\[mux\]|\blockersh\b.* --ticket`)
+	// These options of ssh run no command.
+	noCommand = regexp.MustCompile(`^-[46AaCfgnqTtvXx]*[NWOG]`)
+	// These options of docker overrule DOCKER_HOST.
+	otherEngine = regexp.MustCompile(`^(-H|-c|--host|--context)`)
+)
+
+func handsOff(kind Kind, args []string, hasRelay bool) bool {
+	switch {
+	case len(args) == 0: // it is ending
+		return false
+	case kind == SSH:
+		return !harmlessCommand.MatchString(strings.Join(args, " ")) &&
+			!slices.ContainsFunc(leadingOptions(args, 1, "-B -b -c -D -E -e -F -I -i -J -L -l -m -o -p -R -S -w"), noCommand.MatchString)
+	case kind == Docker && hasRelay:
+		return slices.ContainsFunc(leadingOptions(args, 0, "--config -l --log-level --tlscacert --tlscert --tlskey"), otherEngine.MatchString)
+	}
+	return true
+}
+
+// leadingOptions returns the options of a program, without those of the command that it runs. That
+// command follows so many operands. withValue lists the options whose value is the next word.
+func leadingOptions(args []string, operands int, withValue string) (options []string) {
+	for i := 1; i < len(args) && operands >= 0; i++ {
+		switch {
+		case slices.Contains(strings.Fields(withValue), args[i]):
+			i++
+		case strings.HasPrefix(args[i], "-"):
+			options = append(options, args[i])
+		default:
+			operands--
+		}
+	}
+	return options
+}

@@ -1,0 +1,116 @@
+// Lockersh-docker makes the containers of a job part of that job. Only lockersh --docker starts it.
+//
+// It is a relay between the job and the Docker engine. It passes every request on, and notes each
+// container that the job both starts and attaches to, and each attached exec (proxy.go). It pauses
+// and ends this work as lockersh orders (relay.go, work.go). lockersh releases its lock only when the
+// relay reports that no work is left.
+//
+// # Invariants
+//
+//   - Work is written to the job's directory before the engine hears of its start.
+//   - Work counts as ended only when the engine says so, and no start of it is under way.
+//   - The relay never stops or pauses a container that the job did not start.
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/threads"
+)
+
+const usage = `lockersh-docker is a part of lockersh. Install it in the same directory as lockersh. Only
+lockersh --docker starts it: see lockersh --help.
+`
+
+const (
+	// relayName is the name of the running relay. It lacks "lockersh", so that a kill by that name spares it.
+	relayName = "job-docker"
+	// spareThreads serve system calls: the relay waits for two processes, and writes its notes.
+	spareThreads = 5
+
+	exitUsage    = 64
+	exitInternal = 70
+)
+
+var program = getopt.Program{Name: docker.Program}
+
+func main() {
+	var setup docker.Setup
+	err := json.Unmarshal([]byte(os.Getenv(docker.SetupVariable)), &setup)
+	switch {
+	case len(os.Args) == 2 && os.Args[1] == "--version":
+		os.Exit(program.Print("Version: " + product.Version + "\n"))
+	case len(os.Args) == 2 && os.Args[1] == "--help":
+		os.Exit(program.Print(usage))
+	case err != nil || setup.Dir == "":
+		fmt.Fprint(os.Stderr, usage)
+		os.Exit(exitUsage)
+	case os.Args[0] == relayName:
+		err = serve(setup)
+	default:
+		err = launch(setup)
+	}
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "%s: %v\n", docker.Program, err)
+		os.Exit(exitInternal)
+	}
+}
+
+// launch starts the relay in the background, with its two sockets and the locked directory as the
+// descriptors 3 to 5. The lock excludes a second relay, and keeps systemd-tmpfiles away (tmpfiles.d(5)).
+func launch(setup docker.Setup) error {
+	dir, err := os.Open(setup.Dir)
+	if err == nil {
+		err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot lock %s: %w", setup.Dir, err)
+	}
+	_ = os.Remove(setup.JobSocket()) // a killed relay leaves it
+	job, jobErr := listen(setup.JobSocket())
+	orders, ordersErr := listen(setup.OrderSocket())
+	if err := cmp.Or(jobErr, ordersErr); err != nil {
+		return err
+	}
+	relay := exec.Cmd{
+		Path: procfs.Self.Path("exe"), Args: []string{relayName}, Env: threads.Environ(relayName), Dir: "/",
+		ExtraFiles: []*os.File{job, orders, dir},
+	}
+	return relay.Start()
+}
+
+func listen(path string) (*os.File, error) {
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
+	if err != nil {
+		return nil, err
+	}
+	return l.File()
+}
+
+// serve is the relay. Its goroutines end with the process.
+func serve(setup docker.Setup) error {
+	// A service manager signals all processes of a job. Only lockersh decides what that means.
+	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
+	threads.Reserve(spareThreads)
+	job, jobErr := net.FileListener(os.NewFile(3, "job"))
+	orders, ordersErr := net.FileListener(os.NewFile(4, "orders"))
+	r, err := newRelay(setup)
+	if err := cmp.Or(jobErr, ordersErr, err); err != nil {
+		return err
+	}
+	go r.serveJob(job)
+	go r.serveOrders(orders)
+	r.outliveOwners()
+	return os.RemoveAll(setup.Dir)
+}

@@ -1,0 +1,210 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// relayInterval is the longest time between two questions to the relay.
+	relayInterval = time.Second
+	// quietTime is how long containers may outlast the command, before lockersh says so.
+	quietTime = time.Second
+	// maxTempDir leaves room for our names in the 107 bytes of a socket's path (unix(7)).
+	maxTempDir = 60
+)
+
+// containers is lockersh's side of the relay of --docker: see the program lockersh-docker. Without
+// that option it is nil, which all methods accept.
+type containers struct {
+	docker.Setup
+	until      atomic.Int64 // the latest deadline; every order repeats it
+	restarting sync.Mutex
+}
+
+// startRelay starts the relay for a job that is prepared. As a default, --docker does nothing on a
+// host without an engine.
+func (s *settings) startRelay(j *job.Job) (*containers, error) {
+	if !s.docker {
+		return nil, nil
+	}
+	c := &containers{Setup: docker.Setup{Owners: []int{os.Getpid(), j.PID()}, Grace: s.job.Grace, Pause: s.locker.Failover > 0}}
+	var err error
+	c.Engine, err = docker.FindEngine()
+	if err != nil && s.dockerIsDefault {
+		return nil, nil
+	}
+	if err == nil {
+		c.Program, err = product.FindPart(docker.Program)
+	}
+	if err == nil {
+		c.Dir, err = os.MkdirTemp(socketDir(), "lockersh-docker-")
+	}
+	if err == nil {
+		err = c.launch()
+	}
+	if err != nil {
+		_ = os.RemoveAll(c.Dir)
+		return nil, fmt.Errorf("--docker: %w", err)
+	}
+	return c, nil
+}
+
+// socketDir returns TMPDIR if that path suits both a socket and the URL in DOCKER_HOST.
+func socketDir() string {
+	dir := os.TempDir()
+	unfit := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("%?#", r) }
+	if len(dir) > maxTempDir || !filepath.IsAbs(dir) || strings.ContainsFunc(dir, unfit) {
+		return "/tmp"
+	}
+	return dir
+}
+
+// launch starts the relay outside the job, so that it outlasts every signal to the job.
+func (c *containers) launch() error {
+	setup, _ := json.Marshal(c.Setup) // cannot fail for these types
+	err := job.RunAside(`exec "$LOCKER_RELAY"`, []string{"LOCKER_RELAY=" + c.Program, docker.SetupVariable + "=" + string(setup)})
+	if err != nil {
+		return fmt.Errorf("cannot start %s: %w", docker.Program, err)
+	}
+	return nil
+}
+
+// host returns the job's DOCKER_HOST.
+func (c *containers) host() string {
+	if c == nil {
+		return ""
+	}
+	return "unix://" + c.JobSocket()
+}
+
+// environment returns the changes that send the job's Docker clients to the relay.
+func (c *containers) environment() []string {
+	if c == nil {
+		return nil
+	}
+	return []string{"DOCKER_HOST=" + c.host(), "DOCKER_CONTEXT"}
+}
+
+// order gives the relay an order, and replaces a relay that was killed. Without an answer, containers
+// count as running.
+func (c *containers) order(o docker.Order) docker.Report {
+	if c == nil {
+		return docker.Report{}
+	}
+	o.Until = time.Duration(c.until.Load())
+	c.restarting.Lock()
+	defer c.restarting.Unlock()
+	report, err := c.Send(o)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		_ = c.launch() // the next line tells
+		report, err = c.Send(o)
+	}
+	if err != nil {
+		const all = "the job's containers"
+		return docker.Report{Work: []string{all}, Pin: all, Unpaused: all, Trouble: fmt.Sprint("the relay job-docker does not answer: ", err)}
+	}
+	return report
+}
+
+func (c *containers) report() docker.Report { return c.order(docker.Order{}) }
+
+// extend moves the deadline of the containers, and does not block.
+func (c *containers) extend(until time.Duration) {
+	if c != nil {
+		c.until.Store(int64(until))
+		go c.report() // ends within docker.OrderTime of its turn
+	}
+}
+
+// unpaused gives the engine a moment to pause the containers, and names one that it has not paused.
+func (c *containers) unpaused() string {
+	for until := time.Now().Add(docker.OrderTime); ; time.Sleep(firstNaming) {
+		if report := c.report(); report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
+			return report.Unpaused
+		}
+	}
+}
+
+// nameContainers tells the cluster of the job's containers while the command runs.
+func (r *lockedJob) nameContainers(ctx context.Context) {
+	for named := ""; r.containers != nil; {
+		select {
+		case <-time.After(relayInterval):
+		case <-r.job.Ended():
+			return
+		case <-ctx.Done():
+			return
+		}
+		names := listNames(r.containers.report().Work)
+		if names != "" {
+			names = explain.WithCommand + names
+		}
+		if names == named {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, relayInterval)
+		err := r.lock.KeptBy(limited, names)
+		cancel()
+		if err == nil || errors.Is(err, client.ErrUnsupported) {
+			named = names
+		}
+	}
+}
+
+// awaitContainers is the part of watch after the end of the job's processes. At the second signal that
+// cancels the job, it leaves the containers to the shepherd.
+func (r *lockedJob) awaitContainers(exit job.Exit, lost <-chan client.Loss) (_ job.Exit, left bool) {
+	since, said := time.Now(), ""
+	for pause := time.Millisecond; ; pause = min(2*pause, firstNaming+time.Since(since)/10, relayInterval) {
+		report := r.containers.order(docker.Order{End: r.endSignal, Close: true})
+		if len(report.Work) == 0 {
+			return exit, false
+		}
+		if exit.Lost && time.Since(since) > r.containers.Grace+killTime/2 {
+			exit.Left += len(report.Work)
+			return exit, false
+		}
+		if line := r.containersLine(report); line != said && !exit.Lost && time.Since(since) > quietTime {
+			fmt.Fprintln(stderr, line)
+			said = line
+		}
+		select {
+		case <-time.After(pause):
+		case loss := <-lost:
+			lost, exit.Lost, since = nil, true, time.Now()
+			r.reportLoss(loss)
+			r.cutShort(r.lostSignal, true)
+		case <-r.cancels:
+			left = r.endSignal != 0 && said != "" && r.job.Leave()
+			if left {
+				return exit, true
+			}
+			r.cutShort(syscall.SIGTERM, true)
+		}
+	}
+}
+
+func (r *lockedJob) containersLine(report docker.Report) string {
+	line := fmt.Sprintf("lockersh: the lock %s lasts until the end of %s", r.names(), listNames(report.Work))
+	if report.Trouble != "" {
+		line += "; " + transport.Printable(report.Trouble) + "; repair that, or use lockctl break"
+	}
+	return line
+}
