@@ -25,7 +25,7 @@ func (srv *server) watchHangs() {
 	}
 }
 
-func (srv *server) diskHangs() bool { return srv.disk.Working().Err() != nil }
+func (srv *server) diskHangs() bool { return srv.disk != nil && srv.disk.Working().Err() != nil }
 
 // serveUntilHang calls serveTerm, and ends the term early if the disk hangs. ctx ends with Raft's term.
 //
