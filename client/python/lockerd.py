@@ -2096,6 +2096,7 @@ class _Toml:
     Numbers and booleans become None, because only lockersh has a use for them.
     """
 
+    _MAX_DEPTH = 8  # each entry stores its full key
     _GAP = r"(?:[ \t\n]|#.*)*"  # with line ends and comments
     _STRING = r'"""\n?((?:[^\\]|\\[\s\S])*?)"""|"((?:[^"\\\n]|\\.)*)"' r"|'''\n?([\s\S]*?)'''|'([^'\n]*)'"
 
@@ -2135,6 +2136,8 @@ class _Toml:
         while not keys or self._take(r"\."):
             bare = self._take("([A-Za-z0-9_-]+)")
             keys.append(bare[1] if bare else self._string('a line looks like: key = "text"'))
+            if len(keys) > self._MAX_DEPTH:
+                self._fail(f"keys are nested more than {self._MAX_DEPTH} deep")
         if not self._take(end):
             self._fail(f'expected {end[-1]}; a line looks like: key = "text"')
         return keys

@@ -46,6 +46,10 @@ class Config(unittest.TestCase):
         self.assertEqual(self.servers(), ["/socket"])
         self.assertEqual(self.servers("option:1"), [("option", 1)])
 
+    def test_deep_keys_are_refused(self) -> None:
+        self.own.write_text("[lockersh" + ".a" * 9000 + "]")
+        self.assertRaisesRegex(ValueError, "line 1: keys are nested", self.servers)
+
     def test_damaged_files_are_read_as_tomllib_does_or_refused_with_one_line(self):
         try:
             import tomllib
