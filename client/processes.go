@@ -141,6 +141,11 @@ func (w *processWatch) read(ctx context.Context, l *Locker, c *conn) error {
 			return fromFault(r.Status.Fault)
 		case r.Kind == transport.ReplyProcess:
 			w.note(r.Process)
+		case r.Kind == transport.ReplyPong:
+			leave := l.seekHome(c.at)
+			if leave {
+				return again("lock server %v: %w", c.at, errOvertaken)
+			}
 		}
 	}
 	return nil

@@ -22,6 +22,7 @@ func (h *Hold) Due() Millis { return h.troubles().due }
 func (h *Hold) PinnedBy() string { return h.troubles().pinnedBy }
 
 func (h *Hold) setOrphaned(at *Millis) { h.setTrouble(trouble{at, h.KeptBy(), h.Due(), h.PinnedBy()}) }
+
 func (h *Hold) setKeptBy(text string) {
 	h.setTrouble(trouble{h.Orphaned(), text, h.Due(), h.PinnedBy()})
 }
