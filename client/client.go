@@ -214,6 +214,7 @@ func (c *Client) terms(name string, options []Option) (Options, error) {
 	if o.Try && o.Once == 0 {
 		o.ConnectPatience = tryPatience
 	}
+	o.addPools()
 	err := o.validate()
 	return o, err
 }

@@ -52,6 +52,9 @@ var (
 	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.
 	ErrReplaced = errors.New("replaced")
 
+	// ErrCancelled is returned by Lock when lockctl cancel has dropped the request. The error's text names the user.
+	ErrCancelled = errors.New("the request was cancelled")
+
 	// ErrStale is returned for a ticket whose reservation has ended, or is for another lock.
 	ErrStale = errors.New("the ticket is not valid")
 

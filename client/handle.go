@@ -20,7 +20,7 @@ type Hold struct {
 	client *Client
 	locker *Locker
 	fence  uint64
-	slots  []uint32
+	grant  Grant
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -38,7 +38,7 @@ type holdKey struct {
 
 func (c *Client) newHold(parent context.Context, l *Locker) *Hold {
 	grant := l.current.Load()
-	h := &Hold{client: c, locker: l, fence: grant.Fence, slots: grant.Slots, over: make(chan struct{})}
+	h := &Hold{client: c, locker: l, fence: grant.Fence, grant: grant.Grant, over: make(chan struct{})}
 	h.lost = sync.OnceValue(func() error { return fmt.Errorf("%w: %v", ErrLost, grant.loss.Load()) })
 	h.ctx, h.cancel = context.WithCancelCause(context.WithValue(parent, holdKey{c, h.Name()}, h))
 	return h
@@ -72,7 +72,10 @@ func (h *Hold) awaitRelease(closed func()) {
 }
 
 // Slots returns the numbers of the hold's slots, from 0. No other holder has the same number.
-func (h *Hold) Slots() []uint32 { return slices.Clone(h.slots) }
+func (h *Hold) Slots() []uint32 { return slices.Clone(h.grant.Slots) }
+
+// SlotsOf returns the numbers in one pool: see [TakeFrom].
+func (h *Hold) SlotsOf(pool string) []uint32 { return h.grant.SlotsOf(pool) }
 
 // Name returns the name of the lock.
 func (h *Hold) Name() string { return h.locker.opts.Locks[0] }
@@ -110,6 +113,9 @@ func (h *Hold) release(exit transport.Exit) error {
 // excludes reports whether a request with the options o has to wait for the end of h.
 func (h *Hold) excludes(o *Options) bool {
 	own := &h.locker.opts
-	compatible := own.Shared && o.Shared || o.Ticket != "" || (own.Slots > 1 || own.Slots == 0 && h.slots != nil) && (o.Slots > 1 || o.Take > 0)
+	_, holdsPart := own.Amounts[h.Name()]
+	_, wantsPart := o.Amounts[h.Name()]
+	holdsPart = holdsPart || own.Slots > 1 || own.Slots == 0 && h.grant.Slots != nil && h.grant.Takes == nil
+	compatible := own.Shared && o.Shared || o.Ticket != "" || holdsPart && (wantsPart || o.Slots > 1 || o.Take > 0)
 	return h.locker.Locked() && !compatible
 }

@@ -20,9 +20,6 @@ const (
 	pingInterval = 3 * time.Second
 	pingAnswer   = 5 * time.Second
 
-	// minLease leaves time for an election between two renewals.
-	minLease = 2 * time.Second
-
 	// With Options.Once, the client sends a RENEW when confirmTime has passed since the grant, even
 	// without a lease. This RENEW confirms that the work has begun. Other requests with Once stay
 	// queued until it arrives or the hold ends. Only then can the cluster skip them.

@@ -277,6 +277,7 @@ func (a *attempt) request() *transport.Request {
 	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 || o.Failover > 0)
 	q.Take, q.Newest, q.Replace, q.Ticket = o.Take, o.Newest, o.Replace, o.ticket
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
+	q.Amounts = o.amounts()
 	if o.ages() {
 		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
 	}
@@ -297,6 +298,9 @@ func (a *attempt) request() *transport.Request {
 
 // finish handles the status block that answers a LOCK. asked is the time when the LOCK was sent.
 func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, asked time.Duration) error {
+	if st.CancelledBy != "" {
+		return fmt.Errorf("%w by %s", ErrCancelled, transport.Printable(st.CancelledBy))
+	}
 	if st.Fault != nil {
 		err := fromFault(st.Fault)
 		switch st.Fault.Word {
@@ -310,6 +314,9 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	if !st.Locked {
+		if st.Behind {
+			return fmt.Errorf("%w: kept for an earlier request of %s", ErrBusy, transport.Printable(st.Owner))
+		}
 		if a.opts.Try {
 			return fmt.Errorf("%w: %s", ErrBusy, heldBy(st.Owner))
 		}
@@ -319,7 +326,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		a.noteUnanswered(c)
 		return err
 	}
-	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
+	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
 	if lease := a.opts.term(); lease > 0 && (a.queued || bootTime()-asked > lease/2) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
@@ -368,6 +375,9 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 		ok = ok && len(st.Locks) == take
 	} else {
 		ok = ok && len(st.Locks) == 1 && len(st.Slots) == take
+	}
+	for name, amount := range a.opts.Amounts {
+		ok = ok && len(transport.NumbersOf(st.Slots, st.Takes, st.Locks, name)) == int(max(1, amount.Take))
 	}
 	if !ok {
 		return fmt.Errorf("%w: %v sent a wrong grant: locks %q, owner %q, fence %d; the request was for %q and %q",

@@ -89,6 +89,9 @@ type Options struct {
 	// Take is the number of slots to take: see [Locker.Slots]. With a stored count, Slots may be 0. If
 	// several Locks have no count at all, Take is the number of these locks.
 	Take uint32
+	// Amounts names pools, and what to take of each. The request takes these and all other Locks in one
+	// step; Shared applies only to the other Locks. Amounts excludes Slots and Take. See [Grant.SlotsOf].
+	Amounts map[string]Amount
 	// With Newest, the request drops the older waiters that have Newest too. Their Lock returns
 	// ErrReplaced. Replace implies Newest, needs a Notice, and also ends a hold that has Replace.
 	Newest, Replace bool
@@ -209,6 +212,7 @@ type Hooks struct {
 }
 
 func (o *Options) setDefaults() error {
+	o.addPools()
 	if len(o.Locks) == 0 {
 		o.Locks = []string{DefaultLock}
 	}
@@ -241,38 +245,13 @@ func (o *Options) validate() error {
 		return err
 	}
 	switch {
-	case o.Shared && o.Slots > 0:
-		return errors.New("shared and slots exclude each other: either any number of holders can share the lock, or a limited number")
 	case o.PID < 1 || o.PID > math.MaxInt32:
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
-	case o.HoldLimit < 0 || o.Lease < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
+	case o.HoldLimit < 0 || o.Lease < 0 || o.Failover < 0 || o.Once < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
 		return errors.New("a time limit, a pause or a number of tries is negative")
-	case o.Priority < -transport.MaxPriority || o.Priority > transport.MaxPriority:
-		return fmt.Errorf("priority %d is not between -%[2]d and %[2]d", o.Priority, transport.MaxPriority)
-	case o.Once < 0 || o.Once == 0 && o.Retry:
-		return errors.New("the option Once must not be negative, and Retry needs a Once above 0")
-	case o.Once > 0 && (len(o.Locks) > 1 || o.Shared || o.Slots > 0):
-		return errors.New("running once needs exactly one lock, which is neither shared nor has slots")
-	case len(o.Inside) > transport.MaxInside:
-		return fmt.Errorf("%d inherited holds are too many: one request can name at most %d", len(o.Inside), transport.MaxInside)
-	case o.Failover != 0 && o.Lease != 0:
-		return errors.New("a lease and a failover time exclude each other: a job without contact either ends or pauses")
-	case o.Failover != 0 && (o.Failover < minLease || o.Failover > transport.MaxFailover):
-		return fmt.Errorf("a failover time of %v is out of range: use at least %v, and at most a week", o.Failover, minLease)
-	case o.Lease > 0 && o.Lease < minLease:
-		return fmt.Errorf("a lease of %v is too short, because an election may take longer: use at least %v", o.Lease, minLease)
 	}
-	return o.validatePools()
-}
-
-// validatePools also parses the ticket.
-func (o *Options) validatePools() (err error) {
-	switch {
-	case o.Take > transport.MaxTake:
-		return fmt.Errorf("%d slots are too many: one request can take at most %d", o.Take, transport.MaxTake)
-	case (o.Newest || o.Replace) && o.Try:
-		return errors.New("the options Newest and Replace exclude Try: the newest request must wait")
-	case o.Ticket != "":
+	err := o.CheckTerms()
+	if err == nil && o.Ticket != "" {
 		o.ticket, err = transport.ParseTicket(o.Ticket)
 	}
 	return err
@@ -315,6 +294,9 @@ func (o *Options) features() (list []string) {
 	}
 	if o.Take > 0 || o.Newest || o.Replace || o.Reason != "" || o.ticket != (transport.Ticket{}) {
 		list = append(list, transport.FeaturePools)
+	}
+	if len(o.Amounts) > 0 {
+		list = append(list, transport.FeatureAmounts)
 	}
 	if o.FailOnDeadlock && len(o.Inside) > 0 {
 		list = append(list, transport.FeatureDeadlock)

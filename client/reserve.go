@@ -19,6 +19,7 @@ type Reservation struct {
 	Locks  []string
 	Slots  []uint32 // see [Locker.Slots]
 	Fence  uint64
+	Takes  []uint32 // as in [Grant]
 }
 
 // Reserve waits like Lock, and takes the lock without a process. The reservation lasts until
@@ -42,7 +43,7 @@ func (l *Locker) Reserve(ctx context.Context, keep func(Reservation) error) erro
 	}
 	g := taker.Grant()
 	ticket := transport.Ticket{Fence: g.Fence, Secret: o.ticket.Secret}
-	if err = keep(Reservation{ticket.Text(), g.Locks, g.Slots, g.Fence}); err == nil {
+	if err = keep(Reservation{ticket.Text(), g.Locks, g.Slots, g.Fence, g.Takes}); err == nil {
 		_, err = l.useTicket(ctx, transport.VerbReserve, ticket, nil)
 	}
 	if err == nil {
@@ -62,7 +63,7 @@ func (l *Locker) Reservation(ctx context.Context) (Reservation, error) {
 	if err == nil && len(st.Locks) == 0 {
 		err = transport.ErrReply
 	}
-	return Reservation{l.opts.Ticket, st.Locks, st.Slots, st.Fence}, err
+	return Reservation{l.opts.Ticket, st.Locks, st.Slots, st.Fence, st.Takes}, err
 }
 
 // Unreserve ends the reservation of Options.Ticket. It returns [ErrStale] if the reservation has ended
@@ -80,10 +81,14 @@ func (l *Locker) Unreserve(ctx context.Context, locks ...string) (ending bool, e
 func (l *Locker) useTicket(ctx context.Context, verb transport.Verb, ticket transport.Ticket, locks []string) (st transport.Status, err error) {
 	q := l.newRequest(verb)
 	q.Locks, q.Ticket = locks, ticket
+	feature := transport.FeaturePools
+	if verb == transport.VerbExtend {
+		feature = transport.FeatureAmounts
+	}
 	sent := 0
 	err = l.tryServers(ctx, l.retries(), dial, func(c *conn) (err error) {
 		defer c.close()
-		if err := c.require(ctx, transport.FeaturePools); err != nil {
+		if err := c.require(ctx, feature); err != nil {
 			return err
 		}
 		sent++
@@ -122,4 +127,25 @@ func (c *Client) Unreserve(ctx context.Context, name, ticket string) error {
 		_, err = c.base.sibling(o).Unreserve(ctx, name)
 	}
 	return err
+}
+
+// Extend makes the reservation of Options.Ticket end when limit has passed from now, which may be
+// earlier than before. It returns [ErrStale] if the reservation has ended.
+func (l *Locker) Extend(ctx context.Context, limit time.Duration) error {
+	if limit <= 0 {
+		return positive("Extend", limit)
+	}
+	o := l.opts
+	o.HoldLimit = limit
+	_, err := l.sibling(o).useTicket(ctx, transport.VerbExtend, o.ticket, nil)
+	return err
+}
+
+// Extend is [Locker.Extend] for a ticket.
+func (c *Client) Extend(ctx context.Context, ticket string, limit time.Duration) error {
+	o, err := c.terms(DefaultLock, []Option{Ticket(ticket)})
+	if err != nil {
+		return err
+	}
+	return c.base.sibling(o).Extend(ctx, limit)
 }

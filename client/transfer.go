@@ -16,6 +16,7 @@ type Grant struct {
 	// from it too, until the first renewal.
 	Since time.Duration
 	Slots []uint32 // see [Locker.Slots]
+	Takes []uint32 // how many of Slots each lock has, or nil for equal parts; see [Grant.SlotsOf]
 }
 
 // Grant returns the data of the current hold, even if the hold was lost. Before Lock, and after

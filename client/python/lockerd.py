@@ -58,7 +58,20 @@ if TYPE_CHECKING:
     import ssl
     from types import FrameType
 
-__all__ = ["Busy", "Choice", "Deadlock", "Error", "Lock", "Lost", "Replaced", "Stale", "Unavailable", "all_of", "any_of"]
+__all__ = [
+    "Busy",
+    "Cancelled",
+    "Choice",
+    "Deadlock",
+    "Error",
+    "Lock",
+    "Lost",
+    "Replaced",
+    "Stale",
+    "Unavailable",
+    "all_of",
+    "any_of",
+]
 __all__ += ["Waited", "wait"]
 __version__ = "1.0.0"
 
@@ -120,6 +133,10 @@ class Error(Exception):
 
 class Busy(Error):
     """The lock was not granted within the timeout."""
+
+
+class Cancelled(Error):
+    """lockctl cancel has dropped the request."""
 
 
 class Deadlock(Error):
@@ -202,6 +219,8 @@ class Lock:
     shared: any number of shared holders may have the lock together.
     slots: the lock has so many slots, unless the cluster has stored a count. The holder gets one.
     take: take so many slots, or so many names of any_of.
+        take and slots may be dicts with a number for each pool. The request then takes these pools
+        and name in one step: see slots_of.
     newest: drop the older waiters that gave newest or replace.
     replace: like newest, and a holder that gave replace loses the lock. After such a loss, the next
         holder waits for the release, but at most for so many seconds.
@@ -221,18 +240,22 @@ class Lock:
         user: str | None = None,
         *,
         shared: bool = False,
-        slots: int | None = None,
+        slots: int | dict[str, int] | None = None,
         lease: float | None = None,
         priority: int = 0,
         reentrant: bool = False,
         servers: str | Sequence[str] | None = None,
-        take: int | None = None,
+        take: int | dict[str, int] | None = None,
         newest: bool = False,
         replace: float | None = None,
         reason: str = "",
         ticket: str | None = None,
     ) -> None:
         _check_timeout(timeout)
+        amounts: tuple[_Amount, ...] = ()
+        if isinstance(take, dict) or isinstance(slots, dict):
+            amounts, take, slots = _amounts(take, slots), None, None
+            name = _with_pools(name, amounts)
         if shared and slots is not None:
             raise ValueError("shared and slots exclude each other")
         if lease is not None and not _MIN_LEASE <= lease <= 1e9:
@@ -252,7 +275,9 @@ class Lock:
             replace=float(replace or 0),
             reason=_encode(re.sub("[\x00-\x1f\x7f]", " ", reason))[:_MAX_REASON].decode("utf-8", "ignore"),
             ticket="" if ticket is None else _ticket(ticket),
+            amounts=amounts,
         )
+        self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
         self._cluster = _Background(lambda: _find_cluster(servers)).result()
         self._turns = _Turns()
@@ -292,9 +317,13 @@ class Lock:
 
     @property
     def slots(self) -> tuple[int, ...]:
-        """The numbers of the granted slots, from 0. With all_of, each name of granted has the same amount."""
+        """The numbers of the granted slots, from 0, in the order of granted."""
+        return tuple(n for name in self.granted for n in self.slots_of(name))
+
+    def slots_of(self, pool: str) -> tuple[int, ...]:
+        """Returns the numbers of the granted slots of one pool."""
         request = self._turns.grant()
-        return tuple(n for name in self.granted for n in request.slots.get(name, ())) if request else ()
+        return tuple(request.slots.get(pool) or request.numbers.get(pool, ())) if request else ()
 
     @property
     def lost(self) -> threading.Event:
@@ -369,6 +398,13 @@ class Lock:
             raise ValueError("unreserve needs a Lock with a ticket")
         request = _Request(_Use(self, None, blocks_thread=True), [])
         _Background(lambda: request.use_ticket("UNRESERVE", _PATIENCE)).result()
+
+    def extend(self, limit: float) -> None:
+        """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
+        if not self._terms.ticket or not 0 < limit <= 1e9:
+            raise ValueError("extend needs a Lock with a ticket, and a limit above 0 and at most 1e9 seconds")
+        request = _Request(_Use(self, None, blocks_thread=True), [])
+        _Background(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit))).result()
 
     def fileno(self) -> int:
         """Returns a descriptor for the pass_fds of a subprocess, which then keeps the lock as a forked child does."""
@@ -453,6 +489,29 @@ class Lock:
         return self._choice or any_of(self.name)
 
 
+class _Amount(NamedTuple):
+    pool: str
+    take: int
+    slots: int  # 0 if the cluster has the count
+
+
+def _amounts(take: int | dict[str, int] | None, slots: int | dict[str, int] | None) -> tuple[_Amount, ...]:
+    take, slots = {} if take is None else take, {} if slots is None else slots
+    if not isinstance(take, dict) or not isinstance(slots, dict):
+        raise ValueError("an amount by name and a number of slots without a name exclude each other")
+    counts = {pool: _whole("slots", n, 1, 2**32 - 1) for pool, n in slots.items()}
+    return tuple(
+        _Amount(pool, _whole("take", take.get(pool, 1), 1, _MAX_TAKE), counts.get(pool, 0)) for pool in {**take, **slots}
+    )
+
+
+def _with_pools(name: str | Choice, amounts: Sequence[_Amount]) -> Choice:
+    choice = name if isinstance(name, Choice) else all_of(name)
+    if choice.kind == "any" and len(choice.names) > 1:
+        raise ValueError("a request with amounts by name takes all its locks: use all_of")
+    return all_of(*dict.fromkeys([*choice.names, *(amount.pool for amount in amounts)]))
+
+
 class _Terms(NamedTuple):
     """The options of a Lock that the cluster sees."""
 
@@ -467,6 +526,24 @@ class _Terms(NamedTuple):
     ticket: str = ""
     secret: str = ""  # of a new reservation
     limit: float = 0
+    amounts: tuple[_Amount, ...] = ()
+
+    def check(self, choice: Choice) -> None:
+        """Applies the rules of internal/request that concern several options."""
+        taken = self.take * self.names(choice, pooled=True) + sum(amount.take for amount in self.amounts)
+        if taken > _MAX_TAKE:
+            raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")
+        if self.replace and (taken or self.mode != "exclusive" or self.names(choice, pooled=False) < len(choice.names)):
+            raise ValueError("a request to replace a job must take all its locks in exclusive mode")
+        if self.ticket and (self.newest or self.mode == "shared"):
+            raise ValueError("a request with a ticket cannot be shared, or drop older ones")
+
+    def share(self, name: str) -> tuple[str, int]:
+        """Returns the mode in which the request takes one of its locks, and the number of slots."""
+        for amount in self.amounts:
+            if amount.pool == name:
+                return "slots", amount.take
+        return ("slots", self.take or 1) if self.take or self.mode.startswith("slots") else (self.mode, 0)
 
     def pools(self) -> str:
         """Returns the settings that need the feature "pools"."""
@@ -598,6 +675,8 @@ class _Use:
         _check_timeout(timeout)
         self.lock, self.choice = lock, lock._wish()
         self.timeout = lock._timeout if timeout is None else timeout
+        if self.timeout == 0 and lock._terms.newest:
+            raise ValueError("a request that drops older ones must wait for the lock")
         self.deadline = time.monotonic() + (math.inf if self.timeout is None else self.timeout)
         self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
         self.serial = next(_serials)
@@ -734,6 +813,8 @@ class _Use:
         held = [name for name in self.choice.names if name in outer.granted]
         if len(held) < terms.names(self.choice, bool(outer.slots)) or terms.ticket:
             return False
+        if terms.amounts or outer.numbers:
+            return all(outer.covers(name, *terms.share(name)) for name in held)
         if outer.slots:
             return self._shares_with(outer) and len(outer.slots[held[0]]) >= terms.take
         return outer.terms.mode in ("exclusive", terms.mode)
@@ -741,6 +822,9 @@ class _Use:
     def _shares_with(self, outer: _Request) -> bool:
         """Reports whether this call may get a lock beside the outer hold. Only the cluster knows if there is room."""
         terms = self.lock._terms
+        if not terms.ticket and (terms.amounts or outer.terms.amounts):
+            common = set(self.choice.names) & set(outer.granted)
+            return all(terms.share(name)[0] == outer.terms.share(name)[0] != "exclusive" for name in common)
         if terms.ticket or (outer.slots and (terms.take or terms.mode.startswith("slots"))):
             return True
         return outer.terms.mode == terms.mode != "exclusive"
@@ -847,6 +931,7 @@ class _Request:
         self.fence = 0
         self.granted: list[str] = []
         self.slots: dict[str, list[int]] = {}  # by lock
+        self.numbers: dict[str, list[int]] = {}  # instead of slots, for amounts by name and whole pools
         self.reserved = False  # the hold has become a reservation, and must stay
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
@@ -865,6 +950,13 @@ class _Request:
         self._conn: _Connection | None = None
         self._anchor: _Connection | None = None
         self._anchoring = threading.RLock()
+
+    def covers(self, name: str, mode: str, take: int) -> bool:
+        """Reports whether the hold includes a share of one of its locks."""
+        own, held = self.terms.share(name)[0], len(self.slots.get(name) or self.numbers.get(name, ()))
+        if self.terms.ticket and held:  # the reservation may have only a part of the pool
+            own = "slots"
+        return own == "exclusive" or (own == mode and held >= take)
 
     def is_wanted(self) -> bool:
         uses = None
@@ -931,13 +1023,13 @@ class _Request:
     def ticket(self) -> str:
         return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
 
-    def use_ticket(self, verb: str, patience: float) -> None:
-        """Sends RESERVE or UNRESERVE."""
+    def use_ticket(self, verb: str, patience: float, limit: float = 0) -> None:
+        """Sends RESERVE, UNRESERVE, or EXTEND with a limit."""
 
         def text(conn: _Connection) -> str:
-            conn.require("pools")
+            conn.require("amounts" if limit else "pools")
             names = " ".join(self.granted or self._first.choice.names)
-            return f"user {self._user(_hostname())}\nlocks {names}\nticket {self.ticket()}\n{verb}\n"
+            return f"user {self._user(_hostname())}\nlocks {names}\ntimeout {limit}\nticket {self.ticket()}\n{verb}\n"
 
         search = _Search(self, text, final=_FINAL_ERRORS, is_lock=True)
         conn, reply = search.run(patience)
@@ -976,18 +1068,20 @@ class _Request:
             raise reply.refusal(name)
         if not reply.locked:
             self._in_cluster = False
-            raise Busy(f"{name} is held by {reply.owner or 'another owner'}")
+            state = "kept for an earlier request of" if reply.behind else "held by"
+            raise Busy(f"{name} is {state} {reply.owner or 'another owner'}")
         if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(use.choice.names)):
             raise Error(f"the server sent no fence for {name}; is it a server of IPC::Locker?")
         self._renewed = conn.asked
         if self._lease_left() <= 0:
             raise Unavailable(f"the grant of {name} took most of its lease; use a longer lease")
         self.slots = dict(zip(reply.names, reply.slots))
+        self.numbers = dict(zip(reply.names, reply.numbers))
         self.granted, self.fence = reply.names, reply.fence
 
     def _timed_out(self, conn: _Connection) -> Busy:
         use = self._first
-        return Busy(f"{use.lock.name} was not granted within {use.timeout} s: it is held by {conn.waits_for}")
+        return Busy(f"{use.lock.name} was not granted within {use.timeout} s: the wait began behind {conn.waits_for}")
 
     def _lock_text(self, conn: _Connection) -> str:
         use, terms = self._first, self.terms
@@ -995,6 +1089,9 @@ class _Request:
         if pools := terms.pools():
             conn.require("pools")
             text += pools
+        for amount in terms.amounts:
+            conn.require("amounts")
+            text += f"amount {amount.pool} {amount.take} {amount.slots}\n"
         if terms.newest:
             text += f"age {_lease_clock() - use.began:.3f}\n"
         if terms.lease:
@@ -1677,8 +1774,13 @@ class _Reply:
         self.names: list[str] = []
         self.watchers: dict[_Address, str] = {}  # ports of nodes on this host, with each node's instance
         self.slots: list[list[int]] = []  # for each of names
+        self.numbers: list[list[int]] = []  # likewise
+        self.behind = False  # owner is a waiter
+        self.cancelled_by = ""
 
     def refusal(self, name: str) -> Error:
+        if self.cancelled_by:
+            return Cancelled(f"the request for {name} was cancelled by {self.cancelled_by}")
         kind = {"replaced": Replaced, "stale": Stale}.get(self.error, Error)
         return kind(f"the server refuses the lock {name}: {self.text}")
 
@@ -1783,6 +1885,12 @@ class _Connection:
             self.ending = _printable("".join(text.split()[1:2])) or "unknown"
         elif word == "slots" and re.fullmatch("[0-9]{1,10}([,:][0-9]{1,10})*", text):
             status.slots = [[int(n) for n in part.split(",")] for part in text.split(":")]
+        elif word == "numbers":
+            status.numbers = [[int(n) for n in re.findall("[0-9]{1,10}", part)] for part in text.split(":")]
+        elif word == "behind":
+            status.behind = text == "1"
+        elif word == "cancelled_by":
+            status.cancelled_by = _printable(text)
         elif word == "owner":
             status.owner = _printable(text)
         elif word == "locked":

@@ -36,7 +36,8 @@ type Record struct {
 	Reason  string   `json:"reason,omitempty"`  // the reason of a hold or a wait, or the details of an action
 	Fence   uint64   `json:"fence,omitempty"`
 	Mode    string   `json:"mode,omitempty"`
-	Slots   []uint32 `json:"numbers,omitempty"` // of its slots: the same amount for each lock
+	Slots   []uint32 `json:"numbers,omitempty"` // of its slots, in the order of the locks
+	Takes   []uint32 `json:"takes,omitempty"`   // as in Hold
 
 	Reserved bool   `json:"reserved,omitempty"`
 	Under    uint64 `json:"under,omitempty"` // the fence of the reservation under which the command ran

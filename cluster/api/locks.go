@@ -36,7 +36,9 @@ type Hold struct {
 	Vouched  bool   `json:"vouched,omitempty"`     // its holder has stopped renewing it; it stays because its host's node sees the process
 
 	Used     uint32   `json:"used,omitempty"`    // how many slots of Lock all holders have together
-	Numbers  []uint32 `json:"numbers,omitempty"` // this hold's slots, from 0: the same amount for each of Locks
+	Numbers  []uint32 `json:"numbers,omitempty"` // this hold's slots, from 0, in the order of Locks
+	Takes    []uint32 `json:"takes,omitempty"`   // how many of Numbers each lock has; if absent, all have the same amount
+	Modes    []string `json:"modes,omitempty"`   // with amounts by name: the mode in each of Locks
 	Reason   string   `json:"reason,omitempty"`
 	Reserved bool     `json:"reserved,omitempty"` // the hold is a reservation
 	Under    uint64   `json:"under,omitempty"`    // the fence of the reservation whose ticket and slots this hold uses
@@ -70,11 +72,12 @@ type Waiter struct {
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`
 
-	Priority   int32  `json:"priority,omitempty"`
-	Deadlocked bool   `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
-	Take       uint32 `json:"take,omitempty"`       // the number of slots, or in other modes of locks
-	Newest     bool   `json:"newest,omitempty"`
-	Reason     string `json:"reason,omitempty"`
+	Priority   int32    `json:"priority,omitempty"`
+	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
+	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
+	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself
+	Newest     bool     `json:"newest,omitempty"`
+	Reason     string   `json:"reason,omitempty"`
 }
 
 // Event is a line of GET /v1/events: a change of a lock, or of an order.
@@ -95,6 +98,7 @@ type Event struct {
 	By      string   `json:"by,omitempty"`      // the user who broke, suspended or resumed the hold, or who asked for the order
 	Context string   `json:"context,omitempty"` // path of the checkpoint file of a suspended hold's job
 	Numbers []uint32 `json:"numbers,omitempty"` // as in Hold
+	Takes   []uint32 `json:"takes,omitempty"`   // as in Hold
 
 	Order      uint64   `json:"order,omitempty"`
 	Action     string   `json:"action,omitempty"`

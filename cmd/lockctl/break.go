@@ -34,8 +34,8 @@ const noticeLook = 2 * time.Second
 type breaker struct {
 	*program
 	api.BreakRequest
-	host     string
-	now, yes bool
+	host, prefix     string
+	now, yes, dryRun bool
 }
 
 func (p *program) breakCommand() *cobra.Command {
@@ -52,9 +52,11 @@ With --host, only that host's holds are broken: all of them, if you name no lock
 that is down, use lockctl forget. On a terminal, break asks before it ends several holds.`,
 		RunE: func(cmd *cobra.Command, locks []string) error {
 			switch {
-			case len(locks) == 0 && b.host == "":
+			case len(locks) > 0 && b.prefix != "":
+				return errors.New("give either the names of locks, or --prefix")
+			case len(locks) == 0 && !b.searches():
 				return errors.New("break needs at least 1 argument: a lock, or --host")
-			case slices.Contains(locks, "") && b.host != "":
+			case slices.Contains(locks, "") && (b.host != "" || b.dryRun):
 				return errors.New("the name of a lock is empty")
 			case cmd.Flags().Changed("fence") && b.Fence == 0:
 				return errors.New("--fence 0: fences begin at 1")
@@ -65,6 +67,8 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 			switch {
 			case err != nil || len(a.Locks) > 0:
 				return err
+			case b.prefix != "":
+				return fmt.Errorf("%w: no lock that begins with %s has such a hold", errRefused, plain(b.prefix))
 			case b.host != "":
 				return fmt.Errorf("%w: %s has no such hold: see lockctl hosts", errRefused, plain(b.host))
 			}
@@ -76,17 +80,41 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 	c.Flags().StringVar(&b.By, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name")
 	c.Flags().BoolVar(&b.now, "now", false, "free the locks at once, even if their jobs still run")
 	c.Flags().BoolVar(&b.yes, "yes", false, "do not ask before several holds are broken")
+	c.Flags().StringVar(&b.prefix, "prefix", "", "choose all locks whose names begin with this `text`")
+	c.Flags().BoolVar(&b.dryRun, "dry-run", false, "only list the holds")
 	return c
+}
+
+// searches reports whether lockctl has to find the holds, because a node knows only names and fences.
+func (b *breaker) searches() bool { return b.host != "" || b.prefix != "" }
+
+// preview prints the holds of --dry-run, and returns the answer that their break would get.
+func (b *breaker) preview(holds []api.Hold) (api.BreakAnswer, error) {
+	var answers []api.BreakAnswer
+	for _, h := range holds {
+		answers = append(answers, api.BreakAnswer{Locks: h.Locks, Owners: []string{h.Owner}})
+		if !b.json {
+			fmt.Fprintf(b.out, "Would break: %s, held by %s with fence %d\n", names(h.Locks), plain(h.Owner), h.Fence)
+		}
+	}
+	all := joinAnswers(answers)
+	if b.json {
+		return all, b.printJSON(all)
+	}
+	return all, nil
 }
 
 func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
 	ctx := cmd.Context()
 	asks := !b.yes && b.Fence == 0 && !slices.Contains(b.Locks, "") && columns.TerminalWidth(os.Stdin) > 0 && columns.TerminalWidth(b.errs) > 0
 	var holds []api.Hold
-	if asks || b.host != "" {
+	if asks || b.searches() || b.dryRun {
 		if holds, err = b.holds(ctx); err != nil {
 			return a, err
 		}
+	}
+	if b.dryRun {
+		return b.preview(holds)
 	}
 	if asks && len(holds) > 1 {
 		if err := b.confirm(ctx, holds); err != nil {
@@ -99,7 +127,7 @@ func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
 			fmt.Fprintf(b.errs, "lockctl: %s never answered the break, so the job may still run: check its host\n", names(owners))
 		}
 	}()
-	if b.host == "" && len(holds) < 2 {
+	if !b.searches() && len(holds) < 2 {
 		return show(cmd, b.program, b.request(b.BreakRequest), b.print)
 	}
 	if a, err = b.breakEach(ctx, holds); b.json {
@@ -173,15 +201,16 @@ func (b *breaker) holds(ctx context.Context) (holds []api.Hold, _ error) {
 	}
 	seen := make(map[uint64]bool)
 	for _, lock := range locks {
-		t, err := ask(ctx, b.program, with((*admin.Client).Locks, admin.LockQuery{Lock: lock}))
+		t, err := ask(ctx, b.program, with((*admin.Client).Locks, admin.LockQuery{Lock: lock, Prefix: transport.ToUTF8(b.prefix)}))
 		if err != nil {
 			return nil, err
 		}
 		if b.host != "" {
 			t = onHost(t, b.host)
 		}
+		begins := func(name string) bool { return strings.HasPrefix(transport.FromUTF8(name), b.prefix) } // an older node ignores the prefix
 		for _, h := range t.Holds {
-			if !seen[h.Fence] && (b.Fence == 0 || b.Fence == h.Fence) {
+			if slices.ContainsFunc(h.Locks, begins) && !seen[h.Fence] && (b.Fence == 0 || b.Fence == h.Fence) {
 				holds, seen[h.Fence] = append(holds, h), true
 			}
 		}
@@ -231,6 +260,10 @@ func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAns
 		})
 	}
 	requests.Wait()
+	return joinAnswers(answers), cmp.Or(errs...)
+}
+
+func joinAnswers(answers []api.BreakAnswer) api.BreakAnswer {
 	all := api.BreakAnswer{Locks: []string{}, Owners: []string{}}
 	for _, a := range answers {
 		all.Locks, all.Owners = append(all.Locks, a.Locks...), append(all.Owners, a.Owners...)
@@ -238,5 +271,5 @@ func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAns
 	slices.Sort(all.Locks)
 	slices.Sort(all.Owners)
 	all.Locks, all.Owners = slices.Compact(all.Locks), slices.Compact(all.Owners)
-	return all, cmp.Or(errs...)
+	return all
 }

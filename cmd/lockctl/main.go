@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
@@ -28,11 +29,13 @@ import (
 
 // Exit codes besides those of package getopt. 69 is from sysexits(3).
 const (
-	exitOK       = 0
-	exitRefused  = 1
-	exitNoAnswer = 69
-	exitBusy     = 75
-	exitThawed   = 76
+	exitOK        = 0
+	exitRefused   = 1
+	exitNoAnswer  = 69
+	exitBusy      = 75
+	exitThawed    = 76
+	exitReplaced  = 80
+	exitCancelled = 81
 )
 
 // These errors decide the exit status. lockctl's own errors wrap them too: errRefused also means that
@@ -104,6 +107,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return job.StartCode(start.error)
 	case errors.Is(err, errThawed):
 		return exitThawed
+	case errors.Is(err, client.ErrReplaced):
+		return exitReplaced
+	case errors.Is(err, client.ErrCancelled):
+		return exitCancelled
 	case errors.Is(err, errRefused):
 		return exitRefused
 	case errors.Is(err, errNoAnswer):
@@ -151,6 +158,8 @@ signal n ended the command. Otherwise:
   75  reserve gave up on a busy lock
   76  a freeze ended, or may have ended, before its command or before lockctl thaw or fsthaw;
       lockctl has ended the command if it still ran
+  80  a newer request has replaced that of reserve --newest
+  81  lockctl cancel has dropped the request of reserve
  126  the command cannot be executed
  127  there is no such command
  128+n  signal n ended lockctl while it waited for an answer`,
@@ -215,7 +224,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
 	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
 	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
-	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.unreserveCommand())
+	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.extendCommand(), p.unreserveCommand(), p.cancelCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
 	root.AddCommand(p.historyCommand(), p.usageCommand())

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/explain"
@@ -25,6 +26,8 @@ const obstacleTime = time.Second
 
 func (p *program) reserveCommand() *cobra.Command {
 	var o client.Options
+	var pools amounts.Flags
+	var file string
 	c := &cobra.Command{
 		Use:   "reserve NAME... --reason TEXT",
 		Short: "Hold a lock without a process, and print its ticket",
@@ -34,7 +37,6 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 		Example: `  T=$(lockctl reserve board7 --reason "flashing 4.2" --for 2h)
   lockersh --ticket "$T" -- ./flash
   lockctl unreserve board7 --ticket "$T"`,
-		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, name := range []string{"for", "slots", "take"} {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "0" {
@@ -48,7 +50,20 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 				fmt.Fprintf(p.errs, "lockctl: %s is one name, as with lockersh --name; for several locks, give several arguments\n", plain(args[i]))
 			}
 			o.Locks, o.HoldLimit = args, cmp.Or(o.HoldLimit, client.NoLimit)
-			return p.reserve(cmd.Context(), o)
+			warnings, err := pools.Apply(&o)
+			if err != nil {
+				return err
+			}
+			if len(o.Locks) == 0 {
+				return errors.New("reserve needs the name of a lock, or --take NAME=N")
+			}
+			for _, line := range warnings {
+				fmt.Fprintln(p.errs, "lockctl:", line)
+			}
+			if file != "" {
+				return p.reserveInFile(cmd.Context(), o, file)
+			}
+			return p.reserve(cmd.Context(), o, func(r client.Reservation) error { return p.printTicket(r, len(o.Locks)) })
 		},
 	}
 	f := c.Flags()
@@ -57,13 +72,15 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 	f.Var((*getopt.Seconds)(&o.WaitLimit), "timeout", "longest `time` to wait for the lock; 0 means no limit")
 	f.BoolVar(&o.Try, "try", false, "do not wait for the lock")
 	f.BoolVar(&o.All, "all", false, "take all the named locks")
-	f.Uint32Var(&o.Slots, "slots", 0, "the lock has `N` slots, unless a count is stored")
-	f.Uint32Var(&o.Take, "take", 0, "take `N` slots, or any N of the names")
+	f.Var(pools.Slots(), "slots", "with `[NAME=]N`, the pool NAME or the lock has N slots, unless a count is stored")
+	f.Var(pools.Take(), "take", "with `[NAME=]N`, take N slots of the pool NAME or of the lock, or any N of the names")
+	f.BoolVar(&o.Newest, "newest", false, "drop the older waiters that gave --newest or --replace")
+	f.StringVar(&file, "ticket-file", "", "keep the ticket in this `file`; return at once if the file's ticket still holds")
 	f.Int32Var(&o.Priority, "priority", 0, "queue as if the request had come `N` minutes earlier")
 	return c
 }
 
-func (p *program) reserve(ctx context.Context, o client.Options) (err error) {
+func (p *program) reserve(ctx context.Context, o client.Options, keep func(client.Reservation) error) (err error) {
 	var l *client.Locker
 	o.Hooks.Waiting = func(owner string) {
 		fmt.Fprintf(p.errs, "lockctl: waiting for %s%s\n", plain(owner), obstacle(ctx, l))
@@ -71,7 +88,7 @@ func (p *program) reserve(ctx context.Context, o client.Options) (err error) {
 	if l, err = p.locker(ctx, o); err != nil {
 		return err
 	}
-	switch err = l.Reserve(ctx, func(r client.Reservation) error { return p.printTicket(r, len(o.Locks)) }); {
+	switch err = l.Reserve(ctx, keep); {
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout) && l.InQueue():
 		fmt.Fprintf(p.errs, "lockctl: %v%s\n", err, obstacle(ctx, l))
 		return exitStatus(exitBusy)
@@ -89,17 +106,29 @@ func obstacle(ctx context.Context, l *client.Locker) string {
 }
 
 func (p *program) printTicket(r client.Reservation, named int) error {
+	err := p.describeReservation(r, named)
+	if !p.json {
+		fmt.Fprintln(p.out, r.Ticket)
+	}
+	return cmp.Or(err, p.out.Err)
+}
+
+// describeReservation says what the cluster has chosen among so many named locks.
+func (p *program) describeReservation(r client.Reservation, named int) error {
 	locks := transport.ListToUTF8(r.Locks)
 	switch {
 	case p.json:
-		return p.printJSON(map[string]any{"ticket": r.Ticket, "locks": locks, "numbers": append([]uint32{}, r.Slots...), "fence": r.Fence})
+		fields := map[string]any{"ticket": r.Ticket, "locks": locks, "numbers": append([]uint32{}, r.Slots...), "fence": r.Fence}
+		if r.Takes != nil {
+			fields["takes"] = r.Takes
+		}
+		return p.printJSON(fields)
 	case len(r.Slots) > 0:
-		fmt.Fprintf(p.errs, "lockctl: reserved %s of %s\n", explain.Slots(r.Slots, len(locks)), names(locks))
+		fmt.Fprintf(p.errs, "lockctl: reserved %s of %s\n", explain.Slots(r.Slots, r.Takes, len(locks)), names(locks))
 	case len(locks) < named:
 		fmt.Fprintf(p.errs, "lockctl: reserved %s\n", names(locks))
 	}
-	fmt.Fprintln(p.out, r.Ticket)
-	return p.out.Err
+	return nil
 }
 
 func (p *program) unreserveCommand() *cobra.Command {
@@ -161,7 +190,7 @@ func (p *program) locker(ctx context.Context, o client.Options) (_ *client.Locke
 // fromLocker gives an error of package client its exit status.
 func fromLocker(err error) error {
 	switch {
-	case err == nil, errors.Is(err, getopt.ErrOutput):
+	case err == nil, errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled), errors.Is(err, getopt.ErrOutput):
 		return err
 	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrTimeout):
 		return fmt.Errorf("%w: %w", errNoAnswer, err)

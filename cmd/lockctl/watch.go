@@ -69,7 +69,7 @@ func (p *program) printEvent(e api.Event, line []byte) error {
 		text += fmt.Sprintf("  fence %d", e.Fence)
 	}
 	if len(e.Numbers) > 0 {
-		text += "  " + explain.Slots(e.Numbers, len(e.Locks))
+		text += "  " + explain.Slots(e.Numbers, e.Takes, len(e.Locks))
 	} else if e.Mode != "exclusive" && e.Mode != "" {
 		text += "  " + plain(e.Mode)
 	}

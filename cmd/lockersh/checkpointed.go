@@ -50,18 +50,14 @@ func (s *settings) readBatch(r *raw) error {
 		return nil
 	case r.wait <= 0:
 		return fmt.Errorf("--checkpoint-wait %v: the time must be more than 0", time.Duration(r.wait))
-	case r.exec:
-		return errors.New("--checkpoint and --checkpointable cannot be used with --exec: lockersh has to keep running to make the checkpoints")
-	case r.waitAll:
-		return errors.New("--checkpoint and --checkpointable cannot be used with --wait-all: a checkpoint does not contain the daemons that the command has started")
 	}
 	s.batch = &batchCommand{Job: batch.Job{Compress: r.zstd, Verbose: r.verbose, Wait: time.Duration(r.wait), Trust: r.trust}}
 	s.batch.Lock = s.lockNames()
 	if r.checkpoint == "" {
 		return nil
 	}
-	if len(s.locker.Locks) != 1 || r.shared || r.slots > 0 {
-		return errors.New("--checkpoint takes exactly one --lock, without --shared or --slots, because the checkpoint files are named after the lock")
+	if len(s.locker.Locks) != 1 {
+		return errors.New("--checkpoint takes exactly one --lock, because the checkpoint files are named after the lock")
 	}
 	if time.Duration(r.every) < minEvery {
 		return fmt.Errorf("--checkpoint-every %v: the time must be at least %v", time.Duration(r.every), minEvery)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"strings"
 	"time"
 
@@ -21,18 +20,6 @@ func (f *failoverTime) Set(text string) error {
 		text = "0"
 	}
 	return f.Seconds.Set(text)
-}
-
-// readFailover reads --failover. hasPID means that the command line has --for.
-func (s *settings) readFailover(r *raw, hasPID bool) error {
-	switch s.locker.Failover = time.Duration(r.failover.Seconds); {
-	case s.locker.Failover == 0:
-	case r.exec || hasPID || r.release:
-		return errors.New("--failover cannot be used with --exec, --for or --release: lockersh has to keep running to pause the job")
-	case r.lease > 0:
-		return errors.New("--failover and --lease exclude each other: a job that loses contact is either paused or killed")
-	}
-	return nil
 }
 
 // setDeadlineHooks makes each renewal of a hold move the deadline of its job. With --failover, the job

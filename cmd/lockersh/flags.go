@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/suggest"
@@ -47,7 +48,7 @@ Examples:
   lockersh --lock lic1:lic2:lic3 --timeout 600 simulate   any one of 3 locks
   lockersh --lock db --all --lock disk --shared backup    both locks, shared
   lockersh --lock build --slots 4 make                    at most 4 holders
-  lockersh --lock gpu --slots 8 --take 3 train            3 of 8 slots
+  lockersh --slots gpu=8 --take gpu=3 --lock dir train    3 of 8 slots, and dir
   lockersh --lock deploy --newest -- ./deploy             drop older waiters
   lockersh --lock job1 --checkpoint /shared/ckpt -- ./job >>log 2>&1
                                                           resumable on any host
@@ -73,6 +74,8 @@ The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
   LOCKER_FENCE    the fencing token, a number that is larger for each new hold
   LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
+  LOCKER_SLOTS_NAME
+                  the same for the pool NAME alone
   LOCKER_ID       a mark that is different for each hold
   LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
 
@@ -128,6 +131,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
        or --for would wait for a hold of its own process
    79  the command was saved to disk, and the cluster keeps its lock for it
    80  a newer request with --newest or --replace has come; nothing was run
+   81  lockctl cancel has dropped the request; nothing was run
   126  the command cannot be executed
   127  the command does not exist
   169  the command was saved and ended, by signal 41 or at its own request
@@ -211,7 +215,7 @@ type raw struct {
 	failover               failoverTime
 	timeout, hold, lease   getopt.Seconds
 	grace, connectDelay    getopt.Seconds
-	slots, take            uint32
+	amounts                amounts.Flags
 	newest, replace        bool
 	reason, ticket         string
 	printEnv               bool
@@ -244,8 +248,8 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if client.toml or IPCLOCKER_HOST names servers")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
 	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
-	fs.Uint32Var(&r.slots, "slots", 0, "the lock has `N` slots; take one. A count from lockctl slots overrules N, and otherwise the smallest N among the holders applies")
-	fs.Uint32Var(&r.take, "take", 0, "take `N` slots in one step; of several locks without slots, take any N")
+	fs.Var(r.amounts.Take(), "take", "with `[NAME=]N`, take N slots of the pool NAME, in one step with all other pools and locks. Without NAME: N slots of the lock; of several locks without slots, any N")
+	fs.Var(r.amounts.Slots(), "slots", "with `[NAME=]N`, the pool NAME, or else the lock, has N slots; take one, or those of --take. A count from lockctl slots overrules N, and otherwise the smallest N among the holders applies")
 	fs.StringVar(&r.ticket, "ticket", "", "run under the reservation with this `TICKET` from lockctl reserve; @FILE reads it from a file")
 	fs.StringVar(&r.reason, "reason", "", "`TEXT` that waiters see")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
@@ -354,7 +358,6 @@ func (at site) parse(args []string) (*settings, error) {
 		Port:        r.port,
 		All:         r.all,
 		Shared:      r.shared,
-		Slots:       r.slots,
 		Autounlock:  true,
 		KeepOnClose: true,
 		HoldLimit:   client.NoLimit,
@@ -385,6 +388,10 @@ func (at site) parse(args []string) (*settings, error) {
 		return s, nil
 	}
 	s.locker.Locks, s.suspect = r.locks.list, r.locks.suspect
+	s.warnings, err = r.amounts.Apply(&s.locker)
+	if err != nil {
+		return nil, err
+	}
 	if len(s.locker.Locks) == 0 && (r.ticket == "" || r.release || r.locks.empty) {
 		return nil, errors.New("--lock not specified; see --help")
 	}
@@ -392,9 +399,11 @@ func (at site) parse(args []string) (*settings, error) {
 	if err := checkSystem(at.goos, &r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
-	if err := s.readFailover(&r, fs.Changed("for")); err != nil {
+	err = checkConflicts(fs)
+	if err != nil {
 		return nil, err
 	}
+	s.locker.Failover = time.Duration(r.failover.Seconds)
 	if err := s.readPool(&r, fs); err != nil {
 		return nil, err
 	}
@@ -415,7 +424,7 @@ func (at site) parse(args []string) (*settings, error) {
 		s.fenceFD = r.fenceFD
 		s.locker.NeedFence = true
 	}
-	return s, nil
+	return s, s.checkRequest()
 }
 
 // readCommand reads the settings for a command that runs under the lock.
@@ -436,17 +445,11 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
-	if r.docker && (r.exec || s.batch != nil) {
-		return errors.New("--docker cannot be used with --exec or checkpoints: lockersh has to keep running, and cannot save a container")
-	}
 	err = s.readRest(r)
 	if err != nil {
 		return err
 	}
 	if r.lease > 0 {
-		if r.exec {
-			return errors.New("--lease cannot be used with --exec: lockersh has to keep running to renew the lease")
-		}
 		s.job.Grace = min(s.job.Grace, leaseGrace(time.Duration(r.lease)))
 	}
 	return nil
@@ -455,17 +458,8 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 // readProcess reads the settings for a process that runs already (--for, --release). hasPID
 // means that the command line has --for.
 func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) {
-	switch {
-	case len(words) > 0:
+	if len(words) > 0 {
 		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
-	case r.docker:
-		return errors.New("--docker needs a command, but --for and --release run no command")
-	case r.exec || r.waitAll || r.killRest.on:
-		return errors.New("--kill-rest, --exec and --wait-all need a command, but --for and --release run no command")
-	case r.lease > 0:
-		return errors.New("--lease cannot be used with --for or --release: lockersh has to keep running to renew the lease")
-	case r.checkpoint != "" || r.checkpointable:
-		return errors.New("--checkpoint and --checkpointable need a command, but --for and --release run no command")
 	}
 	s.release, s.namesProcess = r.release, hasPID
 	s.process = int32(os.Getppid())

@@ -36,6 +36,7 @@ type keptLock struct {
 	Locks   []string
 	Fence   uint64
 	Slots   []uint32
+	Takes   []uint32
 	Request [16]byte
 
 	Since, Limit, Once, Lease, Failover, Notice time.Duration
@@ -61,7 +62,7 @@ func (s *settings) describe(l *client.Locker, pid int) *keptLock {
 		PID: pid, User: transport.ToUTF8(l.User()),
 		Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: s.local,
 		Servers: transport.ListToUTF8(s.config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Slots: g.Slots,
+		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Failover: o.Failover, Notice: o.Notice,
 		OnLostRun:  transport.ToUTF8(s.onLostRun),
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
@@ -103,7 +104,7 @@ func (k *keptLock) hold(j *job.Job) (client.Options, client.Grant) {
 	if j != nil && k.Failover > 0 {
 		setDeadlineHooks(&o, j, k.containers)
 	}
-	return o, client.Grant{Locks: o.Locks, Fence: k.Fence, ID: k.Request, Since: k.Since, Slots: k.Slots}
+	return o, client.Grant{Locks: o.Locks, Fence: k.Fence, ID: k.Request, Since: k.Since, Slots: k.Slots, Takes: k.Takes}
 }
 
 // adopt takes the hold over. The job may be nil.

@@ -196,6 +196,8 @@ func exitStatus(err error) int {
 		return exitLost
 	case errors.Is(err, client.ErrReplaced):
 		return exitReplaced
+	case errors.Is(err, client.ErrCancelled):
+		return exitCancelled
 	case errors.Is(err, client.ErrDeadlock):
 		return exitDeadlock
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
@@ -223,10 +225,7 @@ func lockVariables(g client.Grant) []string {
 	if g.Fence != 0 {
 		changes[1] += "=" + strconv.FormatUint(g.Fence, 10)
 	}
-	if len(g.Slots) > 0 {
-		changes = append(changes, slotsVariable+"="+transport.JoinSlots(g.Slots, len(g.Locks)))
-	}
-	return changes
+	return append(changes, slotVariables(g)...)
 }
 
 // writeFence writes the fence to a descriptor that the command inherits. It uses no os.File,

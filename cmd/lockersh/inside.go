@@ -43,7 +43,10 @@ func outerHolds(value string) (list []outerHold) {
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
 func (s *settings) holdsValue(l *client.Locker, pid int) string {
-	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0), l.User()}
+	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil), l.User()}
+	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.ticket != "") {
+		own.mode = mixed
+	}
 	var words []string
 	for _, h := range append(slices.Clone(s.outer), own) {
 		if h.Fence != 0 { // a server of IPC::Locker gives no fences
@@ -66,15 +69,18 @@ func (s *settings) mode(numbered bool) string {
 	return exclusive
 }
 
-// fitsInto reports whether the outer hold h is exclusive, or has the requested mode.
+// fitsInto reports whether the outer hold h is exclusive, or may have the requested mode.
 func (s *settings) fitsInto(h outerHold) bool {
-	return h.mode == exclusive || h.mode == s.mode(false) || h.inSlots() && s.takesSlots(true)
+	return h.mode == exclusive || h.mode == mixed || s.locker.Amounts != nil || h.mode == s.mode(false) || h.inSlots() && s.takesSlots(true)
 }
 
 func (h outerHold) inSlots() bool { return strings.HasPrefix(h.mode, "slots") }
 
 // shareOf returns the part of the outer hold h that covers the request, or nil.
 func (s *settings) shareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
+	if h.mode == mixed || s.locker.Amounts != nil {
+		return s.mixedShareOf(ctx, h)
+	}
 	held, err := s.locksHeldBy(ctx, h)
 	n := s.wantedNames(h.inSlots())
 	if err != nil || len(held) < n {
@@ -129,7 +135,7 @@ func (s *settings) slotsHeldBy(ctx context.Context, h outerHold, name string) (n
 func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
 	for _, name := range s.locker.Locks {
 		o := s.locker
-		o.User, o.Locks = h.owner, []string{name}
+		o.User, o.Locks, o.Amounts = h.owner, []string{name}, nil
 		l, err := client.New(o)
 		if err != nil {
 			return nil, misuse{err}

@@ -36,6 +36,7 @@ const (
 	exitDeadlock    = 77
 	exitSuspended   = 79
 	exitReplaced    = 80
+	exitCancelled   = 81
 	exitInternal    = 70
 )
 

@@ -59,7 +59,7 @@ func (s *settings) warnOfNames(r *raw) {
 	if r.locks.dashed != "" {
 		s.warn("%s is read as the name of the lock; is a variable empty? If the name is right, use --name", getopt.Quote(r.locks.dashed))
 	}
-	if r.locks.empty && r.all {
+	if r.locks.empty && s.locker.All {
 		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", s.shownNames())
 	}
 }

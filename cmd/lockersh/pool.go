@@ -13,27 +13,13 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 )
 
-// readPool reads --take, --newest, --replace, --reason, --ticket and --print-env.
+// readPool reads --newest, --replace, --reason, --ticket and --print-env.
 func (s *settings) readPool(r *raw, fs *pflag.FlagSet) error {
-	several := len(s.locker.Locks) > 1 && !r.all
-	switch {
-	case fs.Changed("take") && r.take == 0:
-		return errors.New("--take: the number must be 1 or more")
-	case r.take > 0 && (r.once > 0 || r.checkpoint != ""):
-		return errors.New("--take cannot be used with --once or --checkpoint: they need one whole lock")
-	case (r.newest || r.replace) && r.try:
-		return errors.New("--newest and --replace cannot be used with --try: the newest request must wait, or no job would run")
-	case r.replace && (fs.Changed("for") || r.release):
-		return errors.New("--replace needs a command that lockersh can end; with --for, use --newest")
-	case r.replace && (r.shared || r.slots > 0 || r.take > 0 || several || r.once > 0):
-		return errors.New("--replace needs one whole lock, or --all: it cannot be used with --shared, --slots, --take or --once")
-	case r.printEnv && (!fs.Changed("for") || r.release):
+	if r.printEnv && !fs.Changed("for") {
 		return errors.New("--print-env needs --for: a command gets the variables by itself")
-	case r.ticket != "" && (r.shared || r.slots > 0 || r.take > 0 || r.newest || r.replace || r.once > 0 || r.checkpoint != ""):
-		return errors.New("--ticket runs at once, with the reservation's slots: it cannot be used with --shared, --slots, --take, --newest, --replace, --once or --checkpoint")
 	}
 	o := &s.locker
-	o.Take, o.Newest, o.Replace, o.Reason = r.take, r.newest, r.replace, r.reason
+	o.Newest, o.Replace, o.Reason = r.newest, r.replace, r.reason
 	s.ticket, s.printEnv = r.ticket, r.printEnv
 	return nil
 }

@@ -148,8 +148,8 @@ func (s *settings) awaitNode(signals <-chan os.Signal, ask func(context.Context)
 func (s *settings) reportChoice(g client.Grant) {
 	switch {
 	case s.printEnv:
-	case s.locker.Take > 0 && len(g.Slots) > 0:
-		s.notice("process %d holds %s of %s", s.process, explain.Slots(g.Slots, len(g.Locks)), showNames(g.Locks))
+	case (s.locker.Take > 0 || s.locker.Amounts != nil) && len(g.Slots) > 0:
+		s.notice("process %d holds %s of %s", s.process, explain.Slots(g.Slots, g.Takes, len(g.Locks)), showNames(g.Locks))
 	case len(g.Locks) >= len(s.locker.Locks):
 	case len(g.Locks) == 1:
 		s.notice("process %d holds %s, which is one of %s", s.process, showNames(g.Locks), s.shownNames())
@@ -274,8 +274,8 @@ func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
 			if !slices.Contains(h.Locks, name) {
 				continue
 			}
-			taken += uint32(max(1, len(h.Numbers)/len(h.Locks)))
-			if !s.takesSlots(true) || taken+max(1, s.locker.Take) > h.Slots {
+			taken += uint32(max(1, len(transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name))))
+			if take := s.takeOf(name); take == 0 || taken+take > h.Slots {
 				blocked = append(blocked, name)
 				break
 			}

@@ -33,6 +33,10 @@ func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
 		if len(without(h.Locks, s.locker.Locks)) > 0 {
 			return exitUsage, fmt.Errorf("nothing was released, because --all took %s as one hold: release these locks together, or take them one by one", showNames(h.Locks))
 		}
+		err := s.checkWholeRelease(h.HoldInfo)
+		if err != nil {
+			return exitUsage, err
+		}
 	}
 	missing := s.locker.Locks
 	for _, h := range holds {
@@ -73,7 +77,7 @@ func (s *settings) releasable(all []shellHold, p pidprobe.Process) []shellHold {
 // relinquish releases an owner's holds of the locks.
 func (s *settings) relinquish(ctx context.Context, owner string, locks []string) error {
 	o := s.locker
-	o.User, o.Locks = owner, locks
+	o.User, o.Locks, o.Amounts = owner, locks, nil
 	l, err := client.New(o)
 	if err != nil {
 		return err

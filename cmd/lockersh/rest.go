@@ -29,8 +29,6 @@ func (k *killRest) Type() string   { return "boolfunc" } // for "bool", package 
 // readRest reads what becomes of the processes that the command leaves behind.
 func (s *settings) readRest(r *raw) error {
 	switch {
-	case r.killRest.on && r.exec:
-		return errors.New("--kill-rest cannot be used with --exec: lockersh has to keep running to know the command's processes")
 	case r.killRest.always && r.waitAll:
 		return errors.New("--kill-rest=always and --wait-all exclude each other: leftover processes are either ended or waited for")
 	case s.batch != nil, r.lease > 0 && !r.killRest.on:

@@ -80,16 +80,6 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 		return errors.New("--once-retry needs --once")
 	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "" && !at.hasDefault("on-lost-run"):
 		return errors.New("--on-lost-run: the command is empty")
-	case noCommand && (r.once > 0 || r.reentrant || r.onLostRun != ""):
-		return errors.New("--once, --reentrant and --on-lost-run need a command, but --for and --release run no command")
-	case r.once > 0 && (len(s.locker.Locks) > 1 || r.shared || r.slots > 0):
-		return errors.New("--once takes exactly one lock, without --shared or --slots; for a name with colons, use --name")
-	case r.once > 0 && r.checkpoint != "":
-		return errors.New("--once cannot be used with --checkpoint: other hosts must wait, so that they can continue the command")
-	case r.onceRetry && r.exec:
-		return errors.New("--once-retry cannot be used with --exec: lockersh has to keep running to report the exit status")
-	case r.reentrant && (r.once > 0 || r.checkpoint != "" || r.checkpointable):
-		return errors.New("--reentrant cannot be used with --once, --checkpoint or --checkpointable: they need a hold of their own")
 	}
 	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
 	s.outer = outerHolds(job.Getenv(holdsVariable))

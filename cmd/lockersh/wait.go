@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -185,7 +186,11 @@ func (s *settings) gaveUp(l *client.Locker, err error) busy {
 func namingHolder(l *client.Locker, err error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ownerTime)
 	defer cancel()
-	if owner, _ := l.Owner(ctx); owner != "" {
+	owner, unknown := l.Owner(ctx)
+	if owner == "" && unknown == nil && !strings.HasPrefix(l.WaitedFor(), "(") { // a pause has a name in parentheses
+		return fmt.Errorf("%w: it has no holder; the wait began behind %s", err, transport.Printable(l.WaitedFor()))
+	}
+	if owner != "" {
 		return fmt.Errorf("%w: held by %s", err, transport.Printable(owner))
 	}
 	return fmt.Errorf("%w: held by %s when the wait began", err, transport.Printable(l.WaitedFor()))

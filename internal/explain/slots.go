@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/transport"
@@ -14,7 +15,7 @@ const maxNumbers = 16
 func Mode(h api.Hold) string {
 	text := Name(h.Mode)
 	if len(h.Numbers) > 0 {
-		text = Slots(h.Numbers, len(h.Locks))
+		text = Slots(h.Numbers, h.Takes, len(h.Locks))
 	}
 	switch {
 	case h.Used > 0 && h.Slots > 0:
@@ -32,14 +33,14 @@ func Mode(h api.Hold) string {
 }
 
 // Slots names the slots of a hold that has so many locks.
-func Slots(numbers []uint32, locks int) string {
+func Slots(numbers, takes []uint32, locks int) string {
 	switch {
 	case len(numbers) == 1:
 		return fmt.Sprintf("slot %d", numbers[0])
 	case len(numbers) > maxNumbers:
 		return fmt.Sprintf("%d slots", len(numbers))
 	}
-	return "slots " + transport.JoinSlots(numbers, locks)
+	return "slots " + transport.JoinNumbers(numbers, takes, locks)
 }
 
 // Wish is like Mode, for a waiter.
@@ -47,6 +48,16 @@ func Wish(w api.Waiter) string {
 	text := Name(w.Mode)
 	if w.Take > 1 {
 		text += fmt.Sprintf(", takes %d", w.Take)
+	}
+	if len(w.Takes) > 0 {
+		parts := make([]string, len(w.Takes))
+		for i, n := range w.Takes {
+			parts[i] = "all"
+			if n > 0 {
+				parts[i] = fmt.Sprint(n)
+			}
+		}
+		text += ", takes " + strings.Join(parts, ":")
 	}
 	if w.Newest {
 		text += ", newest"
@@ -67,7 +78,7 @@ func holdDetails(h api.Hold) (lines []string) {
 	if h.Under != 0 {
 		lines = append(lines, fmt.Sprintf("  it runs under the reservation with fence %d", h.Under))
 	} else if len(h.Numbers) > 0 {
-		lines = append(lines, "  it has "+Slots(h.Numbers, 1))
+		lines = append(lines, "  it has "+Slots(h.Numbers, h.Takes, 1))
 	}
 	if h.Reason != "" {
 		lines = append(lines, "  its reason: "+Name(h.Reason))

@@ -104,7 +104,7 @@ func certainHolds(in Input, pairs []history.Pair) map[string][]certainHold {
 		}
 		for _, l := range p.Return.Locks {
 			if end := ends.earliest(p, l); end > p.Return.Time {
-				locks[l] = append(locks[l], certainHold{p.Return.Time, end, p.Call.Mode, p.Call.Slots, p})
+				locks[l] = append(locks[l], certainHold{p.Return.Time, end, p.Call.Mode, p.Call.Part(l).Slots, p})
 			}
 		}
 	}

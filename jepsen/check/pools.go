@@ -44,13 +44,13 @@ func distinctSlots(s *runData) Result {
 	r := Result{Verdict: Pass}
 	for _, g := range slotGrants(s) {
 		r.Looked++
-		got := g.pair.Return
-		if take := g.pair.Call.Take; len(got.Numbers) != take || len(slices.Compact(slices.Sorted(slices.Values(got.Numbers)))) != take {
-			r.problem(got.Index, "%v took %d slots of %s, and got the numbers %v", g.certainHold, take, g.lock, got.Numbers)
+		got := g.pair.Return.Part(g.lock)
+		if take := g.pair.Call.Part(g.lock).Take; len(got.Numbers) != take || len(slices.Compact(slices.Sorted(slices.Values(got.Numbers)))) != take {
+			r.problem(g.pair.Return.Index, "%v took %d slots of %s, and got the numbers %v", g.certainHold, take, g.lock, got.Numbers)
 		}
 		for _, o := range g.beside {
-			if held := o.pair.Return.Numbers; slices.ContainsFunc(held, func(n int) bool { return slices.Contains(got.Numbers, n) }) {
-				r.problem(got.Index, "%v got the slots %v of %s while %v had %v", g.certainHold, got.Numbers, g.lock, o, held)
+			if held := o.pair.Return.Part(g.lock).Numbers; slices.ContainsFunc(held, func(n int) bool { return slices.Contains(got.Numbers, n) }) {
+				r.problem(g.pair.Return.Index, "%v got the slots %v of %s while %v had %v", g.certainHold, got.Numbers, g.lock, o, held)
 			}
 		}
 	}
@@ -68,15 +68,15 @@ func countsRespected(s *runData) Result {
 	}
 	for _, g := range slotGrants(s) {
 		r.Looked++
-		used, smallest, count := g.pair.Call.Take, g.slots, 0
+		used, smallest, count := g.pair.Call.Part(g.lock).Take, g.slots, 0
 		for _, o := range g.beside {
-			used, smallest = used+o.pair.Call.Take, min(smallest, o.slots)
+			used, smallest = used+o.pair.Call.Part(g.lock).Take, min(smallest, o.slots)
 		}
 		for _, stored := range possibleCounts(changes[g.lock], g.at) {
 			count = max(count, cmp.Or(stored, smallest))
 		}
-		if got := g.pair.Return; used > count || slices.ContainsFunc(got.Numbers, func(n int) bool { return n < 0 || n >= count }) {
-			r.problem(got.Index, "%v got the slots %v of %s, so %d were in use, but the count was at most %d", g.certainHold, got.Numbers, g.lock, used, count)
+		if got := g.pair.Return.Part(g.lock); used > count || slices.ContainsFunc(got.Numbers, func(n int) bool { return n < 0 || n >= count }) {
+			r.problem(g.pair.Return.Index, "%v got the slots %v of %s, so %d were in use, but the count was at most %d", g.certainHold, got.Numbers, g.lock, used, count)
 		}
 	}
 	return r

@@ -90,9 +90,10 @@ type Op struct {
 	Node  string        `json:"node,omitempty"`
 	Error string        `json:"error,omitempty"`
 
-	Take     int   `json:"take,omitempty"`    // Acquire: how many slots it wants
-	Numbers  []int `json:"numbers,omitempty"` // Acquire: the slots that it got
-	Priority int   `json:"priority,omitempty"`
+	Take     int             `json:"take,omitempty"`    // Acquire: how many slots it wants
+	Numbers  []int           `json:"numbers,omitempty"` // Acquire: the slots that it got
+	Parts    map[string]Part `json:"parts,omitempty"`   // Acquire with amounts by name: replaces Slots, Take and Numbers
+	Priority int             `json:"priority,omitempty"`
 
 	Failover time.Duration `json:"failover,omitempty"` // --failover of a real job
 
@@ -154,4 +155,19 @@ func Pairs(ops []Op) []Pair {
 		delete(open, op.Process)
 	}
 	return pairs
+}
+
+// Part describes an Acquire in one of its pools. The fields are those of [Op].
+type Part struct {
+	Slots   int   `json:"slots"`
+	Take    int   `json:"take"`
+	Numbers []int `json:"numbers,omitempty"`
+}
+
+// Part returns what an Acquire wants or has got of one pool.
+func (o Op) Part(lock string) Part {
+	if o.Parts != nil {
+		return o.Parts[lock]
+	}
+	return Part{o.Slots, o.Take, o.Numbers}
 }

@@ -388,7 +388,7 @@ func drift() Ticket {
 	{
 		Name: "own-count", About: "a request's larger count overrides the stored one",
 		Check:    "no grant exceeds the count",
-		Patches:  []Patch{{"fsm/pool.go", "cmp.Or(stored, a.Slots)", "max(stored, a.Slots)"}},
+		Patches:  []Patch{{"fsm/pool.go", "cmp.Or(stored, share.Count)", "max(stored, share.Count)"}},
 		Workload: "pools", Nodes: 3,
 	},
 	{

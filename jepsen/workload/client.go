@@ -72,12 +72,12 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	call := history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User,
 		Try: o.Try, All: o.All, Slots: int(o.Slots), Node: o.Hosts[0],
-		Window: o.Once, Retry: o.Retry, Firing: c.firing, Take: int(o.Take), Priority: int(o.Priority),
+		Window: o.Once, Retry: o.Retry, Firing: c.firing, Take: int(o.Take), Priority: int(o.Priority), Parts: parts(o, client.Grant{}),
 	}
 	switch {
 	case o.Shared:
 		call.Mode = "shared"
-	case o.Slots > 0:
+	case o.Slots > 0 || o.Amounts != nil:
 		call.Mode = "slots"
 	}
 	if o.HoldLimit > 0 {
@@ -103,6 +103,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 	switch {
 	case err == nil:
 		done.Type, done.Locks, done.Fence = history.OK, l.LockNames(), l.Fence()
+		done.Parts = parts(o, l.Grant())
 		for _, n := range l.Slots() {
 			done.Numbers = append(done.Numbers, int(n))
 		}

@@ -50,7 +50,7 @@ var All = []Workload{
 	},
 	{
 		Name: "pools", About: "clients take several slots, with different counts and priorities, while the stored counts change",
-		Mix: func(m *gen.Mix) { m.Locks, m.Read, m.Hold = 2, 0, 60*time.Millisecond },
+		Mix: func(m *gen.Mix) { m.Locks, m.Read, m.Hold = poolLocks, 0, 60*time.Millisecond },
 		Act: usePool,
 	},
 	{

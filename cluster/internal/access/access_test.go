@@ -111,6 +111,11 @@ func TestWhoMayBreak(t *testing.T) {
 		{Config{Rules: teams}, "none bob 192.0.2.7", "b/x", true},
 		{Config{Rules: teams}, "none ann 192.0.2.7", "b/x", false},
 	} {
+		a, _ := newControl(t, c.config, hclog.NewNullLogger())
+		err := a.MayCancel(caller(c.who), []*fsm.Wait{{Request: fsm.Acquire{Owner: "host_7_ann", Locks: strings.Fields(c.locks)}}})
+		if IsDenied(err) == c.want {
+			t.Errorf("%+v, %s cancels a waiter for %q: got %v; want success: %v", c.config, c.who, c.locks, err, c.want)
+		}
 		for _, fence := range []fsm.Fence{0, 1} {
 			a, m := newControl(t, c.config, hclog.NewNullLogger())
 			locks := strings.Fields(c.locks)

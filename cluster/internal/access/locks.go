@@ -162,13 +162,8 @@ func (a *Control) MayReportDeath(c Caller) error {
 // is broken.
 func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result, error) {
 	what := "break " + transport.ExcerptList(b.Locks)
-	switch {
-	case c.Role == keys.Reader:
-		return fsm.Result{}, a.Refuse(c, Permission, what, "a reader cannot break locks: use a token with the role operator")
-	case a.cfg.Break == "admin" && !c.isOperator():
-		return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break admin: only administrators and operators can break locks")
-	}
-	if err := a.MayConnect(c, what); err != nil {
+	err := a.mayBreakAny(c, what)
+	if err != nil {
 		return fsm.Result{}, err
 	}
 	if !a.limitsBreaks(c) {
@@ -182,14 +177,42 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 		return fsm.Result{}, err
 	}
 	for _, h := range holds {
-		if err := a.mayBreak(c, transport.ListFromUTF8(h.Locks)); err != nil { // the hold may cover more than b.Locks
+		err := a.mayEnd(c, what, "hold", transport.FromUTF8(h.Owner), transport.ListFromUTF8(h.Locks)) // the hold may cover more than b.Locks
+		if err != nil {
 			return fsm.Result{}, err
-		}
-		if a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(transport.FromUTF8(h.Owner)) != c.User) {
-			return fsm.Result{}, a.Refuse(c, Permission, what, "this node runs with --break owner, and the hold's owner does not name the user %q: ask an operator", transport.Excerpt(c.User))
 		}
 	}
 	return a.breakEach(ctx, b, holds)
+}
+
+// MayCancel returns an error unless the caller could break each of the waiters if it were a hold.
+func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
+	const what = "cancel waiters"
+	err := a.mayBreakAny(c, what)
+	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
+		err = a.mayEnd(c, what, "waiter", waits[i].Request.Owner, waits[i].Request.Locks)
+	}
+	return err
+}
+
+// mayBreakAny makes the checks of a break that depend on no lock.
+func (a *Control) mayBreakAny(c Caller, what string) error {
+	switch {
+	case c.Role == keys.Reader:
+		return a.Refuse(c, Permission, what, "a reader cannot break locks: use a token with the role operator")
+	case a.cfg.Break == "admin" && !c.isOperator():
+		return a.Refuse(c, Permission, what, "this node runs with --break admin: only administrators and operators can break locks")
+	}
+	return a.MayConnect(c, what)
+}
+
+// mayEnd makes the checks of a break for one hold or waiter.
+func (a *Control) mayEnd(c Caller, what, kind, owner string, locks []string) error {
+	err := a.mayBreak(c, locks)
+	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(owner) != c.User) {
+		return a.Refuse(c, Permission, what, "this node runs with --break owner, and the %s's owner does not name the user %q: ask an operator", kind, transport.Excerpt(c.User))
+	}
+	return err
 }
 
 // AwaitBroken waits until the holds that b has broken have ended, or until ctx ends. res is the

@@ -136,6 +136,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/forget", p.forget)
 	m.HandleFunc("GET /v1/events", p.events)
 	m.HandleFunc("POST /v1/break", p.breakLocks)
+	m.HandleFunc("POST /v1/cancel", p.cancelWaiters)
 	m.HandleFunc("POST /v1/transfer", p.transfer)
 	m.HandleFunc("POST /v1/remove", p.remove)
 	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)

@@ -49,13 +49,10 @@ func (p *page) holder(h *fsm.Hold) *party {
 		r.Note = "only its node vouches for it"
 	}
 	d := h.Details()
-	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Pass != (fsm.Pass{}) {
+	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Numbers != nil || d.Pass != (fsm.Pass{}) {
 		pool := p.pool(h.Locks[0])
-		if h.Mode != fsm.Slots {
-			pool = api.Pool{}
-		}
 		r.Mode = explain.Mode(api.Hold{
-			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Used: pool.Used, Slots: pool.Count, Reserved: d.Pass.Reserves(), Under: uint64(h.Under()),
+			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Takes: d.Takes, Used: pool.Used, Slots: pool.Count, Reserved: d.Pass.Reserves(), Under: uint64(h.Under()),
 		})
 	}
 	r.Doubt = p.table.Hosts.Doubt(h)
@@ -87,8 +84,8 @@ func (p *page) waiter(w *fsm.Wait) *party {
 		r.Note = "needs one of its locks"
 	}
 	t := q.Wants()
-	if r.Reason = t.Reason; q.Mode != fsm.Exclusive || t.Take > 1 || t.Newest {
-		r.Mode = explain.Wish(api.Waiter{Mode: q.Mode.String(), Take: t.Take, Newest: t.Newest})
+	if r.Reason = t.Reason; q.ShownMode() != fsm.Exclusive || t.Take > 1 || t.Newest {
+		r.Mode = explain.Wish(api.Waiter{Mode: q.ShownMode().String(), Take: t.Take, Takes: view.Takes(q.Amounts), Newest: t.Newest})
 	}
 	return r
 }

@@ -148,7 +148,7 @@ func (t *timeline) drawLanes(p *page, holds []*history.Record, count int) {
 			}
 			slots[n] = append(slots[n], r)
 		}
-		if len(r.Slots) > 0 {
+		if len(r.SlotsOf(p.Query)) > 0 {
 			continue
 		}
 		switch i := slices.IndexFunc(others, func(l []*history.Record) bool { return r.Mode == fsm.Exclusive || l[len(l)-1].Ended <= r.Began }); {

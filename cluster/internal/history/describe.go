@@ -30,7 +30,7 @@ func (r *Record) Describe(admin bool) api.Record {
 		d.Ended = 0
 	}
 	d.Owner, d.User, d.PID, d.Command = text(r.Owner), text(UserOf(r.Owner)), r.PID, text(r.Command)
-	d.Fence, d.Mode, d.Slots = uint64(r.Fence), r.Mode.String(), r.Slots
+	d.Fence, d.Mode, d.Slots, d.Takes = uint64(r.Fence), r.Mode.String(), r.Slots, r.Takes
 	d.Reserved, d.Under = r.Reserved, uint64(r.Under)
 	if !admin {
 		d.Command = text(view.Program(r.Command))

@@ -97,6 +97,9 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	for _, h := range holds {
 		if q.wantsHold(h) {
 			v := holdRecord(h, last)
+			if len(h.Locks) == 1 {
+				v.Count = p.Slots
+			}
 			if v.Kind, v.Ended = Running, p.Now; h.Ending != nil {
 				v.Cause, v.By = h.Ending.Cause, h.Ending.By
 			}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // Position is the place of a record in the log.
@@ -50,7 +51,8 @@ type Record struct {
 	Waited       int64 // of a hold: before Began
 	Fence        fsm.Fence
 	Mode         fsm.Mode
-	Slots        []uint32 // their numbers: the same amount for each lock
+	Slots        []uint32 // their numbers, in the order of the locks
+	Takes        []uint32 // see fsm.Detail
 	Count        uint32   // of the first lock, when the hold ended
 	Reserved     bool
 	Under        fsm.Fence // the reservation whose locks the hold has used
@@ -66,12 +68,7 @@ func (r *Record) IsHold() bool { return r.Kind == Hold || r.Kind == Running }
 
 // SlotsOf returns the numbers of a hold's slots in one of its locks.
 func (r *Record) SlotsOf(lock string) []uint32 {
-	i := slices.Index(r.Locks, lock)
-	if i < 0 {
-		return nil
-	}
-	n := len(r.Slots) / len(r.Locks)
-	return r.Slots[i*n : (i+1)*n]
+	return request.Part(r.Slots, r.Takes, len(r.Locks), slices.Index(r.Locks, lock))
 }
 
 // Failed reports whether a hold's command has failed, or the hold was taken away.
@@ -112,6 +109,12 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
 	b = appendTexts(b, r.Owner, r.Host, r.Command, r.Reason, r.By)
+	if len(r.Takes) > 0 {
+		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
+		for _, n := range r.Takes {
+			b = binary.AppendUvarint(b, uint64(n))
+		}
+	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
 }
@@ -173,6 +176,11 @@ func (e encoded) decode() (r Record, at Position, err error) {
 		r.Slots = append(r.Slots, uint32(d.number()))
 	}
 	r.Owner, r.Host, r.Command, r.Reason, r.By = text(), text(), text(), text(), text()
+	if len(d.rest) > 0 {
+		for range d.count() {
+			r.Takes = append(r.Takes, uint32(d.number()))
+		}
+	}
 	return r, at, d.err
 }
 

@@ -89,7 +89,11 @@ func (t *tally) addHold(r *Record) {
 	if t.Slots == 0 && len(r.Locks) == 1 {
 		t.Slots = r.Count
 	}
-	slots := max(len(r.Slots)/len(r.Locks), 1)
+	lock := transport.FromUTF8(t.Lock)
+	slots := max(len(r.SlotsOf(lock)), 1)
+	if r.Mode == fsm.Exclusive && slots == 1 && r.Locks[0] == lock { // a pool may be too large for numbers
+		slots = max(slots, int(r.Count))
+	}
 	heap.Push(&t.open, openHold{r.Began, slots})
 	if t.level += slots; t.level > t.Peak {
 		t.Peak, t.AtPeak = t.level, 0

@@ -74,7 +74,7 @@ func (v *View) Hold(i int) api.Hold {
 	h, now := v.table.Holds[i], v.table.Now
 	d := api.Hold{
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
-		Fence: uint64(h.Fence), Mode: h.Mode.String(),
+		Fence: uint64(h.Fence), Mode: h.ShownMode().String(),
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy()),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
@@ -82,6 +82,10 @@ func (v *View) Hold(i int) api.Hold {
 	}
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
+	d.Takes = detail.Takes
+	for i := range detail.Amounts {
+		d.Modes = append(d.Modes, h.ShareOf(h.Locks[i]).Mode.String())
+	}
 	d.Reason, d.Reserved, d.Under = transport.ToUTF8(detail.Reason), detail.Pass.Reserves(), uint64(h.Under())
 	if h.Limit > 0 {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
@@ -107,10 +111,10 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 	terms := w.Request.Wants()
 	return api.Waiter{
-		Take: terms.Take, Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
+		Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
-		Mode: w.Request.Mode.String(), Choice: choice,
+		Mode: w.Request.ShownMode().String(), Choice: choice,
 		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)),
 	}
 }

@@ -28,7 +28,7 @@ func Event(e fsm.Event) api.Event {
 	d := api.Event{
 		Kind: e.Kind.String(), Locks: transport.ListToUTF8(e.Locks), Owner: transport.ToUTF8(e.Owner), Fence: uint64(e.Fence), Ticket: uint64(e.Ticket),
 		Mode: e.Mode.String(), Host: e.Process.Host, PID: e.Process.PID, By: transport.ToUTF8(e.By), Context: e.Context, AtMS: uint64(e.At),
-		Numbers: e.Slots,
+		Numbers: e.Slots, Takes: e.Takes,
 	}
 	if e.Cause != fsm.CauseNone {
 		d.Cause = e.Cause.String()

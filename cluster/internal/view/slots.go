@@ -31,18 +31,31 @@ func Pools(t fsm.Table) []api.Pool {
 	return list
 }
 
-// heldPools returns Used and Count for each lock that is held in slots mode.
+// heldPools returns Used and Count for each pool that is held. A hold in another mode than slots fills it.
 func heldPools(t fsm.Table) map[string]api.Pool {
 	pools := make(map[string]api.Pool)
 	for _, h := range t.Holds {
-		if h.Mode != fsm.Slots || h.Under() != 0 {
+		if h.Under() != 0 {
 			continue
 		}
 		for _, name := range h.Locks {
-			p := pools[name]
-			smallest := cmp.Or(min(p.Count, h.Slots), p.Count, h.Slots)
-			pools[name] = api.Pool{Used: p.Used + h.Take(), Count: cmp.Or(t.Pools.Count(name), smallest)}
+			share, stored := h.ShareOf(name), t.Pools.Count(name)
+			if share.Mode == fsm.Slots {
+				p := pools[name]
+				smallest := cmp.Or(min(p.Count, share.Count), p.Count, share.Count)
+				pools[name] = api.Pool{Used: p.Used + share.Take, Count: cmp.Or(stored, smallest)}
+			} else if stored != 0 {
+				pools[name] = api.Pool{Used: stored, Count: stored}
+			}
 		}
 	}
 	return pools
+}
+
+// Takes returns api.Waiter.Takes for the amounts of a request.
+func Takes(amounts []fsm.Amount) (takes []uint32) {
+	for _, a := range amounts {
+		takes = append(takes, a.Take)
+	}
+	return takes
 }

@@ -65,9 +65,8 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	}
 	for i, command := range commands(processes) {
 		h := api.Holder{Hold: list.Holds[i], Command: hideTickets(command)}
-		if h.Used > 0 {
-			h.Used, h.Slots, h.Numbers = l.used, l.slots, transport.SlotsOf(h.Numbers, h.Locks, name)
-		}
+		h.Used, h.Slots, h.Numbers = l.used, l.slots, transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
+		h.Mode, h.Modes, h.Takes = l.table.Holds[i].ShareOf(l.name).Mode.String(), nil, nil
 		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
 		if run := l.table.Holds[i].Run; run != nil {
 			h.GrantedAgo, h.Once = int64(run.At.Until(fsm.Moment{Table: l.table.Now, Unix: fsm.Millis(now.UnixMilli())})), run.Once
@@ -76,6 +75,10 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 		why.Holders = append(why.Holders, h)
 	}
 	for i, w := range list.Waiters {
+		if w.Takes != nil {
+			share := l.table.Waits[i].Request.ShareOf(l.name)
+			w.Mode, w.Take, w.Takes = share.Mode.String(), share.Take, nil
+		}
 		w.Locks, w.Place = []string{name}, l.places[i]
 		why.Waiters = append(why.Waiters, w)
 	}

@@ -1,0 +1,81 @@
+package client
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Amount is the part of one pool that a request takes.
+type Amount struct {
+	Take  uint32 // the number of slots; 0 means one
+	Slots uint32 // the count of the pool, as in Options.Slots; may be 0 with a stored count
+}
+
+// TakeFrom takes an amount of a pool, in one step with the lock of the call and with other such pools.
+// The pool may be that lock. See [Hold.SlotsOf].
+func TakeFrom(pool string, amount Amount) Option {
+	return Option{func(o *Options) error {
+		if o.Amounts == nil {
+			o.Amounts = make(map[string]Amount)
+		}
+		o.Amounts[pool] = amount
+		return nil
+	}}
+}
+
+// SlotsOf returns the numbers of the grant's slots in one of its locks.
+func (g Grant) SlotsOf(lock string) []uint32 {
+	return slices.Clone(transport.NumbersOf(g.Slots, g.Takes, g.Locks, lock))
+}
+
+// SlotsOf returns the numbers of the reservation's slots in one of its locks.
+func (r Reservation) SlotsOf(lock string) []uint32 {
+	return Grant{Locks: r.Locks, Slots: r.Slots, Takes: r.Takes}.SlotsOf(lock)
+}
+
+// addPools makes the pools of Amounts part of Locks.
+func (o *Options) addPools() {
+	o.Amounts = maps.Clone(o.Amounts)
+	for _, name := range slices.Sorted(maps.Keys(o.Amounts)) {
+		o.All = true
+		if !slices.Contains(o.Locks, name) {
+			o.Locks = append(slices.Clip(o.Locks), name)
+		}
+	}
+}
+
+// amounts returns Amounts for the wire.
+func (o *Options) amounts() (list []transport.Amount) {
+	for _, name := range slices.Sorted(maps.Keys(o.Amounts)) {
+		list = append(list, transport.Amount{Lock: name, Take: max(1, o.Amounts[name].Take), Count: o.Amounts[name].Slots})
+	}
+	return list
+}
+
+// CheckTerms returns an error if the request exceeds a limit, or if two of its options exclude each other.
+// [New] makes this check too, but also reads the configuration.
+func (o Options) CheckTerms() error {
+	o.addPools()
+	names := slices.Compact(slices.Sorted(slices.Values(o.Locks)))
+	t := request.Terms{
+		Locks: max(1, len(names)), All: o.All, Shared: o.Shared, Try: o.Try, Slots: o.Slots, Take: o.Take,
+		Priority: int(o.Priority), Inside: len(o.Inside), Newest: o.Newest || o.Replace, Replace: o.Replace, Retry: o.Retry, Guest: o.Ticket != "",
+		Once: millis(o.Once), Notice: millis(min(o.Notice, transport.MaxNotice)), Lease: millis(o.Lease), Failover: millis(o.Failover),
+	}
+	if len(o.Amounts) > 0 {
+		t.Amounts = make([]request.Amount, len(names))
+		for _, a := range o.amounts() {
+			t.Amounts[slices.Index(names, a.Lock)] = request.Amount{Take: a.Take, Count: a.Count}
+		}
+	}
+	return t.CheckForClient()
+}
+
+// millis rounds up, as a server does.
+func millis(d time.Duration) uint64 {
+	return (uint64(max(d, 0)) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
+}

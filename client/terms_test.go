@@ -1,0 +1,94 @@
+package client_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/client/lockertest"
+)
+
+// slotNumber is a number, or one for each pool.
+type slotNumber struct {
+	bare  uint32
+	named map[string]uint32
+}
+
+func (n *slotNumber) UnmarshalJSON(b []byte) error {
+	if b[0] == '{' {
+		return json.Unmarshal(b, &n.named)
+	}
+	return json.Unmarshal(b, &n.bare)
+}
+
+func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
+	f, err := os.Open("../internal/request/testdata/cases.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	var cases []struct {
+		Locks, Priority       int32
+		Every, Shared, Newest bool
+		Take, Slots           slotNumber
+		Lease, Replace        float64
+		Timeout               *int
+		Ticket, Error         string
+	}
+	d := json.NewDecoder(f)
+	d.DisallowUnknownFields()
+	err = d.Decode(&cases)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range cases {
+		o := client.Options{
+			All: c.Every, Shared: c.Shared, Newest: c.Newest, Take: c.Take.bare, Slots: c.Slots.bare, Priority: c.Priority, Try: c.Timeout != nil,
+			Lease: time.Duration(c.Lease * 1e9), Replace: c.Replace > 0, Notice: time.Duration(c.Replace * 1e9), Ticket: c.Ticket,
+			Amounts: map[string]client.Amount{},
+		}
+		for i := range max(1, c.Locks) {
+			o.Locks = append(o.Locks, fmt.Sprint(i))
+		}
+		for _, pools := range []map[string]uint32{c.Take.named, c.Slots.named} {
+			for name := range pools {
+				o.Amounts[name] = client.Amount{Take: c.Take.named[name], Slots: c.Slots.named[name]}
+			}
+		}
+		_, err := client.New(o)
+		if (err == nil) != (c.Error == "") || !strings.Contains(fmt.Sprint(err), c.Error) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestReservationOfAmountsGetsANewEnd(t *testing.T) {
+	c, ctx := lockertest.Start(t).Client(), t.Context()
+	gpus, licence := client.TakeFrom("gpu", client.Amount{Take: 2, Slots: 4}), client.TakeFrom("licence", client.Amount{Slots: 2})
+	var r client.Reservation
+	err := c.Reserve(ctx, "dir", 0, func(got client.Reservation) error { r = got; return nil }, gpus, licence)
+	if err != nil || !slices.Equal(r.SlotsOf("licence"), []uint32{0}) {
+		t.Fatalf("got %+v, %v", r, err)
+	}
+	h, err := c.Lock(ctx, "gpu", gpus)
+	if err != nil || !slices.Equal(h.SlotsOf("gpu"), []uint32{2, 3}) {
+		t.Fatalf("got %v, %v; want the other two slots", h, err)
+	}
+	err = c.Extend(ctx, r.Ticket, time.Millisecond)
+	if err == nil {
+		_, err = c.Lock(ctx, "dir")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.Extend(ctx, r.Ticket, time.Hour)
+	if !errors.Is(err, client.ErrStale) {
+		t.Errorf("got %v after the end", err)
+	}
+}

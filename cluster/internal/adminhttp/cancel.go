@@ -1,0 +1,108 @@
+package adminhttp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// cancelWaiters answers POST /v1/cancel.
+func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.caller(w, r)
+	if !ok {
+		return
+	}
+	req, code, err := readCancel(r)
+	if err != nil {
+		fail(w, code, err)
+		return
+	}
+	t, ok := p.visibleTable(w, r)
+	if !ok {
+		return
+	}
+	var waits []*fsm.Wait
+	chosen, v := []api.Waiter{}, view.Of(t)
+	for i, wait := range t.Waits {
+		if selects(req, &wait.Request) {
+			waits, chosen = append(waits, wait), append(chosen, v.Waiter(i))
+		}
+	}
+	user, _, _ := strings.Cut(req.By, "@")
+	who = who.Claiming(user)
+	err = p.access.MayCancel(who, waits)
+	if err != nil {
+		failNode(w, err)
+		return
+	}
+	if !req.DryRun {
+		chosen, err = p.drop(r.Context(), chosen, req.By)
+		p.log.Info("cancel", "locks", transport.ExcerptList(req.Locks), "prefix", transport.Excerpt(req.Prefix), "waiters", len(chosen),
+			"by", transport.Excerpt(req.By), "who", who.String(), "from", who.From, "error", err)
+	}
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	answer(w, http.StatusOK, api.CancelAnswer{Waiters: chosen})
+}
+
+// readCancel is like readBreak.
+func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
+	code, err = readJSON(r, &req)
+	if err != nil {
+		return req, code, err
+	}
+	if (len(req.Locks) == 0) == (req.Prefix == "") {
+		return req, http.StatusBadRequest, errors.New(`give either "locks" or "prefix"`)
+	}
+	req.Locks = transport.ListFromUTF8(req.Locks)
+	for _, text := range []*string{&req.Prefix, &req.User, &req.Host, &req.By} {
+		*text = transport.FromUTF8(*text)
+	}
+	return req, http.StatusBadRequest, cmp.Or(fsm.Validate(fsm.Break{Locks: req.Locks}), fsm.Validate(fsm.Cancel{By: req.By}))
+}
+
+func selects(req api.CancelRequest, a *fsm.Acquire) bool {
+	named := func(lock string) bool {
+		return slices.Contains(req.Locks, lock) || req.Prefix != "" && strings.HasPrefix(lock, req.Prefix)
+	}
+	return slices.ContainsFunc(a.Locks, named) &&
+		(req.User == "" || req.User == a.Owner || req.User == access.UserOf(a.Owner)) &&
+		(req.Host == "" || fsm.MeansHost(req.Host, a.Process.Host))
+}
+
+// drop cancels waiters, and returns those that still waited. It begins at the end of the queues, so that one
+// command does not clear the way for the waiters of the next.
+func (p *webPort) drop(ctx context.Context, waiters []api.Waiter, by string) ([]api.Waiter, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpWait)
+	defer cancel()
+	var tickets []fsm.Ticket
+	for _, w := range slices.Backward(waiters) {
+		tickets = append(tickets, fsm.Ticket(w.Ticket))
+	}
+	ended := make(map[fsm.Ticket]bool)
+	for some := range slices.Chunk(tickets, fsm.MaxNamed) {
+		res, err := p.node.Submit(ctx, fsm.Cancel{Tickets: some, By: by})
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("the waiters may or may not have been cancelled: %w", err)
+		case res.Code == fsm.Refused:
+			return nil, Refusal(res.Reason)
+		}
+		for _, t := range res.Tickets {
+			ended[t] = true
+		}
+	}
+	return slices.DeleteFunc(waiters, func(w api.Waiter) bool { return !ended[fsm.Ticket(w.Ticket)] }), nil
+}
