@@ -139,7 +139,15 @@ func TestMain(m *testing.M) {
 	if os.Getenv("PIDSTAT_TEST_MAIN") != "" {
 		main()
 	}
-	os.Exit(testenv.Isolated(m).Run())
+	os.Exit(testenv.Isolated(withoutCluster{m}).Run())
+}
+
+// withoutCluster keeps pidstat away from a node at this host's default port.
+type withoutCluster struct{ *testing.M }
+
+func (m withoutCluster) Run() int {
+	os.Setenv("IPCLOCKER_HOST", "/nonexistent/lockerd.sock")
+	return m.M.Run()
 }
 
 func TestHelpHasEveryOption(t *testing.T) {
