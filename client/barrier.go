@@ -59,15 +59,18 @@ func (b Barrier) Wait(ctx context.Context) (ended []Process, err error) {
 	defer w.askers.Wait()
 	defer cancel()
 	w.startAskers(ctx)
-	review := time.NewTicker(time.Second)
-	defer review.Stop()
+	var review <-chan time.Time
 	for err == nil && len(w.left) > 0 && (!b.Any || len(w.ended) == 0) {
+		if review == nil && len(w.unsure) > 0 {
+			review = time.After(time.Second)
+		}
 		select {
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case n := <-w.news:
 			err = w.note(ctx, n)
-		case <-review.C:
+		case <-review:
+			review = nil
 			w.review(ctx)
 		}
 	}

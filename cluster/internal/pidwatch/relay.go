@@ -26,6 +26,7 @@ type Relay struct {
 	mu      sync.Mutex
 	watches map[*relayed]struct{}
 	changed []*relayed // started or stopped, but not yet passed on
+	busy    bool       // since the last review, a watch has changed or has had a report
 }
 
 type relayed struct {
@@ -78,7 +79,7 @@ func (r *Relay) end(w *relayed) {
 }
 
 func (r *Relay) enqueue(w *relayed) {
-	r.changed = append(r.changed, w)
+	r.changed, r.busy = append(r.changed, w), true
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -96,6 +97,7 @@ func (r *Relay) Idle() bool {
 // change of the leader.
 func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 	var review <-chan time.Time
+	var reviewed map[Place]Source // the routes of the last review
 	for newLeader := rerouted(); ; {
 		all := true
 		select {
@@ -109,6 +111,10 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 			review = nil
 		}
 		routes := make(map[Place]Source)
+		all = all && r.needsReview(reviewed)
+		if all {
+			reviewed = routes
+		}
 		for _, w := range r.due(all) {
 			r.pass(w, routes)
 		}
@@ -118,12 +124,25 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 	}
 }
 
+// needsReview reports whether a watch may be at the wrong Source. While nothing happens, that takes
+// one step for each host instead of one for each watch.
+func (r *Relay) needsReview(reviewed map[Place]Source) bool {
+	r.mu.Lock()
+	busy := r.busy
+	r.mu.Unlock()
+	for place, source := range reviewed {
+		busy = busy || r.route(place) != source
+	}
+	return busy
+}
+
 // due returns the watches that have changed, or all.
 func (r *Relay) due(all bool) (list []*relayed) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list, r.changed = r.changed, nil
 	if all {
+		r.busy = false
 		list = slices.AppendSeq(slices.Grow(list, len(r.watches)), maps.Keys(r.watches))
 	}
 	return list
@@ -166,6 +185,7 @@ func (r *Relay) pass(w *relayed, routes map[Place]Source) {
 func (r *Relay) heard(w *relayed, attempt int, report Report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.busy = true
 	if w.stopped || attempt != w.attempt || report == w.last {
 		return
 	}
