@@ -267,7 +267,8 @@ func benchmarkOpening(b *testing.B, s barrierSite) {
 	b.ReportMetric(took[len(took)-1].Seconds()*1000, "ms-max")
 }
 
-// benchmarkIdleWatches measures all nodes and barriers together, without and with 10,000 watches.
+// benchmarkIdleWatches measures all nodes and barriers together, with no watch, one, and 10,000 more.
+// The first watch ends the rest of both agents.
 func benchmarkIdleWatches(b *testing.B, s barrierSite) {
 	const span = 30 * time.Second
 	var pids []int
@@ -275,19 +276,24 @@ func benchmarkIdleWatches(b *testing.B, s barrierSite) {
 		pids = append(pids, n.PID())
 	}
 	percent := func() float64 {
+		time.Sleep(3 * time.Second) // for the work that follows the start of a watch
 		before := timeOnProcessor(pids)
 		time.Sleep(span)
 		return 100 * float64(timeOnProcessor(pids)-before) / float64(span)
 	}
 	list := s.sleepers(s.Nodes[3], 2000)
-	without := percent()
-	for range 5 {
+	watch := func(list []string) {
 		barrier := s.begin(s.Nodes[4].Machine, `exec pidwatch --debug --wait "$@"`, list...)
-		s.until("the watches", func() bool { return strings.Count(barrier.output(), "is alive") == len(list) })
+		s.until("the watches", func() bool { return strings.Count(barrier.output(), "is alive") >= len(list) })
 		pids = append(pids, barrier.Process.Pid)
 	}
-	b.ReportMetric(percent()-without, "%core-added")
-	b.ReportMetric(without, "%core-without")
+	b.ReportMetric(percent(), "%core-none")
+	watch(list[:1])
+	b.ReportMetric(percent(), "%core-one")
+	for range 5 {
+		watch(list)
+	}
+	b.ReportMetric(percent(), "%core-10000")
 }
 
 // timeOnProcessor adds up the first field of schedstat for all threads of some processes.
