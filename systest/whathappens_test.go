@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testjob"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -75,8 +76,14 @@ var mishaps = []mishap{
 
 func killHolder(f *jobFarm, j *testjob.Job) { must(f.t, j.Signal(syscall.SIGKILL, testjob.Lockersh)) }
 
+// breakHold returns when the break has arrived. A late break could hit the next job.
 func breakHold(f *jobFarm, j *testjob.Job) {
 	must(f.t, f.servers[0].Machine.Run(j.Shell(inBackground(`lockctl break $LOCK`))))
+	await(f.t, time.Minute, "the break of "+j.Lock, isTrue(func() bool {
+		why, err := f.servers[0].API().Why(f.t.Context(), j.Lock, "")
+		ending := slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return h.Ending != nil })
+		return err == nil && (ending || why.Queue == 0)
+	}))
 }
 
 // inBackground is for a job's scripts that wait for the end of its hold.
