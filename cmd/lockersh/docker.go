@@ -26,6 +26,8 @@ const (
 	relayInterval = time.Second
 	// quietTime is how long containers may outlast the command, before lockersh says so.
 	quietTime = time.Second
+	// lastingTrouble is how many reports in a row must name trouble. One may be a race with a container's end.
+	lastingTrouble = 2
 	// maxTempDir leaves room for our names in the 107 bytes of a socket's path (unix(7)).
 	maxTempDir = 60
 )
@@ -142,8 +144,10 @@ func (c *containers) unpaused() string {
 	}
 }
 
-// nameContainers tells the cluster of the job's containers while the command runs.
+// nameContainers tells the cluster of the job's containers while the command runs. It also tells
+// the user of lasting trouble with the engine, because a client of a hanging engine waits in silence.
 func (r *lockedJob) nameContainers(ctx context.Context) {
+	troubled := 0 // reports in a row
 	for named := ""; r.containers != nil; {
 		select {
 		case <-time.After(relayInterval):
@@ -152,7 +156,15 @@ func (r *lockedJob) nameContainers(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		names := listNames(r.containers.report().Work)
+		report := r.containers.report()
+		troubled++
+		if report.Trouble == "" {
+			troubled = 0
+		}
+		if troubled == lastingTrouble {
+			fmt.Fprintln(stderr, r.containersLine(report))
+		}
+		names := listNames(report.Work)
 		if names != "" {
 			names = explain.WithCommand + names
 		}
