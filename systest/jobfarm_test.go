@@ -19,6 +19,7 @@ type jobFarm struct {
 	servers []*farm.Node
 	host    *testhost.Host
 	agent   *farm.Node // nil if the host has no node
+	cgroup  string     // of the engine, after startDocker
 }
 
 // newJobFarm needs options with one agent, or one bare host.

@@ -34,6 +34,7 @@ const (
 	viaLockersh clientKind = iota
 	viaLibrary
 	viaIPCLocker
+	viaEngine
 )
 
 const (
@@ -46,6 +47,8 @@ var holderKinds = []holderKind{
 	{row: "a command's daemon", lock: "daemon", command: []string{"sh", "-c", "setsid -f worker 1; until [ -e finish ]; do sleep 1; done; flock worker1 true"}},
 	{row: "a command below sg", lock: "sg", command: []string{"sg", "project", "-c", "worker 1; true"}},
 	{row: "a command below sudo", lock: "sudo", command: []string{"sudo", "-n", "worker", "1"}},
+	{row: "Docker, with `--docker`", lock: "docker", script: `exec lockersh --lock $LOCK --docker -- "$@"`, command: inDocker, client: viaEngine},
+	{row: "Podman", lock: "podman", command: inPodman, client: viaEngine},
 	{row: "`--lease`", lock: "lease", script: `exec lockersh --lock $LOCK --lease ` + failoverTime.String() + ` -- "$@"`},
 	{row: "`--exec`", lock: "exec", script: `exec lockersh --lock $LOCK --exec -- "$@"`},
 	{row: "`--for`", lock: "for", script: `lockersh --lock $LOCK --for $$ && LOCKER_FENCE=0 exec "$@"`},
@@ -98,11 +101,15 @@ type hostKind struct {
 	refused  string // rules of internal/refuse, for the jobs and the nodes
 }
 
-const usualHost = "usual"
+const (
+	usualHost  = "usual"
+	engineHost = "engines"
+)
 
 var hostKinds = []hostKind{
 	{name: usualHost, clients: []clientKind{viaLockersh, viaLibrary}},
 	{name: "ipc-locker", clients: []clientKind{viaIPCLocker}, initArgs: []string{"--ipc-locker"}},
+	{name: engineHost, clients: []clientKind{viaEngine}},
 	{name: "hidepid", clients: []clientKind{viaLockersh}, proc: "hidepid=2"},
 	{name: "no ptrace", clients: []clientKind{viaLockersh}, refused: "ptrace:kill"},
 	{name: "no pidfd", clients: []clientKind{viaLockersh}, refused: "pidfd_open:ENOSYS,pidfd_send_signal:ENOSYS,pidfd_getfd:ENOSYS"},
@@ -139,6 +146,9 @@ func (c columnCase) name() string {
 }
 
 func (c columnCase) run(t *testing.T) {
+	if c.host.name == engineHost {
+		needEngines(t)
+	}
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
@@ -197,6 +207,10 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 	}
 	f = newJobFarm(t, o, locks...)
 	f.install(lockctl, programs+"/goholder", "testdata/holders/holder.py", "../client/python/lockerd.py", "testdata/holders/old-client")
+	if c.host.name == engineHost {
+		f.startDocker()
+		f.setUpPodman()
+	}
 	if c.host.proc != "" {
 		f.asRoot(f.host, `mount -n -o "remount,$1" /proc`, c.host.proc)
 		if f.agent != nil {

@@ -1,0 +1,220 @@
+package systest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+type containerEngine struct {
+	program          string
+	setUp            func(*jobFarm)
+	options, command []string
+}
+
+var (
+	dockerEngine = containerEngine{"docker", (*jobFarm).startDocker, []string{"--grace", "2", "--docker"}, inDocker}
+	podmanEngine = containerEngine{"podman", (*jobFarm).setUpPodman, []string{"--grace", "2"}, inPodman}
+)
+
+func (e containerEngine) newFarm(t *testing.T, locks ...string) *jobFarm {
+	f := newJobFarm(t, farm.Options{Servers: 1, Agents: 1}, locks...)
+	e.setUp(f)
+	return f
+}
+
+// startJob returns when the job has its lock, and is about to ask for its container.
+func (e containerEngine) startJob(f *jobFarm, lock string) *testjob.Job {
+	j := f.startFirst(testjob.Spec{Lock: lock, Options: e.options, Shape: testjob.Shape{Workers: 1, Command: e.command}})
+	await(f.t, time.Minute, "the job of "+lock, isTrue(j.Started))
+	return j
+}
+
+// awaitTurn shows the processes of the first job's host if the lock is stuck.
+func (f *jobFarm) awaitTurn(next *testjob.Job) {
+	err := farm.Await(limited(f.t, time.Minute), "the next job of "+next.Lock, isTrue(next.Started))
+	if err != nil {
+		f.t.Fatal(err, "\n", f.host.Run(farm.AsRoot(f.t.Context(), "ps -eHo pid,sid,stat,args | cut -c -150; false")))
+	}
+}
+
+func (f *jobFarm) wantNoOverlaps(locks ...string) {
+	for _, lock := range locks {
+		for _, overlap := range must1(f.site.Overlaps(lock))(f.t) {
+			f.t.Errorf("%s: %v", lock, overlap)
+		}
+	}
+}
+
+// TestKillsWhileAContainerStarts has five series of ten kills for each engine. A sample has one of four.
+func TestKillsWhileAContainerStarts(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	var cases []containerKills
+	for seed := range uint64(5) {
+		cases = append(cases, containerKills{dockerEngine, seed}, containerKills{podmanEngine, seed})
+	}
+	runJobCases(t, cases, func(a, b containerKills) bool { return a.program == b.program })
+}
+
+type containerKills struct {
+	containerEngine
+	seed uint64
+}
+
+func (c containerKills) name() string { return fmt.Sprint(c.program, "_", c.seed) }
+
+func (c containerKills) run(t *testing.T) {
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	locks := make([]string, 4)
+	if os.Getenv(jobsEnv) == "all" {
+		locks = make([]string, 10)
+	}
+	for i := range locks {
+		locks[i] = fmt.Sprint("kill", i)
+	}
+	f := c.newFarm(t, append(locks, "cold", "warm")...)
+	span := min(c.timeStart(f, "cold"), c.timeStart(f, "warm"))
+	rng := rand.New(rand.NewPCG(c.seed, 0))
+	for i, lock := range locks {
+		moment := time.Duration(float64(span) * (float64(i) + rng.Float64()) / float64(len(locks)))
+		target := []testjob.Target{testjob.Lockersh, testjob.Group}[(i+int(c.seed))%2]
+		first := c.startJob(f, lock)
+		time.Sleep(moment)
+		must(t, first.Signal(syscall.SIGKILL, target))
+		begun, _ := first.Workers()
+		t.Logf("%s: after %v of %v, group: %v, work had begun: %v", lock, moment, span, target == testjob.Group, begun > 0)
+		f.awaitTurn(f.queueNext(lock, testjob.Probe))
+	}
+	time.Sleep(span + time.Second) // the engine may still complete a start
+	f.wantNoOverlaps(locks...)
+}
+
+// timeStart measures the time from the start of a job to the start of its work.
+func (e containerEngine) timeStart(f *jobFarm, lock string) time.Duration {
+	j := e.startJob(f, lock)
+	since := time.Now()
+	awaitWorkers(f.t, j)
+	span := time.Since(since)
+	must(f.t, j.Finish())
+	await(f.t, time.Minute, "the end of "+lock, isTrue(func() bool { return j.Exit() != nil }))
+	return span
+}
+
+func TestAnEngineInTroubleKeepsTheLock(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	runJobCases(t, []engineTrouble{
+		{"hangs", "STOP", func(f *jobFarm) { f.signalDocker("CONT") }},
+		{"restarts", "KILL", func(f *jobFarm) { f.asRoot(f.host, dockerScript, f.cgroup) }},
+	}, func(a, b engineTrouble) bool { return a.verb == b.verb })
+}
+
+type engineTrouble struct {
+	verb, signal string
+	repair       func(*jobFarm)
+}
+
+func (f *jobFarm) signalDocker(signal string) {
+	f.asRoot(f.host, `kill -s "$1" "$(cat /run/docker.pid)"`, signal)
+}
+
+func (c engineTrouble) name() string { return c.verb }
+
+func (c engineTrouble) run(t *testing.T) {
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	locks := []string{"cancelled", "killed", "untouched"}
+	f := dockerEngine.newFarm(t, locks...)
+	var first, next []*testjob.Job
+	for i, lock := range locks {
+		first = append(first, dockerEngine.startJob(f, lock))
+		awaitWorkers(t, first[i])
+		next = append(next, f.queueNext(lock, testjob.Probe))
+	}
+	f.signalDocker(c.signal)
+	must(t, first[0].Signal(syscall.SIGTERM, testjob.Lockersh))
+	must(t, first[1].Signal(syscall.SIGKILL, testjob.Lockersh))
+	line := regexp.MustCompile(`lockersh: the lock \w+ lasts until the end of container \w+; the engine does not answer`)
+	for _, j := range first {
+		await(t, time.Minute, "the reason for "+j.Lock, isTrue(func() bool { return line.MatchString(j.Output()) }))
+	}
+	time.Sleep(failoverTime) // also longer than the grace
+	for _, j := range next {
+		if j.Started() {
+			t.Errorf("the lock %s has moved without a word from the engine", j.Lock)
+		}
+	}
+	c.repair(f)
+	must(t, first[2].Finish())
+	for _, j := range next {
+		f.awaitTurn(j)
+	}
+	f.wantNoOverlaps(locks...)
+}
+
+// TestLockershInsideAContainer runs the recipe of the manual, and then kills the container.
+func TestLockershInsideAContainer(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	_, section, _ := strings.Cut(string(must1(os.ReadFile("../docs/containers.md"))(t)), "## lockersh inside a container")
+	recipe := regexp.MustCompile(`(?s)docker run (.*?)\n\n`).FindStringSubmatch(section)
+	if recipe == nil {
+		t.Fatal("the manual lacks the recipe")
+	}
+	f := dockerEngine.newFarm(t, "db")
+	f.asRoot(f.host, `cd /run/image
+		cp /run/bin/lockersh usr/bin
+		printf '#!/bin/sh\nexec /run/jobs/bin/job /run/jobs/bin/worker 1\n' >migrate
+		chmod 755 migrate
+		tar -c . | docker import - migrate`)
+	script := `/usr/bin/docker run --name first --pull never -v /run/jobs:/run/jobs -w "$PWD" ` + recipe[1]
+	first := f.startFirst(testjob.Spec{Lock: "db", Holder: script, Shape: testjob.Shape{Workers: 1}})
+	awaitWorkers(t, first)
+	next := f.queueNext("db", testjob.Probe)
+	time.Sleep(jobWatch)
+	f.asRoot(f.host, "docker kill first")
+	f.awaitTurn(next)
+	f.wantNoOverlaps("db")
+}
+
+// TestKillsAfterUnusualStartsOfPodman kills lockersh when processes of Podman are easy to misjudge.
+func TestKillsAfterUnusualStartsOfPodman(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := podmanEngine.newFarm(t, "slow", "boot")
+	kill := func(lock, script string) {
+		e := podmanEngine
+		e.command = []string{"sh", "-c", podmanEnv + script}
+		first := e.startJob(f, lock)
+		awaitWorkers(t, first)
+		killHolder(f, first)
+		f.awaitTurn(f.queueNext(lock, testjob.Probe))
+		f.wantNoOverlaps(lock)
+	}
+
+	// The monitor has no client for so long that it looks like a daemon.
+	f.asRoot(f.host, `printf '#!/bin/sh\ncase "$*" in *create*) sleep 4; esac\nexec /usr/bin/crun "$@"\n' >/run/crun; chmod 755 /run/crun`)
+	kill("slow", "exec podman --runtime /run/crun run --cgroups disabled "+workerContainer)
+
+	// A user's first call after a boot leaves a process that never ends.
+	f.asRoot(f.host, `cd /run/nobody/libpod/tmp; kill -9 "$(cat pause.pid)"; rm pause.pid`)
+	kill("boot", "podman ps && exec worker 1")
+}
