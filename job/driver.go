@@ -25,11 +25,14 @@ type driver struct {
 	timed  bool        // the deadline is set and watched
 	tracer *tracer     // nil outside a pause
 
-	monitors map[int]bool // caches isMonitor for our children, which are listed after each end of one
+	roles map[int]podmanRole // a cache for our children, which are listed after each end of one
 }
 
+// podmanRole has the fields of herd.Child that follow from the name of a process.
+type podmanRole struct{ monitor, idle bool }
+
 func newDriver(j *Job, terms herd.Terms) *driver {
-	d := &driver{job: j, epoch: time.Now(), monitors: make(map[int]bool)}
+	d := &driver{job: j, epoch: time.Now(), roles: make(map[int]podmanRole)}
 	d.Terms, d.Command = terms, j.command
 	return d
 }
@@ -55,7 +58,7 @@ func (d *driver) handle(e herd.Event) {
 func (d *driver) postTick() { d.job.post(func() { d.handle(herd.Tick{}) }) }
 
 func (d *driver) reaped(c change) {
-	delete(d.monitors, c.pid)
+	delete(d.roles, c.pid)
 	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: bySignal(c.status)})
 }
 
@@ -114,10 +117,10 @@ func (d *driver) Tree() []herd.Process { return treeOf(os.Getpid(), &d.Progress)
 func (d *driver) Children() (all []herd.Child) {
 	for _, pid := range children() {
 		c := herd.Child{PID: pid, Session: sessionOf(pid)}
-		if _, known := d.monitors[pid]; !known {
-			d.monitors[pid] = isMonitor(pid)
+		if _, known := d.roles[pid]; !known {
+			d.roles[pid] = podmanRoleOf(pid)
 		}
-		c.Monitor = d.monitors[pid]
+		c.Monitor, c.Idle = d.roles[pid].monitor, d.roles[pid].idle
 		if !d.Ended && pid != d.Command { // only the census needs more
 			c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
 			c.Shepherd = c.Session == pid && isShepherd(pid)

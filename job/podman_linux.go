@@ -3,18 +3,28 @@ package job
 import (
 	"bufio"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// isMonitor reports whether a process is conmon, which Podman starts as the parent of each container.
-func isMonitor(pid int) bool { return procfs.Of(pid).Name() == "conmon" }
+func podmanRoleOf(pid int) podmanRole {
+	dir := procfs.Of(pid)
+	name := dir.Name()
+	return podmanRole{
+		monitor: name == "conmon",
+		idle:    name == "podman pause" || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
+	}
+}
 
-// isAttached reports whether a client is connected to conmon's socket "attach". The arguments of
-// conmon are the same for a detached container.
+// isAttached reports whether a client is connected to conmon's socket "attach", or cannot be yet. The
+// arguments of conmon are the same for a detached container.
 func isAttached(monitor int) bool {
 	dir, sockets := procfs.Of(monitor), make(map[string]bool)
+	if slices.ContainsFunc(dir.Children(), func(pid int) bool { return sessionOf(pid) == monitor }) {
+		return true // the runtime still creates the container, which gets a session of its own
+	}
 	files, _ := dir.OpenFiles()
 	for _, name := range files {
 		sockets[name] = true

@@ -34,5 +34,5 @@ func (*tracer) release() bool           { return true }
 func awaitStop(herd.Process)            {}
 
 // Podman runs its containers in a virtual machine here.
-func isMonitor(int) bool  { return false }
-func isAttached(int) bool { return false }
+func podmanRoleOf(int) podmanRole { return podmanRole{} }
+func isAttached(int) bool         { return false }

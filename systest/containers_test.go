@@ -84,7 +84,7 @@ func (c containerKills) run(t *testing.T) {
 		locks[i] = fmt.Sprint("kill", i)
 	}
 	f := c.newFarm(t, append(locks, "cold", "warm")...)
-	span := min(c.timeStart(f, "cold"), c.timeStart(f, "warm"))
+	span := min(c.timeStart(f, "cold"), c.timeStart(f, "warm")) * 3 / 2 // starts vary, and some kills should meet the first steps
 	rng := rand.New(rand.NewPCG(c.seed, 0))
 	for i, lock := range locks {
 		moment := time.Duration(float64(span) * (float64(i) + rng.Float64()) / float64(len(locks)))

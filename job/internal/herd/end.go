@@ -44,7 +44,7 @@ func (e Reaped) apply(s *step) {
 // countRest looks at the processes that the command has left.
 func (s *step) countRest() {
 	if s.Ended {
-		left := s.view.Children()
+		left := slices.DeleteFunc(s.view.Children(), func(c Child) bool { return c.Idle })
 		s.Empty = len(left) == 0
 		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
 		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Monitor && !s.isDaemon(c.Session) })

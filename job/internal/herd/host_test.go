@@ -192,7 +192,7 @@ func (h *host) Late() bool         { return h.late }
 func (h *host) Children() (children []Child) {
 	for _, p := range h.all {
 		if p.Parent == reaper {
-			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached})
+			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached, false})
 		}
 	}
 	for _, z := range h.zombies {
