@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
@@ -56,7 +57,11 @@ func maintain(prefix string, command []string) (err error) {
 		_, failed := c.Resume(context.WithoutCancel(ctx), pause)
 		err = errors.Join(err, failed)
 	}()
-	if err := awaitJobs(ctx, c, prefix); err != nil {
+	waiting, stop := context.WithCancel(ctx)
+	go reclaim(waiting, c, pause)
+	err = awaitJobs(ctx, c, prefix)
+	stop()
+	if err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
@@ -89,4 +94,16 @@ func awaitJobs(ctx context.Context, c *admin.Client, prefix string) error {
 		}
 	}
 	return nil
+}
+
+// reclaim ends the holds whose failover time is over, until ctx ends. Their hosts may never release them.
+func reclaim(ctx context.Context, c *admin.Client, pause api.PauseRequest) {
+	for {
+		select {
+		case <-time.After(5 * time.Second):
+			_, _ = c.Reclaim(ctx, pause) // the next round tries again
+		case <-ctx.Done():
+			return
+		}
+	}
 }
