@@ -406,15 +406,15 @@ func drift() Ticket {
 	{
 		Name: "no-pause", About: "a job that has lost contact runs on",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"job/internal/herd/pause.go", "case late || h.outerPauses > 0:", "case h.outerPauses > 0:"}},
+		Patches:  []Patch{{"job/internal/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 	{
 		Name: "early-resume", About: "a paused job goes on at the cluster's first answer, although no renewal has succeeded",
 		Check: "one job at a time",
 		Patches: []Patch{{
-			"job/internal/herd/herd.go", "func (h *herd) obey(o order) {\n",
-			"func (h *herd) obey(o order) {\n	if o.Lose && h.pauser != nil && h.pauser.resume() {\n		h.pauser = nil\n		time.Sleep(200 * time.Millisecond)\n	}\n",
+			"job/driver.go", "func (d *driver) handle(e herd.Event) {\n",
+			"func (d *driver) handle(e herd.Event) {\n	if o, _ := e.(herd.Order); o.Lose && d.Held {\n		d.perform(herd.Action{Verb: herd.Release})\n		time.Sleep(200 * time.Millisecond)\n	}\n",
 		}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
