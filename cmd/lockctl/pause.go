@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -127,9 +128,18 @@ func memberNames(members []api.Member) (list []string) {
 	return list
 }
 
+// longWait is how long --wait stays silent.
+const longWait = 20 * time.Second
+
 // awaitHolds waits until all holds that the pause covers have ended.
 func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
-	for {
+	sayOverdue := sync.OnceFunc(func() {
+		fmt.Fprintln(p.errs, "lockctl: ending the overdue holds of silent hosts; their jobs are killed if these hosts return")
+	})
+	sayLong := sync.OnceFunc(func() {
+		fmt.Fprintln(p.errs, "lockctl: still waiting; lockctl locks shows the holds, and lockctl forget frees those of a dead host")
+	})
+	for since := time.Now(); ; {
 		all, err := ask(ctx, p, (*admin.Client).Pauses)
 		if err != nil {
 			return err
@@ -144,10 +154,13 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 			return nil
 		case all.Pauses[i].Overdue > 0:
 			// Such a hold must end. Otherwise its job would go on when its host returns.
+			sayOverdue()
 			_, err := ask(ctx, p, with((*admin.Client).Reclaim, api.PauseRequest{Scope: pause.Scope, Name: pause.Name}))
 			if err != nil {
 				return err
 			}
+		case all.Pauses[i].Holds > 0 && time.Since(since) > longWait:
+			sayLong()
 		}
 		select {
 		case <-ctx.Done():

@@ -38,6 +38,9 @@ func (s *settings) readRest(r *raw) error {
 	default:
 		s.job.Rest = job.AwaitRest
 	}
+	if r.killRest.on && s.locker.Command == "always" {
+		s.warnings = append(s.warnings, "the word always counts as the command here: write --kill-rest=always")
+	}
 	s.job.AnyEnd = r.killRest.always
 	return nil
 }
