@@ -74,13 +74,15 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		}
 		m.replaceOlder(&next)
 	}
-	if locks := m.grantable(&next, ContactForfeit); locks != nil {
+	locks := m.withoutParents(&a, func() []string { return m.grantable(&next, ContactForfeit) })
+	if locks != nil {
 		checks := m.checks(a, locks[0])
 		m.makeRoom(&a, locks)
 		h := m.grant(ask, a, locks, nil, nil)
 		m.grantWaiters()
 		return h.granted(m.blocker(a.Locks), checks)
 	}
+	m.grantWaiters() // a parent may have lost inner guests
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
 	r.Behind = !a.Block && m.format >= FormatAmounts && m.onlyQueued(a.Locks) && r.Owner == m.blocker(a.Locks)
 	m.respiteUnwanted(&next)
@@ -145,7 +147,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	}
 	t, d := a.Wants(), h.Details()
 	otherAmount := !h.hasAmountsOf(&a) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
-	if d.Pass != t.Pass || otherAmount && h.Under() == 0 {
+	if d.Pass != t.Pass || d.Guests != a.Guests || d.Part != a.divides() || otherAmount && h.Under() == 0 {
 		return refused(fmt.Sprintf("this owner already holds %[1]s, and now takes another amount or has another ticket: release %[1]s first", brief(h.Locks[0])))
 	}
 	m.supersede(c, ask)
@@ -170,11 +172,8 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 // rejoin answers a claimant that already waits for the same locks. The waiter keeps its
 // ticket.
 func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
-	m.supersede(c, ask)
-	updated := *c.wait
-	updated.Ask, updated.Request = ask, a
-	m.replaceWait(c, &updated)
-	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
+	m.renewWait(ask, a, c)
+	updated := c.wait
 	switch drained := m.drained(a.Process); {
 	case drained && !c.aside: // the new request names another host
 		m.passOver(c)
@@ -184,7 +183,8 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		// If a lock is free by now, it is granted at once.
 		m.noteMissedFailovers(c)
 		m.requeue(c)
-		if locks := m.ready(c); locks != nil {
+		locks := m.withoutParents(&a, func() []string { return m.ready(c) })
+		if locks != nil {
 			checks := m.checks(a, locks[0])
 			m.grantWaiters()
 			h := m.locks[locks[0]].find(c.claimant()).claim.hold
@@ -197,6 +197,15 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		m.noteCycle(cycle)
 	}
 	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle.Text, Locks: cycle.Locks}
+}
+
+// renewWait gives a waiter to a repeat of its request.
+func (m *Machine) renewWait(ask Ask, a Acquire, c *claim) {
+	m.supersede(c, ask)
+	updated := *c.wait
+	updated.Ask, updated.Request = ask, a
+	m.replaceWait(c, &updated)
+	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
 }
 
 // enqueue adds a waiter like next, and turns the Busy result r into Queued or Deadlocked.

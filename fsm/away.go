@@ -40,15 +40,13 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 	return Result{}
 }
 
-// belongsAside reports whether a waiter's node is disconnected, or its host is drained.
-func (m *Machine) belongsAside(w *Wait) bool {
-	s := m.session(w.Ask.Node)
-	return s != nil && s.node.Away || m.drained(w.Request.Process)
-}
+// belongsAside reports whether a waiter is passed over, or waits for a part of a hold.
+func (m *Machine) belongsAside(w *Wait) bool { return w.Request.parent() != 0 || m.PassedOver(w) }
 
 // passOver sets waiters aside, with an event for each. The caller must call grantWaiters, since
 // the waiters behind them may be granted now.
 func (m *Machine) passOver(claims ...*claim) {
+	m.partsDirty = true
 	for _, c := range claims {
 		c.setAside()
 		m.events = append(m.events, m.waitEvent(EventAway, c.wait))
@@ -72,6 +70,7 @@ func (c *claim) setAside() {
 // requeue puts waiters that were set aside back into their queues. The caller must
 // pass them sorted by ticket, because requeue makes their events in the order of the arguments.
 func (m *Machine) requeue(claims ...*claim) {
+	m.partsDirty = true
 	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		m.want(&c.wait.Request)

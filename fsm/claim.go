@@ -16,7 +16,7 @@ type claim struct {
 	wait  *Wait
 	pos   int  // position in Machine.holds or Machine.waits
 	timer int  // position in Machine.deadlines, or noTimer
-	aside bool // the waiter is set aside, because its node is disconnected or its host is drained
+	aside bool // the waiter is set aside: see Machine.belongsAside
 
 	sole    [1]seat // its seat, if it has only one lock
 	several *[]seat // otherwise its seats; never reallocated, since lists point into them
@@ -89,6 +89,7 @@ func (m *Machine) addHold(h *Hold) *claim {
 	c := &claim{hold: h, timer: noTimer}
 	m.holds.add(uint64(h.Fence), h, c)
 	m.index(c)
+	m.addGuest(c)
 	m.addSeats(c, h.Locks)
 	return c
 }
@@ -97,6 +98,7 @@ func (m *Machine) addWait(w *Wait) *claim {
 	c := &claim{wait: w, timer: noTimer}
 	m.waits.add(uint64(w.Ticket), w, c)
 	m.index(c)
+	m.addGuest(c)
 	m.addSeats(c, w.Request.Locks)
 	return c
 }
@@ -124,6 +126,7 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 // remove takes a claim out of the table, and calls markDirty for its locks, since their waiters may
 // be granted now. The caller must call grantWaiters.
 func (m *Machine) remove(c *claim) {
+	m.removeGuest(c)
 	m.unindex(c)
 	if c.hold != nil {
 		m.holds.remove(uint64(c.hold.Fence), c)

@@ -177,11 +177,12 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
-		for _, inner := range slices.Concat(m.inner[Outer{h.Fence, h.ID}], s.claim.guests()) {
+		for _, inner := range slices.Concat(m.inner[Outer{h.Fence, h.ID}], m.guests[h.Fence]) {
 			if !add(stepKey{claim: inner}) {
 				break
 			}
 		}
+	case s.kind == stepClaim && s.claim.wait.Request.parent() != 0: // it waits for other parts, not for its parent
 	case s.kind == stepClaim:
 		for i := range s.claim.seats() {
 			add(stepKey{kind: stepSeat, seat: &s.claim.seats()[i]})
@@ -246,10 +247,11 @@ func describeCycle(root *step) Cycle {
 		named = append(named, []string{s.seat.lock.name})
 		link := Link{Ticket: waiter.claim.wait.Ticket, Lock: slices.Index(waiter.claim.locks(), s.seat.lock.name)}
 		if before.kind == stepClaim {
-			held := before.from.lock
-			if held == nil { // the hold is a guest, and follows its reservation
-				held = before.from.from.lock
+			holders := before.from
+			for holders.lock == nil { // a guest follows its parent
+				holders = holders.from
 			}
+			held := holders.lock
 			link.Outer = before.claim.hold.Fence
 			named[len(parts)] = append(named[len(parts)], held.name)
 			who = brief(before.claim.hold.Owner) + " holds " + brief(held.name)

@@ -94,10 +94,21 @@
 // reservation, which has no request, process or lease. Its owner cannot release it. It ends by an
 // [Unreserve], a [Break] or its limit.
 //
-// A request with the reservation's [Pass] is granted at once, as a guest: a hold with the same locks and
-// slots, and with a fence of its own. Guests do not exclude each other. A reservation never ends before
-// its guests. It is ending instead, admits no more, and gives notice to those that have a Notice. A Break
-// also breaks the guests. After [Machine.Recover], older reservations admit no guests.
+// # Guests
+//
+// A request with a Seal and Acquire.Guests gets a hold that has a ticket too, but stays with its holder.
+// A request with the [Pass] of such a parent, or of a reservation, is granted at once, as a guest: a hold
+// with the same locks and slots, and with a fence of its own. Guests do not exclude each other.
+//
+// A parent that is ending admits no more guests, and gives notice to those that have a Notice. It never
+// ends before them, not even by a failover: it loses its holder instead, and lingers. A Break also breaks
+// the guests. From [FormatGuests] on, guests are awaited: their notice runs out only when their own
+// Failover or Limit has stopped them. After [Machine.Recover], older tickets admit no guests.
+//
+// A guest with a Take is a part. It gets slots of its parent that no other part has, or whole locks if
+// there is no count. It waits for them outside the locks' queues, behind earlier parts of the same parent.
+// An inner guest is a part that names its parent in Extras.Inside, and has no Seal. It runs among the
+// processes of the parent's job, so it ends with the parent, and may itself be divided.
 //
 // # Priorities
 //
@@ -341,8 +352,8 @@
 //	     the floor, and in order. Each names the current hold or waiter of its request.
 //	I11  The remembered turns are in the order of their times. None is too old or in
 //	     the future. No claimant has two.
-//	I12  A waiter is set aside if and only if its node is disconnected, or its host
-//	     is drained.
+//	I12  A waiter is set aside if and only if its node is disconnected, its host
+//	     is drained, or it waits for a part of a hold.
 //	I13  The table does not remember too many removed servers, and remembers each only once.
 //	I14  There are not too many open orders, and not too many remembered ones. Their
 //	     ids and nonces are unique, and no id is above the last one given out. The
@@ -377,15 +388,15 @@
 //	I25  Stored counts are sorted and unique. From format 6 on, a hold has a number for each
 //	     slot, and otherwise only for a whole pool. Every waiter would fit if its locks were free.
 //	I26  A lock has at most one waiter with Newest. The newest requests are sorted and unique.
-//	I27  A guest has the locks and slots of its reservation, and never waits. A reservation has
-//	     no holder. It is ending only while it has guests, and those with a Notice are ending too.
-//
-// Two invariants are about steps, so only the tests verify them:
-//
+//	I27  A guest has the locks and slots of its parent, or a part of them. A reservation and a
+//	     lingering hold have no holder, and are ending only while guests have their ticket. Such
+//	     guests of an ending parent are ending too, if they have a Notice.
 //	I28  A grant never delays a waiter that is ahead in a queue: it leaves room for all such
 //	     waiters together.
 //	I29  A numbered request whose waiter a [Cancel] has ended gets no claim again, as long as the
 //	     table remembers its turn.
+//	I30  Two parts overlap only if one is cut from the other. Only a guest that is a part waits,
+//	     and only while its parent is not ending.
 //
 // # Cost
 //

@@ -204,7 +204,8 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 		}
 		for s := l.holders.head; !l.admits(m.demand(a, name)); {
 			c := s.claim
-			if s = s.next; c.hold.Contact == ContactForfeit && c.hold.Under() == 0 {
+			s = s.next.skipGuests()
+			if c.hold.Contact == ContactForfeit {
 				m.endHold(c, CauseFailover, "")
 			}
 		}

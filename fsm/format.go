@@ -23,6 +23,7 @@ import (
 // It also adds Renew.PinnedBy, Forget.Wait, Acquire.Returned, [NodeReturned] and [Reclaim]. Its snapshots
 // include Wait.Returned and Node.Returned.
 // And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
+// Finally, it adds Acquire.Guests, and parts of holds.
 const LatestFormat = 7
 
 // FormatTags is the first format in which optional fields have tags.
@@ -67,6 +68,9 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
+	if a, ok := c.(Acquire); ok && a.divides() {
+		return FormatGuests
+	}
 	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) && tagsOf(&a) == nil {
 		return FormatHosts
 	}
@@ -98,7 +102,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		switch v := c.(type) {
 		case Acquire:
 			v.Returned = false
-			if tagsOf(&v) != nil {
+			if tagsOf(&v) != nil || v.divides() {
 				return nil, ErrFormat
 			}
 			c = v

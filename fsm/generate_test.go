@@ -13,6 +13,7 @@ type script struct {
 	table    *Machine // if set, commands refer to holds and orders of this table
 	extras   bool     // if true, many commands (not just a few) use FormatRuns; table must then be set
 	failover bool     // like extras, for Failover
+	guests   bool     // many commands are about parents, guests and parts
 	outages  bool     // with failover: many commands use FormatOutages
 	amounts  bool     // with pools: many commands use FormatAmounts
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
@@ -46,7 +47,7 @@ func (s *script) entry() Entry {
 }
 
 func (s *script) proposal() Proposal {
-	p := Proposal{Command: s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command()))))}
+	p := Proposal{Command: s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))}
 	if s.next(3) == 0 {
 		return p
 	}

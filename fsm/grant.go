@@ -17,6 +17,7 @@ func (candidate) movedTo(int) {} // only the first candidate is ever removed
 
 // markDirty makes grantWaiters check l, because the head of its queue may be granted now.
 func (m *Machine) markDirty(l *lock) {
+	m.partsDirty = m.partsDirty || l.aside.head != nil
 	if !l.dirty && l.queue.head != nil {
 		l.dirty = true
 		m.dirty.push(candidate{rank: l.queue.head.claim.wait.rank(), lock: l})
@@ -53,7 +54,7 @@ func (m *Machine) grantWaiters() {
 
 // tryGrant turns a waiter into a hold, if the waiter can be granted its locks now.
 func (m *Machine) tryGrant(c *claim) {
-	locks := m.ready(c)
+	locks := m.withoutParents(&c.wait.Request, func() []string { return m.ready(c) })
 	if locks == nil {
 		return
 	}
@@ -143,7 +144,8 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		h.Run = m.start(&a, w)
 	}
 	t := a.Wants()
-	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace, Amounts: a.Amounts}
+	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides()}
+	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= FormatGuests
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
 		d.Amounts, d.Takes = from.Details().Amounts, from.Details().Takes
@@ -179,10 +181,14 @@ func (m *Machine) endHold(c *claim, cause Cause, by string) { m.endRun(c, cause,
 
 // endRun is endHold with the exit status of the hold's command, which may be ExitUnknown.
 func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
+	if c.hold.Under() != 0 && m.Hold(c.hold.Fence) == nil {
+		return // an inner guest that has just ended with its parent
+	}
 	if e := c.hold.Ending; e != nil {
 		cause, by = e.Cause, e.By
 	}
-	if m.awaitGuests(c, cause, by) {
+	stays := m.awaitGuests(c, cause, by, exit)
+	if stays {
 		return
 	}
 	e := m.holdEvent(EventReleased, c.hold)
@@ -192,8 +198,8 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
 	m.holdEnded(c.hold.Fence)
 	m.record(c.hold, cause, by, exit)
-	if f := c.hold.Under(); f != 0 {
-		m.guestEnded(f)
+	if c.hold.Under() != 0 {
+		m.guestEnded(c.hold)
 	}
 }
 

@@ -162,7 +162,7 @@ func (l *lock) admitsWithout(from Contact, d demand) bool {
 	for _, n := range l.contacts[from:] {
 		holders -= int(n)
 	}
-	if holders == 0 {
+	if holders == 0 || holders < l.holders.n && !l.heldWithout(from) {
 		return true
 	}
 	held := l.holders.head.share().Mode

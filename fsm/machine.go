@@ -101,6 +101,10 @@ type Machine struct {
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
 	cycles    map[Ticket]*Cycle  // known deadlocks, by the waiter that has been told
 
+	guests     map[Fence][]*claim // the holds under each parent, by fence
+	parts      []*claim           // the waiters for parts of holds, by rank
+	partsDirty bool               // grantParts may find work
+
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
 	settled Millis // nothing is granted before this time; reset to 0 when it has come
@@ -122,6 +126,7 @@ func New() *Machine {
 		asks:   make(map[Ask]*claim),
 		turns:  turns{live: make(map[claimant]int)},
 		inner:  make(map[Outer][]*claim),
+		guests: make(map[Fence][]*claim),
 		cycles: make(map[Ticket]*Cycle),
 
 		noCrowd:   new(crowd),
@@ -141,9 +146,11 @@ func (m *Machine) Apply(e Entry) Outcome {
 	m.syncClock()
 	m.turns.forget(m.now)
 	m.expire()
+	m.grantParts()
 	out := Outcome{Results: make([]Result, len(e.Proposals))}
 	for i, p := range e.Proposals {
 		out.Results[i] = m.propose(p)
+		m.grantParts()
 	}
 	if len(m.events) > 0 {
 		out.Events = m.events

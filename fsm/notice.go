@@ -21,7 +21,7 @@ const (
 // Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
 // for [Hold.EndingTime]. An Ending is never changed.
 type Ending struct {
-	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced or CauseUnreserved
+	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced or CauseUnreserved; any cause if the hold lingers
 	By    string // empty with CauseLimit
 	At    Millis // Hold.Notice counts from here
 }
@@ -29,7 +29,11 @@ type Ending struct {
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
 // with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
 // The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
+// The result is 0 if no time ends the hold: see Guests in the package comment.
 func (h *Hold) EndingTime() Millis {
+	if h.awaited() {
+		return h.awaitedTime()
+	}
 	paused := max(h.Renewed+h.Failover, h.Ending.At) - h.Ending.At
 	return min(max(paused, h.Notice), h.Notice+h.Failover)
 }
@@ -92,6 +96,7 @@ func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
 	m.events = append(m.events, e)
 	// A node that has lost the answer to its request may lose the event too.
 	m.amendAnswer(h.Ask, func(r *Result) { r.Ending = h.Ending })
+	m.noticeGuests(c)
 }
 
 // orphan makes a hold end after MoveTime. A repeated report does not extend that time.
@@ -231,7 +236,7 @@ func appendEnding(b []byte, e *Ending) []byte {
 
 func (r *reader) ending() *Ending {
 	e := &Ending{Cause: Cause(r.byte()), By: r.text(MaxOwner, "user name"), At: r.millis()}
-	if e.Cause != CauseBroken && e.Cause != CauseLimit && e.Cause != CauseReplaced && e.Cause != CauseUnreserved {
+	if e.Cause == CauseNone || e.Cause > CauseUnreserved {
 		r.fail("a hold cannot be ending with cause %d", e.Cause)
 	}
 	return e

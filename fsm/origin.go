@@ -84,7 +84,7 @@ type originClaims struct {
 func (c *claim) origin() (o Origin, ok bool) {
 	if c.hold == nil {
 		o = c.wait.Request.Process.Origin()
-	} else if c.hold.Suspended == nil {
+	} else if c.hold.Suspended == nil && !c.hold.reserved() {
 		o = c.hold.Process.Origin()
 	}
 	return o, o.Host != ""

@@ -136,6 +136,8 @@ func (m *Machine) resolveTake(a *Acquire, earlier *claim) {
 // unfit says why a request could not be granted even if its locks were free, or returns "".
 func (m *Machine) unfit(a *Acquire) string {
 	switch take := int(a.Wants().Take); {
+	case a.divides():
+		return m.unfitPart(a)
 	case len(a.Amounts) > 0:
 	case take == 0:
 		return ""

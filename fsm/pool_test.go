@@ -30,7 +30,7 @@ func TestCheckFindsDamagedPools(t *testing.T) {
 		"I25: ticket 1 can never":      func(m *Machine) { m.pools[0].Count = 3 },
 		"I26: two waiters":             func(m *Machine) { m.waits.byKey[2].wait.Request.Terms.Newest = true },
 		"I27: the reservation 1 has":   func(m *Machine) { m.Hold(1).Process.PID = 1 },
-		"I27: the guest 2 has no res":  func(m *Machine) { m.Hold(2).Detail.Pass.Fence = 9 },
+		"I27: the guest 2 has no parent":  func(m *Machine) { m.Hold(2).Detail.Pass.Fence = 9 },
 		"I27: the guest 2 has not bee": func(m *Machine) { m.Hold(1).Ending = &Ending{Cause: CauseLimit} },
 	} {
 		m := tableWithPools(t)

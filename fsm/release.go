@@ -49,6 +49,9 @@ func (m *Machine) releaseFence(c Release) Result {
 	if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
 		return refused("the hold with this fence belongs to another owner")
 	}
+	if h.Lingers() {
+		return m.releaseLingering(cl, c.Exit)
+	}
 	if h.reserved() {
 		return refused(h.reservedText())
 	}
@@ -93,7 +96,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		}) {
 			return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 		}
-		broken = append(append(broken, cl), cl.guests()...)
+		broken = append(append(broken, cl), m.ticketGuests(cl)...)
 	} else {
 		for _, name := range c.Locks {
 			if l := m.locks[name]; l != nil {

@@ -48,10 +48,10 @@ func (c Unreserve) validate() error {
 	return cmp.Or(c.Pass.validate(), checkNames(c.Locks), checkText("user name", c.By, MaxOwner))
 }
 
-// Reserves reports whether a request or a hold with this Pass is for a reservation.
+// Reserves reports whether a request or a hold with this Pass gives out a ticket: see [Hold.IsReservation].
 func (p Pass) Reserves() bool { return p.Fence == 0 && p.Seal != Seal{} }
 
-// Under returns the fence of the reservation whose guest the hold is, or 0.
+// Under returns the fence of a guest's parent, or 0.
 func (h *Hold) Under() Fence {
 	if h.Detail == nil {
 		return 0
@@ -85,43 +85,42 @@ func (m *Machine) reserve(p Pass, locks []string) Result {
 	switch {
 	case c == nil:
 		return stale
+	case c.hold.Ending != nil && c.hold.Detail.Guests:
+		return Result{Code: NotHeld, Reason: "its job has ended, or is ending"}
 	case c.hold.Ending != nil:
 		return Result{Code: NotHeld, Reason: ReasonStale}
 	case uint64(p.Fence) <= m.floor:
 		return Result{Code: NotHeld, Reason: "the cluster was restored, and cannot tell whether the reservation had ended: unreserve with this ticket, and reserve again"}
 	}
-	if h, d := *c.hold, *c.hold.Detail; !d.Reserved {
-		m.supersede(c, Ask{})
-		h.detach()
-		d.Reserved, h.Detail, h.Process = true, &d, Process{}
-		m.replaceHold(c, &h)
-		m.events = append(m.events, m.holdEvent(EventRenewed, &h))
+	if !c.hold.Detail.Guests {
+		m.dropHolder(c, ExitUnknown)
 	}
 	return Result{Fence: p.Fence, Locks: c.hold.Locks, Slots: c.hold.Detail.Numbers, Takes: c.hold.Detail.Takes}
 }
 
-// admitGuest answers a request under a reservation.
-func (m *Machine) admitGuest(ask Ask, a Acquire) Result {
-	if r := m.reserve(a.Terms.Pass, a.Locks); r.Code != Done {
-		return r
+// dropHolder makes a hold with a ticket independent of its request, process and lease.
+func (m *Machine) dropHolder(c *claim, exit Exit) {
+	h, d := *c.hold, *c.hold.Detail
+	if d.Reserved {
+		return
 	}
-	host := m.Hold(a.Terms.Pass.Fence)
-	a.Locks, a.Choice, a.Mode, a.Slots = host.Locks, All, host.Mode, host.Slots
-	switch held, waits := m.claimsOf(claimant{a.Owner, a.ID}, a.Locks); {
-	case held != nil:
-		return m.reenter(ask, a, held)
-	case len(waits) > 0:
-		return refused(fmt.Sprintf("this owner already waits for %s without the ticket", brief(a.Locks[0])))
-	case m.drained(a.Process):
-		return refused(fmt.Sprintf("the host %s is drained: see lockctl pauses", brief(a.Process.Host)))
+	m.supersede(c, Ask{})
+	h.detach()
+	d.Reserved, d.Exit, h.Detail = true, exit, &d
+	if !d.Guests { // the record of a run names its host
+		h.Process = Process{}
 	}
-	return m.grant(ask, a, a.Locks, nil, host).granted(m.blocker(a.Locks), nil)
+	m.replaceHold(c, &h)
+	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
 }
 
 func (m *Machine) unreserve(u Unreserve) Result {
 	c, stale := m.reservation(u.Pass, u.Locks)
 	if c == nil {
 		return stale
+	}
+	if c.hold.Detail.Guests {
+		return refused("the ticket belongs to a job, not to a reservation: end that job, or use lockctl break")
 	}
 	m.endHold(c, CauseUnreserved, u.By)
 	m.grantWaiters()
@@ -130,69 +129,6 @@ func (m *Machine) unreserve(u Unreserve) Result {
 		r.Ending = h.Ending
 	}
 	return r
-}
-
-// guests returns the holds under a hold, by fence.
-func (c *claim) guests() (list []*claim) {
-	for s := c.seats()[0].next; s != nil && c.hold.reserved(); s = s.next {
-		if s.claim.hold.Under() == c.hold.Fence {
-			list = append(list, s.claim)
-		}
-	}
-	return list
-}
-
-// awaitGuests reports whether a hold cannot end yet, because it has guests. It gives them notice.
-func (m *Machine) awaitGuests(c *claim, cause Cause, by string) bool {
-	guests := c.guests()
-	if len(guests) == 0 {
-		return false
-	}
-	if cause != CauseBroken && cause != CauseLimit {
-		cause = CauseUnreserved
-	}
-	m.giveNotice(c, cause, by)
-	for _, g := range guests {
-		if g.hold.Notice != 0 {
-			m.giveNotice(g, cause, by)
-		}
-	}
-	return true
-}
-
-// guestEnded ends an ending reservation after its last guest. The caller must call grantWaiters.
-func (m *Machine) guestEnded(reservation Fence) {
-	if c := m.holds.byKey[uint64(reservation)]; c != nil && c.hold.Ending != nil && len(c.guests()) == 0 {
-		m.endHold(c, c.hold.Ending.Cause, c.hold.Ending.By)
-	}
-}
-
-func (m *Machine) checkReservations() error {
-	for _, c := range m.holds.claims {
-		h := c.hold
-		if h.Detail == nil {
-			continue
-		}
-		switch d, host := h.Detail, m.Hold(h.Under()); {
-		case d.Pass != Pass{} && h.hasSuspension():
-			return fmt.Errorf("I27: fence %d has a ticket, and is suspended", h.Fence)
-		case d.Reserved && (!d.Pass.Reserves() || h.Ask != Ask{} || h.Process != Process{} || h.Lease != 0 || h.Attended()):
-			return fmt.Errorf("I27: the reservation %d has no seal, or depends on a holder", h.Fence)
-		case d.Reserved && h.Ending != nil && len(c.guests()) == 0:
-			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
-		case h.Under() == 0:
-		case host == nil || !host.reserved() || host.Fence > h.Fence || !slices.Equal(host.Locks, h.Locks) || !slices.Equal(host.Detail.Numbers, d.Numbers):
-			return fmt.Errorf("I27: the guest %d has no reservation with the same locks and slots", h.Fence)
-		case host.Ending != nil && h.Notice != 0 && h.Ending == nil:
-			return fmt.Errorf("I27: the guest %d has not been given notice", h.Fence)
-		}
-	}
-	for _, c := range m.waits.claims {
-		if c.wait.Request.Wants().Pass.Fence != 0 {
-			return fmt.Errorf("I27: ticket %d waits as a guest", c.wait.Ticket)
-		}
-	}
-	return nil
 }
 
 func appendPass(b []byte, p Pass) []byte { return appendID(appendUvarints(b, p.Fence), p.Seal) }

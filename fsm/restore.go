@@ -87,7 +87,7 @@ func restore(b []byte) (*Machine, error) {
 		return nil, err
 	}
 	for _, c := range m.waits.claims {
-		if m.belongsAside(c.wait) {
+		if !c.aside && m.belongsAside(c.wait) {
 			c.setAside()
 		}
 	}

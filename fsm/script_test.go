@@ -16,7 +16,7 @@ import (
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
-//	        [take=N] [newest] [replace] [reason=R] [seal=N [fence=N]] [amounts=TAKE[/COUNT],...]
+//	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [outer=ID] [amounts=TAKE[/COUNT],...]
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
@@ -224,7 +224,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		c := Acquire{
 			Owner: owner, ID: a.id("id"), Turn: a.number("turn"), Locks: a.locks(), Block: !a.has("try"), Slots: uint32(a.number("slots")),
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
-			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"),
+			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"), Guests: a.has("guests"),
 		}
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
@@ -232,7 +232,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			Age: Millis(a.number("age")), NoDeadlock: a.has("nodeadlock"), Notice: Millis(a.number("notice")), Failover: Millis(a.number("failover")),
 		}
 		for _, f := range numbers[Fence](a, "inside") {
-			c.Inside = append(c.Inside, Outer{Fence: f})
+			c.Inside = append(c.Inside, Outer{Fence: f, ID: a.id("outer")})
 		}
 		if terms := (Terms{uint32(a.number("take")), a.has("newest") || a.has("replace"), a.has("replace"), a.values["reason"], pass}); terms != (Terms{}) {
 			c.Terms = &terms

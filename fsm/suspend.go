@@ -86,6 +86,9 @@ func (m *Machine) suspend(c Suspend) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h := cl.hold
+	if h.Details().Guests || len(m.guests[h.Fence]) > 0 && !h.reserved() {
+		return refused(fmt.Sprintf("the hold of %s has guests, so it cannot be kept for a saved job", brief(h.Locks[0])))
+	}
 	if h.Details().Pass != (Pass{}) {
 		return refused(fmt.Sprintf("%s is reserved, so it cannot be kept for a saved job", brief(h.Locks[0])))
 	}

@@ -29,7 +29,7 @@ func (s *Snapshot) Table(now Millis) Table {
 	t.Clock, t.Deadlocks = s.clock, s.deadlocks
 	slices.SortFunc(t.Waits, waitsByRank)
 	for _, w := range t.Waits {
-		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) {
+		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) && !w.Request.Wants().Pass.inner() {
 			t.Away[w.Ticket] = true
 		}
 	}

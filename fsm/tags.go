@@ -8,11 +8,16 @@ import "math"
 func (a *Acquire) tagged(t *tags) {
 	t.flag(1, &a.Returned)
 	t.amounts(2, &a.Amounts)
+	t.flag(8, &a.Guests)
 }
 
 func (d *Detail) tagged(t *tags) {
 	t.amounts(1, &d.Amounts)
 	t.numbers(2, &d.Takes)
+	t.flag(8, &d.Guests)
+	t.flag(9, &d.Part)
+	t.flag(10, &d.Awaited)
+	t.exit(11, &d.Exit)
 }
 
 func (r *Result) tagged(t *tags) {
@@ -151,5 +156,14 @@ func (t *tags) tickets(tag byte, v *[]Ticket) {
 		t.written = appendNumbers(t.written, *v)
 	} else if read {
 		*v = readNumbers[Ticket](&t.r)
+	}
+}
+
+func (t *tags) exit(tag byte, v *Exit) {
+	write, read := t.begin(tag, *v != ExitUnknown)
+	if write {
+		t.written = appendUvarints(t.written, uint64(*v))
+	} else if read {
+		*v = Exit(t.r.upTo(uint64(maxExit), "exit status"))
 	}
 }

@@ -32,11 +32,17 @@ type Detail struct {
 	Reason   string
 	Pass     Pass // as in the request
 	Replace  bool
-	Reserved bool // the hold is a reservation, and no longer depends on its requester
+	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
 
 	// These fields need [FormatAmounts].
 	Amounts []Amount `json:",omitempty"` // as in the request
 	Takes   []uint32 `json:",omitempty"` // how many of Numbers each lock has; nil in slots mode, where all have the same amount
+
+	// These fields need [FormatGuests].
+	Guests  bool `json:",omitempty"` // as in the request
+	Part    bool `json:",omitempty"` // the guest has slots or locks that no other part has
+	Awaited bool `json:",omitempty"` // the guest's notice does not run out while it may work
+	Exit    Exit `json:",omitempty"` // of the job, while its hold lingers
 }
 
 // Details returns the hold's Detail, or the zero value.
@@ -61,7 +67,7 @@ func (a *Acquire) rules() request.Terms {
 	return request.Terms{
 		Locks: len(a.Locks), All: a.Choice == All, Shared: a.Mode == Shared, Try: !a.Block,
 		Slots: a.Slots, Take: t.Take, Amounts: a.Amounts, Priority: int(a.Priority), Inside: len(a.Inside),
-		Newest: t.Newest, Replace: t.Replace, Retry: a.Retry, Reserve: t.Pass.Reserves(), Guest: t.Pass.Fence != 0,
+		Newest: t.Newest, Replace: t.Replace, Retry: a.Retry, Reserve: t.Pass.Reserves(), Guest: t.Pass.Fence != 0, Guests: a.Guests,
 		Once: uint64(a.Once), Notice: uint64(a.Notice), Lease: uint64(a.Lease), Failover: uint64(a.Failover),
 	}
 }

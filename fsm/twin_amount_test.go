@@ -110,7 +110,9 @@ func (t *twin) amountCommand(c Command) (r Result) {
 		t.settle()
 	case Extend:
 		r = t.reserve(c.Pass, nil)
-		if h := t.hold(c.Pass.Fence); r.Code == Done {
+		if h := t.hold(c.Pass.Fence); r.Code == Done && h.Detail.Guests {
+			return Result{Code: Refused}
+		} else if r.Code == Done {
 			h.Limit = t.now + c.For - h.Granted
 			t.event(EventRenewed, holdEvent(*h))
 		}

@@ -22,7 +22,11 @@ func (t *twin) dueHolds() {
 			}
 			if h.Ending == nil {
 				due(h.Granted, h.Limit, CauseLimit)
-			} else if !h.reserved() {
+			} else if h.Details().Awaited && h.Failover != 0 && !h.Pin.Pinned {
+				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), CauseNone)
+			} else if h.Details().Awaited && h.Limit != 0 {
+				due(max(h.Ending.At, h.Renewed, h.Granted+h.Limit), h.Notice, CauseNone)
+			} else if !h.reserved() && !h.Details().Awaited {
 				end := h.Ending.At + h.Notice
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
@@ -61,6 +65,11 @@ func (t *twin) giveNotice(h Hold, cause Cause, by string) {
 	if r, ok := t.answers[h.Ask]; ok {
 		r.Ending = ending
 		t.answers[h.Ask] = r
+	}
+	for _, g := range t.guests(h.Fence, false) {
+		if g.Notice != 0 {
+			t.giveNotice(g, guestCause(cause), by)
+		}
 	}
 }
 

@@ -81,7 +81,7 @@ func wantedNames(a Acquire) int {
 }
 
 func (t *twin) modeOf(a Acquire) Mode {
-	if a.Mode != Exclusive || a.Wants().Take == 0 {
+	if a.Mode != Exclusive || a.Wants().Take == 0 || a.parent() != 0 {
 		return a.Mode
 	}
 	slots := slices.ContainsFunc(a.Locks, func(name string) bool { return t.stored(name) > 0 })
@@ -107,6 +107,8 @@ func mayRepeat(h Hold, terms Terms) bool {
 	switch {
 	case h.reserved() || h.Details().Pass != terms.Pass:
 		return false
+	case h.Under() != 0:
+		return true
 	case h.Mode == Slots && h.Under() == 0:
 		return h.Take() == max(1, terms.Take)
 	}
@@ -114,6 +116,11 @@ func mayRepeat(h Hold, terms Terms) bool {
 }
 
 func (t *twin) unfit(a Acquire) bool {
+	if p := t.hold(a.parent()); p != nil && (p.Mode == Shared || a.ShownMode() == Slots) {
+		return slices.ContainsFunc(a.Locks, func(name string) bool {
+			return p.ShareOf(name).Mode == Shared || len(t.stock(a, name)) < int(a.ShareOf(name).Take)
+		})
+	}
 	if take := int(a.Wants().Take); a.Mode != Slots && a.Amounts == nil {
 		return take > len(a.Locks) || take > 0 && a.Choice == All && take < len(a.Locks)
 	}
@@ -191,6 +198,10 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 		from = t.namedNumbers(w.Request, h.Locks)
 	}
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
+	if terms.Pass != (Pass{}) {
+		h.Detail.Guests, h.Detail.Part = w.Request.Guests, w.Request.divides()
+		h.Detail.Awaited = t.format >= 7 && h.Under() != 0 && terms.Pass.Seal != Seal{}
+	}
 	if h.Began = (Moment{t.now, t.unix}); waited {
 		h.Waited = elapsed(cmp.Or(w.Asked, Moment{Table: w.Since}), h.Began)
 	}
@@ -255,6 +266,9 @@ func (t *twin) poolCommand(c Command) (r Result) {
 		if h == nil {
 			return Result{Code: NotHeld}
 		}
+		if h.Detail.Guests {
+			return Result{Code: Refused}
+		}
 		r.Locks = h.Locks
 		t.drop(*h, CauseUnreserved, c.By)
 		if h := t.hold(c.Pass.Fence); h != nil {
@@ -277,39 +291,8 @@ func (t *twin) reserve(p Pass, locks []string) Result {
 	if h == nil || h.Ending != nil {
 		return Result{Code: NotHeld}
 	}
-	if d := *h.Detail; !d.Reserved {
-		if d.Reserved = true; h.Ask != (Ask{}) {
-			t.supersede(h.Ask, holdEvent(*h))
-		}
-		h.detach()
-		h.Detail, h.Process = &d, Process{}
-		t.event(EventRenewed, holdEvent(*h))
+	if !h.Detail.Guests {
+		t.dropHolder(h, ExitUnknown)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Detail.Numbers, Takes: h.Detail.Takes}
-}
-
-func (t *twin) admitGuest(ask Ask, a Acquire) Result {
-	if t.drained(a.Process) || slices.ContainsFunc(t.waits, func(w Wait) bool {
-		return w.Request.Owner == a.Owner && w.Request.ID == a.ID && meet(w.Request.Locks, a.Locks)
-	}) {
-		return Result{Code: Refused}
-	}
-	d := t.hold(a.Terms.Pass.Fence).Details()
-	t.grant(Wait{Ask: ask, Request: a}, a.Locks, false, d)
-	return Result{Code: Granted, Fence: t.fence, Locks: a.Locks, Slots: d.Numbers, Takes: d.Takes, Owner: t.busy(a.Locks)}
-}
-
-func (t *twin) awaitGuests(h Hold, cause Cause, by string) (found bool) {
-	if cause == CauseOrder {
-		cause = CauseUnreserved
-	}
-	for _, g := range t.holds {
-		if g.Under() == h.Fence {
-			found = true
-			if t.giveNotice(*t.hold(h.Fence), cause, by); g.Notice != 0 {
-				t.giveNotice(g, cause, by)
-			}
-		}
-	}
-	return found
 }

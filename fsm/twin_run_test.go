@@ -130,7 +130,7 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 					all = append(all, twinClaim{ticket: w.Ticket})
 				}
 			}
-			if w.Ticket != c.ticket {
+			if w.Ticket != c.ticket || w.Request.parent() != 0 {
 				continue
 			}
 			open := 0

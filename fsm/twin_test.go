@@ -53,9 +53,11 @@ func (t *twin) apply(e Entry) Outcome {
 	t.dueHolds()
 	t.dueOrders()
 	t.settle()
+	t.settleParts()
 	out := Outcome{Results: []Result{}}
 	for _, p := range e.Proposals {
 		out.Results = append(out.Results, t.propose(p))
+		t.settleParts()
 	}
 	out.Events, out.Notes, t.notes = t.events, t.notes, nil
 	return out
@@ -128,6 +130,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 				if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
 					return Result{Code: Refused, Reason: "the hold with this fence belongs to another owner"}
 				}
+				if d := h.Details(); d.Reserved && d.Guests {
+					if d.Exit == ExitUnknown && c.Exit > ExitNotRun {
+						d.Exit, t.hold(h.Fence).Detail = c.Exit, &d
+					}
+					return Result{Code: NotHeld, Owner: t.busy(h.Locks)}
+				}
 				if h.reserved() {
 					return Result{Code: Refused}
 				}
@@ -180,9 +188,12 @@ func (t *twin) run(ask Ask, c Command) Result {
 	case Break:
 		var r Result
 		hit := false
+		if h := t.hold(c.Fence); h != nil && len(c.Locks) > 0 && !meet(h.Locks, c.Locks) {
+			return Result{Code: NotHeld, Owner: t.busy(c.Locks)}
+		}
 		for _, name := range append(slices.Clone(c.Locks), "") {
 			for _, h := range slices.Clone(t.holds) {
-				if c.Fence != 0 && (h.Fence != c.Fence && h.Under() != c.Fence || len(c.Locks) > 0 && !meet(h.Locks, c.Locks)) ||
+				if t.hold(h.Fence) == nil || c.Fence != 0 && h.Fence != c.Fence && (h.Under() != c.Fence || h.Detail.Pass.inner()) ||
 					c.Fence == 0 && !slices.Contains(h.Locks, name) {
 					continue
 				}
@@ -260,7 +271,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 			if h.Fence != c.Fence || h.Ending != nil {
 				continue
 			}
-			if h.Details().Pass != (Pass{}) {
+			if h.Details().Pass != (Pass{}) || len(t.guests(h.Fence, true)) > 0 {
 				return Result{Code: Refused}
 			}
 			if s := h.Suspended; s != nil {
@@ -420,7 +431,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 	}
 	t.comeBack(func(w Wait) bool { return changed[w.Ask.Node] })
 	for _, w := range t.waits {
-		if changed[w.Ask.Node] && !t.drained(w.Request.Process) {
+		if changed[w.Ask.Node] && w.Request.parent() == 0 && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
 			t.want(w, queued)
 		}
@@ -496,8 +507,9 @@ func (t *twin) obstacle(a Acquire) string {
 	return t.busy(a.Locks)
 }
 
+// away reports whether a waiter is outside the queues of its locks.
 func (t *twin) away(w Wait) bool {
-	return t.drained(w.Request.Process) || slices.ContainsFunc(t.nodes, func(n Node) bool { return n.Incarnation == w.Ask.Node && n.Away })
+	return w.Request.parent() != 0 || t.drained(w.Request.Process) || slices.ContainsFunc(t.nodes, func(n Node) bool { return n.Incarnation == w.Ask.Node && n.Away })
 }
 
 func (t *twin) acquire(ask Ask, a Acquire) Result {
@@ -513,11 +525,13 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	t.turns[who] = max(t.turns[who], a.Turn)
 	terms := a.Wants()
 	if terms.Pass.Fence != 0 {
-		if r := t.reserve(terms.Pass, a.Locks); r.Code != Done {
+		r := t.checkPass(a)
+		if r.Code != Done {
 			return r
 		}
-		h := t.hold(terms.Pass.Fence)
-		a.Locks, a.Choice, a.Mode, a.Slots = h.Locks, All, h.Mode, h.Slots
+		if !a.divides() {
+			a.Locks, a.Choice = t.hold(terms.Pass.Fence).Locks, All
+		}
 	}
 	a.Mode = t.modeOf(a)
 	for _, name := range a.Locks {
@@ -525,10 +539,10 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			if h.Owner != a.Owner || h.ID != a.ID || !slices.Contains(h.Locks, name) {
 				continue
 			}
-			if h.Suspended != nil || h.Ending != nil || !mayRepeat(h, terms) || h.Under() == 0 && !h.hasAmountsOf(&a) {
+			if h.Suspended != nil || h.Ending != nil || !mayRepeat(h, terms) || h.Details().Guests != a.Guests || h.Details().Part != a.divides() || h.Under() == 0 && !h.hasAmountsOf(&a) {
 				return Result{Code: Refused}
 			}
-			if a.Choice == All && len(union(h.Locks, a.Locks)) > len(h.Locks) || h.Mode != a.Mode || h.Slots != a.Slots {
+			if a.Choice == All && len(union(h.Locks, a.Locks)) > len(h.Locks) || h.Under() == 0 && (h.Mode != a.Mode || h.Slots != a.Slots) {
 				return Result{Code: Refused}
 			}
 			if h.Ask != ask {
@@ -591,7 +605,8 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				t.noteAway(t.away(w), t.waits[i])
 				again := t.waits[i]
 				if t.away(w) && !t.away(t.waits[i]) {
-					if locks := t.ready(t.waits[i]); locks != nil {
+					locks := t.take(t.waits[i])
+					if locks != nil {
 						checks := t.checks(a, locks[0])
 						f := t.fence + 1
 						t.settle()
@@ -621,7 +636,8 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	if owner, late := t.replace(&w); late {
 		return Result{Code: Replaced, Owner: owner}
 	}
-	if locks := t.ready(w); locks != nil {
+	locks := t.take(w)
+	if locks != nil {
 		checks := t.checks(a, locks[0])
 		t.grant(w, locks, false, Detail{})
 		h := *t.hold(t.fence)
@@ -695,7 +711,8 @@ func (t *twin) settle() {
 	for again := true; again; {
 		again = false
 		for _, w := range t.queue() {
-			if locks := t.ready(w); locks != nil {
+			locks := t.take(w)
+			if locks != nil {
 				t.waits = slices.DeleteFunc(t.waits, func(o Wait) bool { return o.Ticket == w.Ticket })
 				t.grant(w, locks, true, Detail{})
 				again = true
@@ -706,7 +723,9 @@ func (t *twin) settle() {
 }
 
 func (t *twin) grant(w Wait, locks []string, waited bool, from Detail) {
-	if from.Numbers == nil && !from.Reserved {
+	if parent := t.hold(w.Request.parent()); parent != nil {
+		w.Request = w.Request.inModeOf(parent)
+	} else if from.Numbers == nil {
 		t.makeRoom(w.Request, locks)
 	}
 	t.fence++
@@ -738,10 +757,15 @@ func (t *twin) grant(w Wait, locks []string, waited bool, from Detail) {
 func (t *twin) drop(h Hold, cause Cause, by string) { t.dropRun(h, cause, by, ExitUnknown) }
 
 func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
+	if t.hold(h.Fence) == nil {
+		return
+	}
+	h = *t.hold(h.Fence)
 	if h.Ending != nil {
 		cause, by = h.Ending.Cause, h.Ending.By
 	}
-	if t.awaitGuests(h, cause, by) {
+	stays := t.awaitGuests(h, cause, by, exit)
+	if stays {
 		return
 	}
 	t.holds = slices.DeleteFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence })
@@ -751,8 +775,8 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 	t.follow(h.Ask, Result{})
 	t.holdEnded(h.Fence)
 	t.record(h, cause, by, exit)
-	if host := t.hold(h.Under()); host != nil && host.Ending != nil {
-		t.drop(*host, CauseNone, "")
+	if host := t.hold(h.Under()); host != nil && host.Ending != nil && host.reserved() {
+		t.dropRun(*host, CauseNone, "", host.Detail.Exit)
 	}
 }
 
@@ -860,7 +884,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(600) {
+	for seed := range int64(700) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -880,6 +904,10 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		}
 		if seed >= 520 {
 			s.amounts, s.failover, s.outages = true, seed%4 == 0, false
+		}
+		if seed >= 600 {
+			s.failover, s.outages, s.pools, s.amounts = seed%2 == 0, seed%4 == 0, seed%3 != 0, seed%3 == 1
+			s.guests, m.format, simple.format = true, FormatGuests, FormatGuests
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -972,7 +1000,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}
 	}
-	for _, what := range []string{"withdrawn, cancelled", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
+	for _, what := range []string{"withdrawn, cancelled", "ending, owner", "ending, failover", "withdrawn, unreserved", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
 		if extras[what] < 5 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

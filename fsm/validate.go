@@ -155,7 +155,7 @@ func (a Acquire) Validate() error {
 		return errSlots
 	case !a.Ages() && a.Age != 0:
 		return errors.New("an age is allowed only in a request to run once, or to drop older ones")
-	case a.Wants().Pass.Fence != 0 && a.Wants().Pass.Seal == Seal{}:
+	case a.Wants().Pass.inner() && !a.divides(), a.Guests && a.Wants().Pass == Pass{}:
 		return errPass
 	}
 	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.rules().Check(),

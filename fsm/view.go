@@ -142,7 +142,10 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 
 // PassedOver reports whether grants skip a waiter, because its node is disconnected or its host
 // is drained.
-func (m *Machine) PassedOver(w *Wait) bool { return m.belongsAside(w) }
+func (m *Machine) PassedOver(w *Wait) bool {
+	s := m.session(w.Ask.Node)
+	return s != nil && s.node.Away || m.drained(w.Request.Process) && !w.Request.Wants().Pass.inner() // a drain lets running jobs finish
+}
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.
 func (m *Machine) QueueLen(name string) int {

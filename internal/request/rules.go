@@ -42,7 +42,8 @@ type Terms struct {
 	Newest, Replace  bool
 	Retry            bool
 	Reserve          bool // the request is for a reservation
-	Guest            bool // the request has the ticket of a reservation
+	Guest            bool // the request has the ticket of a reservation or a job, or divides an outer hold
+	Guests           bool // the hold gets a ticket, but is not a reservation
 
 	Once, Notice, Lease, Failover uint64
 }
@@ -123,10 +124,12 @@ func (t Terms) conflict() string {
 		return "a request to replace a job must also drop older waiters, and needs a notice"
 	case t.Replace && (!whole || !t.All && t.Locks > 1 || t.Once != 0):
 		return "a request to replace a job must take all its locks in exclusive mode, and cannot run once"
-	case (t.Reserve || t.Guest) && (t.Replace || t.Once != 0 || t.Shared):
+	case t.Guests && (t.Guest || t.Notice == 0):
+		return "a request that admits guests needs a notice, and cannot be a guest itself"
+	case (t.Reserve && !t.Guests || t.Guest) && (t.Replace || t.Once != 0 || t.Shared):
 		return "a request with a ticket cannot be shared, replace a job or run once"
-	case t.Guest && (!whole || t.Newest):
-		return "a request under a reservation gets the reservation's mode and slots, and does not queue"
+	case t.Guest && (t.Slots > 0 && t.Take == 0 || t.Newest):
+		return "a request under a reservation cannot drop older ones, and needs a number to take if it gives a count of slots"
 	case t.Guest && t.Failover != 0 && t.Notice == 0:
 		return "a failover time under a reservation needs a notice"
 	}
