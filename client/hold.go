@@ -38,7 +38,7 @@ const (
 	CauseUnknown   = "unknown"   // the servers say that the hold has ended, but not why
 
 	CauseReplaced   = "replaced"   // a newer request with Options.Replace has come
-	CauseUnreserved = "unreserved" // the reservation of Options.Ticket was ended
+	CauseUnreserved = "unreserved" // the reservation or job of Options.Ticket has ended
 )
 
 // Loss says how a hold ended without Unlock.
@@ -67,6 +67,7 @@ type hold struct {
 	Grant
 	l       *Locker
 	proto   int
+	secret  [16]byte // with Options.Guests: of the ticket
 	at      endpoint // the server that granted it
 	conn    *conn
 	renewed time.Duration // start of the current lease, on CLOCK_BOOTTIME

@@ -51,6 +51,9 @@ func (l *Locker) Lock(ctx context.Context) error {
 		rand.Read(a.id[:])
 		a.ownID = true
 	}
+	if l.opts.Guests {
+		rand.Read(a.secret[:])
+	}
 	if w := l.opts.WaitLimit; w > 0 && !l.opts.Try {
 		a.until = time.Now().Add(w)
 		limited, cancel := context.WithDeadlineCause(ctx, a.until, ErrTimeout)
@@ -84,6 +87,7 @@ type attempt struct {
 	*Locker
 	retries *retries
 	id      [16]byte
+	secret  [16]byte       // with Options.Guests: of the ticket
 	ownID   bool           // id is random, and not Options.Request, so no other process uses it
 	turn    uint64         // with ownID: how often the request has been sent; otherwise 0
 	began   time.Duration  // with Options.ages: when Lock was called, on CLOCK_BOOTTIME
@@ -276,6 +280,10 @@ func (a *attempt) request() *transport.Request {
 	q.Failover, q.Returned = o.Failover, a.retries.hadOutage()
 	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 || o.Failover > 0)
 	q.Take, q.Newest, q.Replace, q.Ticket = o.Take, o.Newest, o.Replace, o.ticket
+	q.Guests, q.Divide = o.Guests, o.Divide
+	if o.Guests {
+		q.Ticket.Secret = a.secret
+	}
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
 	q.Amounts = o.amounts()
 	if o.ages() {
@@ -326,7 +334,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		a.noteUnanswered(c)
 		return err
 	}
-	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c}
+	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c, secret: a.secret}
 	if lease := a.opts.term(); lease > 0 && (a.queued || bootTime()-asked > lease/2) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
@@ -367,10 +375,12 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 	for _, name := range st.Locks {
 		ok = ok && (slices.Contains(a.opts.Locks, name) || a.opts.Ticket != "")
 	}
-	if a.opts.All || a.opts.Ticket != "" {
+	if a.opts.All || a.opts.Ticket != "" && a.opts.Take == 0 {
 		for _, name := range a.opts.Locks {
 			ok = ok && slices.Contains(st.Locks, name)
 		}
+	} else if a.opts.Ticket != "" || a.opts.Divide != 0 { // a part has names, or slots of one lock
+		ok = ok && (len(st.Locks) == int(a.opts.Take) || len(st.Slots) == int(a.opts.Take))
 	} else if take := int(max(1, a.opts.Take)); len(st.Slots) == 0 || st.Takes != nil {
 		ok = ok && len(st.Locks) == take
 	} else {

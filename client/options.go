@@ -101,7 +101,13 @@ type Options struct {
 	// With the Ticket of a reservation that has Locks, Lock gets the reservation's locks and slots at
 	// once, beside other holds with that ticket. The reservation keeps its locks until these holds have
 	// ended. If it ends first, Lost fires only with a Notice. See [Locker.Reserve].
+	// With Take, Lock waits for slots of the reservation that no other such hold has.
 	Ticket string
+	// Guests gives the hold a ticket, as if it were a reservation: see [Locker.Ticket]. It needs a Notice.
+	Guests bool
+	// Divide is the fence of a hold in Inside. Take then applies to that hold's slots, as with its
+	// ticket. But this hold ends with the outer one, and does not keep it.
+	Divide uint64
 
 	// User is the owner's name. Lists show it, and the servers recognise a repeated request by
 	// User and Request. If User is empty, it is host_pid_USER, as in IPC::Locker.
@@ -297,6 +303,9 @@ func (o *Options) features() (list []string) {
 	}
 	if len(o.Amounts) > 0 {
 		list = append(list, transport.FeatureAmounts)
+	}
+	if o.Guests || o.Divide != 0 {
+		list = append(list, transport.FeatureGuests)
 	}
 	if o.FailOnDeadlock && len(o.Inside) > 0 {
 		list = append(list, transport.FeatureDeadlock)

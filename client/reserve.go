@@ -30,8 +30,8 @@ type Reservation struct {
 // error, Reserve tries to end the reservation.
 func (l *Locker) Reserve(ctx context.Context, keep func(Reservation) error) error {
 	o := l.opts
-	if o.Ticket != "" || o.Shared || o.Replace || o.Once != 0 || o.term() != 0 {
-		return errors.New("a reservation cannot have the options Ticket, Shared, Replace, Once, Lease and Failover")
+	if o.Ticket != "" || o.Guests || o.Shared || o.Replace || o.Once != 0 || o.term() != 0 {
+		return errors.New("a reservation cannot have the options Ticket, Guests, Shared, Replace, Once, Lease and Failover")
 	}
 	rand.Read(o.ticket.Secret[:])
 	o.Lease, o.Autounlock, o.Probe, o.KeepOnClose = reserveLease, true, true, true
@@ -55,6 +55,16 @@ func (l *Locker) Reserve(ctx context.Context, keep func(Reservation) error) erro
 		return fmt.Errorf("%w; the lock may stay reserved with fence %d", err, g.Fence)
 	}
 	return err
+}
+
+// Ticket returns the ticket of a hold with Options.Guests, or "". When the hold ends, the holds under
+// its ticket get notice, and the lock is free after the last one.
+func (l *Locker) Ticket() string {
+	h := l.current.Load()
+	if h == nil || h.secret == [16]byte{} {
+		return ""
+	}
+	return transport.Ticket{Fence: h.Fence, Secret: h.secret}.Text()
 }
 
 // Reservation returns the reservation of Options.Ticket, or [ErrStale]. It ignores Options.Locks.

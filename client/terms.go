@@ -63,7 +63,8 @@ func (o Options) CheckTerms() error {
 	names := slices.Compact(slices.Sorted(slices.Values(o.Locks)))
 	t := request.Terms{
 		Locks: max(1, len(names)), All: o.All, Shared: o.Shared, Try: o.Try, Slots: o.Slots, Take: o.Take,
-		Priority: int(o.Priority), Inside: len(o.Inside), Newest: o.Newest || o.Replace, Replace: o.Replace, Retry: o.Retry, Guest: o.Ticket != "",
+		Priority: int(o.Priority), Inside: len(o.Inside), Newest: o.Newest || o.Replace, Replace: o.Replace, Retry: o.Retry,
+		Guest: o.Ticket != "" || o.Divide != 0, Guests: o.Guests,
 		Once: millis(o.Once), Notice: millis(min(o.Notice, transport.MaxNotice)), Lease: millis(o.Lease), Failover: millis(o.Failover),
 	}
 	if len(o.Amounts) > 0 {

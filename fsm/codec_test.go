@@ -95,6 +95,7 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a", "b"}, Choice: All, Amounts: []Amount{{Take: 2, Count: 300}, {}}},
 		Cancel{Tickets: []Ticket{1, 300}, By: "root"},
 		Extend{Pass{300, Seal(id)}, 5000},
+		Acquire{Locks: []string{"a"}, Guests: true},
 	}
 }
 

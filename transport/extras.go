@@ -18,6 +18,7 @@ const (
 	FeatureWhy      = "why"
 	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
 	FeatureFailover = "failover" // the settings failover, pinned and stand_in; early servers ignore returned
+	FeatureGuests   = "guests"   // the settings guests and divide, and take with a ticket
 	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 	FeatureAmounts  = "amounts"  // the setting amount, and the verb EXTEND
 )
@@ -70,6 +71,8 @@ type Extras struct {
 	Reason  string // for a LOCK: one line of text for waiters
 	Command string // for a LOCK: one line that names the job's program
 	Ticket  Ticket // without a Fence, a LOCK asks for a reservation with this Secret
+	Guests  bool   // with such a Ticket: the hold admits guests, but stays with its holder
+	Divide  uint64 // for a LOCK: the fence of a hold in Inside, of which it takes a part
 
 	Amounts []Amount // for a LOCK: at most one for each lock
 }
@@ -199,6 +202,12 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.Command != "" {
 		dst = appendLine(dst, "command", x.Command)
 	}
+	if x.Guests {
+		dst = appendBool(dst, "guests", true)
+	}
+	if x.Divide != 0 {
+		dst = appendLine(dst, "divide", strconv.FormatUint(x.Divide, 10))
+	}
 	if x.Ticket.Fence != 0 {
 		dst = appendLine(dst, "ticket", x.Ticket.Text())
 	} else if x.Ticket != (Ticket{}) {
@@ -291,6 +300,14 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		x.Reason, fault = freeText("reason", rest, MaxReason)
 	case "command":
 		x.Command, fault = freeText("command", rest, MaxCommand)
+	case "guests":
+		x.Guests = isTrue(rest)
+	case "divide":
+		n, err := strconv.ParseUint(firstWord(rest), 10, 64)
+		if err != nil || n == 0 {
+			return Faultf(WordBadRequest, "divide needs a fence, not %s", quote(firstWord(rest)))
+		}
+		x.Divide = n
 	case "reserve":
 		secret, ok := parseSecret(firstWord(rest))
 		if !ok {

@@ -46,10 +46,18 @@ type Hold struct {
 
 // Ending says why a holder has been told to end its job.
 type Ending struct {
-	Cause string `json:"cause"`        // broken, limit, replaced or unreserved
+	Cause string `json:"cause"`        // broken, limit, replaced or unreserved; any cause of a job that waits for its guests
 	By    string `json:"by,omitempty"` // the user who caused it
-	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on; 0 for a reservation, which waits for its commands
+	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on; 0 with awaits
+
+	Awaits string `json:"awaits,omitempty"` // if no time ends the hold: "guests", or for a guest its "command"
 }
+
+// The values of Ending.Awaits.
+const (
+	AwaitsGuests  = "guests"
+	AwaitsCommand = "command"
+)
 
 // Suspension says who suspended a hold, when, and where the job's checkpoint is.
 type Suspension struct {

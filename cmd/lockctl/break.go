@@ -30,6 +30,9 @@ const breaksAtOnce = 64
 // with more time left than that.
 const noticeLook = 2 * time.Second
 
+// guestPatience is the time after which a break says that it waits for a guest without a time limit.
+const guestPatience = 15 * time.Second
+
 // breaker has the arguments of lockctl break.
 type breaker struct {
 	*program
@@ -149,6 +152,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
+		began, told := time.Now(), false
 		for {
 			select {
 			case <-ctx.Done():
@@ -162,7 +166,12 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 			}
 			maps.DeleteFunc(notices, hasTime)
 			for _, h := range holds {
-				if h.Ending != nil && !h.Reserved {
+				switch {
+				case h.Ending == nil || h.Reserved:
+				case h.Ending.Awaits == api.AwaitsCommand && !told && asked.Sub(began) > guestPatience:
+					fmt.Fprintf(b.errs, "lockctl: waiting for the guest %s to end; if its host is dead, use --now\n", names([]string{h.Owner}))
+					told = true
+				case h.Ending.Awaits == "":
 					notices[h.Fence] = notice{h.Owner, asked.Add(time.Duration(h.Ending.Left) * time.Millisecond)}
 				}
 			}

@@ -71,6 +71,13 @@ func (s *settings) mixedShareOf(ctx context.Context, h outerHold) (*client.Grant
 	if err != nil || at < 0 {
 		return nil, err
 	}
+	if outer := table.Holds[at]; len(outer.Numbers) == 0 && s.locker.Amounts == nil { // a guest, which has its parent's mode
+		h.mode = outer.Mode
+		if !s.fitsInto(h) {
+			return nil, nil
+		}
+		return s.shareOf(ctx, h)
+	}
 	g := &client.Grant{Fence: h.Fence}
 	for _, name := range s.locker.Locks {
 		numbers, covered := s.partOf(table.Holds[at], name)

@@ -14,7 +14,7 @@ var conflicts = []struct{ options, modes, reason string }{
 	{"failover", "exec for release", "lockersh has to keep running to pause the job"},
 	{"replace", "for release", "it needs a command that lockersh can end; use --newest"},
 	{
-		"once reentrant on-lost-run exec wait-all kill-rest docker checkpoint checkpointable", "for release",
+		"once guests reentrant on-lost-run exec wait-all kill-rest docker checkpoint checkpointable", "for release",
 		"such options need a command, but --for and --release run no command",
 	},
 	{"print-env", "release", "there is no hold to describe"},
@@ -25,7 +25,8 @@ var conflicts = []struct{ options, modes, reason string }{
 	{"docker", "exec checkpoint checkpointable", "lockersh has to keep running, and cannot save a container"},
 	{"once", "checkpoint", "other hosts must wait, so that they can continue the command"},
 	{"shared slots take ticket", "checkpoint", "it takes exactly one --lock, as a whole"},
-	{"once checkpoint checkpointable", "reentrant", "such jobs need a hold of their own"},
+	{"guests", "checkpoint checkpointable", "a checkpoint does not contain commands on other hosts"},
+	{"once guests checkpoint checkpointable", "reentrant", "such jobs need a hold of their own"},
 }
 
 // checkConflicts returns an error for the first row of conflicts that applies.
@@ -51,7 +52,7 @@ func firstInEffect(fs *pflag.FlagSet, options string) string {
 
 // checkRequest applies the limits and conflicts of a request to the finished settings.
 func (s *settings) checkRequest() error {
-	if s.locker.Replace || s.locker.Failover > 0 {
+	if s.locker.Replace || s.guests || s.locker.Failover > 0 {
 		s.locker.Notice = s.endingTime()
 	}
 	o := s.locker

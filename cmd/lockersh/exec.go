@@ -53,7 +53,7 @@ func runInPlace(s *settings) (code int, err error) {
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
 // command cannot be executed.
 func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
-	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
+	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
 	anchor := takeAnchor(context.Background(), l)
@@ -137,7 +137,7 @@ func keeperMain(socket string) int {
 		if c.OnLostRun != "" && loss.Cause != client.CauseSuspended {
 			// The keeper has no output, so it cannot report a failure.
 			hook.Go(func() {
-				_ = job.RunShell(transport.FromUTF8(c.OnLostRun), lostVariables(l, loss.Cause, c.PID), os.Stderr)
+				_ = job.RunShell(transport.FromUTF8(c.OnLostRun), lostVariables(l, c.Common, loss.Cause, c.PID), os.Stderr)
 			})
 		}
 		if command.End(c.LostSignal, c.Grace) > 0 {

@@ -76,6 +76,7 @@ The command gets these environment variables:
   LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
   LOCKER_SLOTS_NAME
                   the same for the pool NAME alone
+  LOCKER_TICKET   with --guests: the ticket for its commands on other hosts
   LOCKER_ID       a mark that is different for each hold
   LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
 
@@ -167,15 +168,17 @@ type settings struct {
 	shells       lineage  // with --for: see findLineage
 	warnings     []string // about a command line that may not do what the user means
 
-	local      bool   // --local is in effect
-	mayBeLocal bool   // no --local, and all servers are on this host: see localHint
-	suspect    string // a value of --lock that was probably meant as one name: see nameList
-	busyStatus int
-	onLostRun  string
-	reentrant  bool
-	printEnv   bool
-	ticket     string      // the value of --ticket
-	outer      []outerHold // the holds that this lockersh runs under
+	local       bool   // --local is in effect
+	mayBeLocal  bool   // no --local, and all servers are on this host: see localHint
+	suspect     string // a value of --lock that was probably meant as one name: see nameList
+	busyStatus  int
+	onLostRun   string
+	reentrant   bool
+	printEnv    bool
+	ticket      string // the value of --ticket
+	guests      bool
+	commonFence uint64      // see jobFence
+	outer       []outerHold // the holds that this lockersh runs under
 
 	// The hooks of the client send to these channels.
 	queued   chan int
@@ -217,6 +220,7 @@ type raw struct {
 	grace, connectDelay    getopt.Seconds
 	amounts                amounts.Flags
 	newest, replace        bool
+	guests                 bool
 	reason, ticket         string
 	printEnv               bool
 	fenceFD, connectTries  int
@@ -250,7 +254,8 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
 	fs.Var(r.amounts.Take(), "take", "with `[NAME=]N`, take N slots of the pool NAME, in one step with all other pools and locks. Without NAME: N slots of the lock; of several locks without slots, any N")
 	fs.Var(r.amounts.Slots(), "slots", "with `[NAME=]N`, the pool NAME, or else the lock, has N slots; take one, or those of --take. A count from lockctl slots overrules N, and otherwise the smallest N among the holders applies")
-	fs.StringVar(&r.ticket, "ticket", "", "run under the reservation with this `TICKET` from lockctl reserve; @FILE reads it from a file")
+	fs.StringVar(&r.ticket, "ticket", "", "run under the `TICKET` of lockctl reserve or --guests. @FILE reads it from a file, - from the first line of the input, and env from LOCKER_TICKET")
+	fs.BoolVar(&r.guests, "guests", false, "give the command a ticket in LOCKER_TICKET. Commands under it, on any host, are ended with the job, and the lock is free after the last one")
 	fs.StringVar(&r.reason, "reason", "", "`TEXT` that waiters see")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
@@ -300,7 +305,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)
-	getopt.Later(fs, "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "docker")
+	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "docker")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }

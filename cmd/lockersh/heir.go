@@ -35,6 +35,7 @@ type keptLock struct {
 	Keys    [4]string // likewise: the fields of keys.Files
 	Locks   []string
 	Fence   uint64
+	Common  uint64 // see settings.jobFence
 	Slots   []uint32
 	Takes   []uint32
 	Request [16]byte
@@ -62,7 +63,7 @@ func (s *settings) describe(l *client.Locker, pid int) *keptLock {
 		PID: pid, User: transport.ToUTF8(l.User()),
 		Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: s.local,
 		Servers: transport.ListToUTF8(s.config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
+		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Common: s.commonFence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Failover: o.Failover, Notice: o.Notice,
 		OnLostRun:  transport.ToUTF8(s.onLostRun),
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
@@ -138,7 +139,7 @@ func inherit(j *job.Job, will []byte) {
 	case j == nil:
 		release(l)
 	default:
-		r := &lockedJob{job: j, lock: l, heir: true, patience: releaseTime, onLost: lostHook{command: transport.FromUTF8(k.OnLostRun)}}
+		r := &lockedJob{commonFence: k.Common, job: j, lock: l, heir: true, patience: releaseTime, onLost: lostHook{command: transport.FromUTF8(k.OnLostRun)}}
 		if k.MustRelease {
 			r.patience = longReleaseTime
 		}

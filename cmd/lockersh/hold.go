@@ -38,7 +38,7 @@ func runAsChild(s *settings) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
-	r := &lockedJob{patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
+	r := &lockedJob{commonFence: s.commonFence, patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
 	signals := s.batch.notify(s, r.paused.Load)
 	s.job.Shepherd = true
 	if s.locker.Failover > 0 {
@@ -103,7 +103,7 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		will.Docker = &r.containers.Setup
 	}
 	r.job.Bequeath(will.encode())
-	if err := writeFence(s.fenceFD, r.lock.Fence()); err != nil {
+	if err := writeFence(s.fenceFD, s.jobFence(r.lock.Fence())); err != nil {
 		release(r.lock)
 		return exitInternal, err
 	}
@@ -212,6 +212,7 @@ func exitStatus(err error) int {
 // environment. The parameter pid is the process of the hold.
 func (s *settings) environment(l *client.Locker, id string, pid int) []string {
 	changes := append(s.grantVariables(l.Grant()), holdsVariable+"="+s.holdsValue(l, pid), job.Mark(id))
+	changes = append(changes, s.ticketVariables(l)...)
 	if s.batch.restores() {
 		changes = append(changes, fencefile.Variable+"="+fencefile.Path(s.batch.Lock))
 	}

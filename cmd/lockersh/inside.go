@@ -16,7 +16,7 @@ import (
 )
 
 // holdsVariable lists the holds under which a command runs, the innermost last. Each is a word
-// FENCE:REQUEST/PID/MODE/OWNER.
+// FENCE:REQUEST/PID/MODE/OWNER. The words "common=FENCE" and "saved" may follow it.
 const holdsVariable = "LOCKER_HOLDS"
 
 // outerHold is the hold of an outer lockersh, whose command has started this lockersh.
@@ -25,6 +25,9 @@ type outerHold struct {
 	pid   int // the outer command, or its shepherd
 	mode  string
 	owner string
+
+	common uint64 // see settings.jobFence
+	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
 }
 
 // outerHolds reads a value of holdsVariable. It keeps only the innermost transport.MaxInside holds.
@@ -34,8 +37,12 @@ func outerHolds(value string) (list []outerHold) {
 		if f := strings.SplitN(word, "/", 4); len(f) == 4 {
 			outer, ok := transport.ParseOuter(f[0])
 			if pid, err := strconv.Atoi(f[1]); ok && err == nil {
-				list = append(list, outerHold{outer, pid, f[2], f[3]})
+				list = append(list, outerHold{outer, pid, f[2], f[3], outer.Fence, false})
 			}
+		} else if len(list) > 0 {
+			last := &list[len(list)-1]
+			last.saved = last.saved || word == "saved"
+			_, _ = fmt.Sscanf(word, "common=%d", &last.common) // any other word changes nothing
 		}
 	}
 	return list[max(0, len(list)-transport.MaxInside):]
@@ -43,14 +50,20 @@ func outerHolds(value string) (list []outerHold) {
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
 func (s *settings) holdsValue(l *client.Locker, pid int) string {
-	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil), l.User()}
-	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.ticket != "") {
+	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil), l.User(), s.jobFence(l.Fence()), s.batch != nil}
+	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.ticket != "" || s.locker.Divide != 0) || s.ticket != "" && own.mode == exclusive {
 		own.mode = mixed
 	}
 	var words []string
 	for _, h := range append(slices.Clone(s.outer), own) {
 		if h.Fence != 0 { // a server of IPC::Locker gives no fences
 			words = append(words, fmt.Sprintf("%v/%d/%s/%s", h.Outer, h.pid, h.mode, h.owner))
+			if h.common != h.Fence {
+				words = append(words, fmt.Sprint("common=", h.common))
+			}
+			if h.saved {
+				words = append(words, "saved")
+			}
 		}
 	}
 	return strings.Join(words, " ")
@@ -151,9 +164,8 @@ func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string,
 	return held, nil
 }
 
-// reenter executes the command in this process, if an outer hold covers the requested locks and mode.
-// It returns a nil error only if there is no such hold, and the caller must then take the lock
-// itself.
+// reenter runs the command under an outer hold that covers the requested locks and mode. Without such
+// a hold, it takes the lock.
 func reenter(s *settings) (code int, err error) {
 	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()
@@ -168,13 +180,9 @@ func reenter(s *settings) (code int, err error) {
 		case g == nil:
 			continue
 		}
-		if err := writeFence(s.fenceFD, h.Fence); err != nil {
-			return exitInternal, err
-		}
-		err = job.Replace(s.job.Argv, s.grantVariables(*g), nil)
-		return job.StartCode(err), err
+		return s.runInside(ctx, h, g)
 	}
-	return 0, nil
+	return s.runLocked()
 }
 
 // proofPause is the time between two calls of job.WaitsForUs. Two equal, non-empty results in a row

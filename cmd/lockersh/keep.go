@@ -59,8 +59,9 @@ type lockedJob struct {
 	client     atomic.Pointer[handoff.Client] // one that ran at the last look
 	abandoned  *handoff.Client                // one that ran when the job was cut short
 
-	mustRelease bool // see keptLock.MustRelease
-	lossKnown   bool // the loss has been reported
+	commonFence uint64 // see settings.jobFence
+	mustRelease bool   // see keptLock.MustRelease
+	lossKnown   bool   // the loss has been reported
 }
 
 func (r *lockedJob) names() string {
@@ -177,8 +178,8 @@ func (r *lockedJob) stayTime() time.Duration {
 // made the checkpoint ends them, but that program may have been killed first.
 func (r *lockedJob) reportLoss(loss client.Loss) {
 	if loss.Cause != client.CauseSuspended && !r.lossKnown {
-		fmt.Fprintf(stderr, "lockersh: lost the lock %s: %v; ending the command\n", r.names(), loss)
-		r.onLost.start(lostVariables(r.lock, loss.Cause, r.job.CommandPID()))
+		fmt.Fprintf(stderr, "lockersh: lost the lock %s: %v; ending the command\n", r.names(), lossText(loss))
+		r.onLost.start(lostVariables(r.lock, r.commonFence, loss.Cause, r.job.CommandPID()))
 	}
 	r.lossKnown = true
 }
@@ -190,7 +191,7 @@ func (r *lockedJob) reportExpiry(exit job.Exit) {
 		result = "had to end"
 	}
 	fmt.Fprintf(stderr, "lockersh: the command %s, because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped\n", result, r.names())
-	r.onLost.start(lostVariables(r.lock, client.CauseLease, r.job.CommandPID()))
+	r.onLost.start(lostVariables(r.lock, r.commonFence, client.CauseLease, r.job.CommandPID()))
 }
 
 func (r *lockedJob) reportRest(exit job.Exit) {

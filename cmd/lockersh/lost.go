@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strconv"
@@ -17,8 +18,10 @@ type lostHook struct {
 
 // lostVariables returns the environment variables that describe a loss to the hook of
 // --on-lost-run. pid is the pid of the command that has lost the lock, not of the hook.
-func lostVariables(l *client.Locker, cause string, pid int) []string {
-	return append(lockVariables(l.Grant()), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
+func lostVariables(l *client.Locker, commonFence uint64, cause string, pid int) []string {
+	g := l.Grant()
+	g.Fence = cmp.Or(commonFence, g.Fence)
+	return append(lockVariables(g), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }
 
 // start starts the command, unless it has been started before.

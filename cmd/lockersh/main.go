@@ -87,10 +87,13 @@ func run(args []string) int {
 		}
 	}
 	if s.reentrant {
-		if code, err := reenter(s); err != nil {
-			return s.ended(code, err)
-		}
+		return s.ended(reenter(s))
 	}
+	return s.ended(s.runLocked())
+}
+
+// runLocked takes a hold, and uses it as the mode of lockersh says.
+func (s *settings) runLocked() (code int, err error) {
 	do := runAsChild
 	switch {
 	case s.process > 0:
@@ -98,7 +101,7 @@ func run(args []string) int {
 	case s.exec:
 		do = runInPlace
 	}
-	return s.ended(do(s))
+	return do(s)
 }
 
 // ended prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.

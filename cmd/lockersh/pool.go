@@ -20,6 +20,7 @@ func (s *settings) readPool(r *raw, fs *pflag.FlagSet) error {
 	}
 	o := &s.locker
 	o.Newest, o.Replace, o.Reason = r.newest, r.replace, r.reason
+	s.guests, o.Guests = r.guests, r.guests && r.ticket == ""
 	s.ticket, s.printEnv = r.ticket, r.printEnv
 	return nil
 }
@@ -43,7 +44,17 @@ func (s *settings) findReservation() (err error) {
 	if missing := without(o.Locks, r.Locks); len(missing) > 0 && (o.All || len(missing) == len(o.Locks)) {
 		return fmt.Errorf("%w: it is for %s, not for %s", client.ErrStale, showNames(r.Locks), showNames(missing))
 	}
-	o.Locks, o.All, s.reentrant = r.Locks, true, false
+	s.reentrant, s.commonFence = false, r.Fence
+	switch {
+	case !s.divides():
+		o.Locks, o.All = r.Locks, true
+	case len(o.Locks) == 0 && len(r.Locks) > 1 && len(r.Slots) > 0 && !o.All:
+		return misuse{fmt.Errorf("the ticket is for %s: name the pool, as in --take NAME=%d", showNames(r.Locks), o.Take)}
+	case len(o.Locks) == 0:
+		o.Locks = r.Locks
+	default:
+		o.Locks = without(o.Locks, without(o.Locks, r.Locks))
+	}
 	return nil
 }
 
@@ -69,6 +80,7 @@ func (s *settings) wantedNames(pooled bool) int {
 // LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But if an older cluster has
 // granted slots without numbers, the numbers of an outer hold must not pass for them.
 func (s *settings) grantVariables(g client.Grant) []string {
+	g.Fence = s.jobFence(g.Fence)
 	if s.locker.Slots > 0 && len(g.Slots) == 0 {
 		return append(lockVariables(g), slotsVariable)
 	}

@@ -103,7 +103,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.process)
 	}
-	if err := writeFence(s.fenceFD, l.Fence()); err != nil {
+	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
 	if s.printEnv {

@@ -64,16 +64,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		if h.Doubt != nil {
 			say("  %s", Doubt(h.Hold))
 		}
-		if e := h.Ending; e != nil {
-			reason := "its time limit has passed"
-			if e.Cause != "limit" {
-				reason = Name(e.Cause) + " by " + Name(e.By)
-			}
-			if h.Reserved {
-				say("  the reservation is ending (%s): it lasts until its commands have ended", reason)
-			} else {
-				say("  the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
-			}
+		if h.Ending != nil {
+			say("  %s", ending(h.Hold))
 		}
 	}
 	if why.Holds == 0 {
@@ -101,4 +93,25 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// ending says why a hold is ending, and what it waits for.
+func ending(h api.Hold) string {
+	e := h.Ending
+	reason := Name(e.Cause) + " by " + Name(e.By)
+	switch {
+	case e.Cause == "limit":
+		reason = "its time limit has passed"
+	case e.Cause == "unreserved" && e.By == "" && h.Under != 0:
+		reason = "its parent has ended"
+	}
+	switch {
+	case h.Reserved:
+		return fmt.Sprintf("the reservation is ending (%s): it lasts until its commands have ended", reason)
+	case e.Awaits == api.AwaitsGuests:
+		return "the job is over: the hold lasts until its guests have ended"
+	case e.Awaits == api.AwaitsCommand:
+		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its host is dead, use lockctl break --now", reason)
+	}
+	return fmt.Sprintf("the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
 }

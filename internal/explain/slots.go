@@ -76,8 +76,9 @@ func Held(h api.Hold) string {
 // holdDetails returns the lines about a hold's slots, reservation and reason.
 func holdDetails(h api.Hold) (lines []string) {
 	if h.Under != 0 {
-		lines = append(lines, fmt.Sprintf("  it runs under the reservation with fence %d", h.Under))
-	} else if len(h.Numbers) > 0 {
+		lines = append(lines, fmt.Sprintf("  it runs under the hold with fence %d", h.Under))
+	}
+	if len(h.Numbers) > 0 {
 		lines = append(lines, "  it has "+Slots(h.Numbers, h.Takes, 1))
 	}
 	if h.Reason != "" {

@@ -371,6 +371,8 @@ func (s *session) answerWait(n notice, later []notice) bool {
 		return s.refuse(replacedFault(n.event.By))
 	case fsm.CauseCancelled:
 		return s.answer(cancelledStatus(n.event.By))
+	case fsm.CauseUnreserved:
+		return s.refuse(staleFault("the hold that the request divides has ended"))
 	case fsm.CauseSkipped:
 		return s.refuse(skippedFault(n.event.By))
 	}
@@ -456,12 +458,13 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Process:    processOf(q),
 		Autounlock: q.Autounlock,
 		Returned:   q.Returned,
+		Guests:     q.Guests,
 		Extras: fsm.Extras{
 			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,
 			Notice: millis(q.Notice), Failover: millis(q.Failover), Command: q.Command,
 		},
 	}
-	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: passOf(q.Ticket)}); t != (fsm.Terms{}) {
+	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: lockPass(q)}); t != (fsm.Terms{}) {
 		a.Terms = new(t)
 	}
 	if len(q.Amounts) > 0 {

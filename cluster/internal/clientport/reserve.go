@@ -16,6 +16,14 @@ func passOf(t transport.Ticket) (p fsm.Pass) {
 	return p
 }
 
+// lockPass returns the Pass of a LOCK.
+func lockPass(q *transport.Request) fsm.Pass {
+	if q.Divide != 0 {
+		return fsm.Pass{Fence: fsm.Fence(q.Divide)}
+	}
+	return passOf(q.Ticket)
+}
+
 // checkTicket applies the lock rules to all locks of the ticket's reservation.
 func (s *session) checkTicket(q *transport.Request) error {
 	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Ticket.Fence))

@@ -52,7 +52,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Numbers != nil || d.Pass != (fsm.Pass{}) {
 		pool := p.pool(h.Locks[0])
 		r.Mode = explain.Mode(api.Hold{
-			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Takes: d.Takes, Used: pool.Used, Slots: pool.Count, Reserved: d.Pass.Reserves(), Under: uint64(h.Under()),
+			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Takes: d.Takes, Used: pool.Used, Slots: pool.Count, Reserved: h.IsReservation(), Under: uint64(h.Under()),
 		})
 	}
 	r.Doubt = p.table.Hosts.Doubt(h)

@@ -86,7 +86,7 @@ func holdRecord(h *fsm.Hold, now fsm.Moment) Record {
 	d := h.Details()
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
-		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved, Under: h.Under(),
+		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(),
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason,
 	}
 }

@@ -86,7 +86,7 @@ func (v *View) Hold(i int) api.Hold {
 	for i := range detail.Amounts {
 		d.Modes = append(d.Modes, h.ShareOf(h.Locks[i]).Mode.String())
 	}
-	d.Reason, d.Reserved, d.Under = transport.ToUTF8(detail.Reason), detail.Pass.Reserves(), uint64(h.Under())
+	d.Reason, d.Reserved, d.Under = transport.ToUTF8(detail.Reason), h.IsReservation(), uint64(h.Under())
 	if h.Limit > 0 {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
 		d.Left = &left
@@ -96,6 +96,11 @@ func (v *View) Hold(i int) api.Hold {
 	}
 	if e := h.Ending; e != nil {
 		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.EndingTime())-int64(now-e.At))}
+		if detail.Reserved {
+			d.Ending.Awaits = api.AwaitsGuests
+		} else if h.EndingTime() == 0 {
+			d.Ending.Awaits = api.AwaitsCommand
+		}
 	}
 	if s := h.Suspended; s != nil {
 		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(v.table.Age(s.At)), Context: s.Context, Ending: !s.Ended}

@@ -13,16 +13,29 @@ import (
 // maxFile is how many bytes of a file count. A ticket has at most 53.
 const maxFile = 1024
 
-// Read returns the ticket that a value names: the value itself, or the content of a file for @FILE.
-// Other users of a host can see a command line, but need not be able to read the file.
-func Read(value string) (string, error) {
-	option := "--ticket"
-	if path, ok := strings.CutPrefix(value, "@"); ok {
-		b, err := head(path)
-		if err != nil {
-			return "", fmt.Errorf("--ticket: %w", err)
+// Variable has the ticket of a job with --guests.
+const Variable = "LOCKER_TICKET"
+
+// Read returns the ticket that a value names: the value itself, the content of a file for @FILE, the
+// first line of standard input for "-", or Variable for "env". Other users of a host can see a command
+// line, but none of the other places.
+func Read(value string) (_ string, err error) {
+	option := "--ticket " + transport.Excerpt(value)
+	switch {
+	case value == "env":
+		value = os.Getenv(Variable)
+		if value == "" {
+			return "", fmt.Errorf("--ticket env: %s is not set; lockersh --guests sets it, but ssh and sudo do not pass it on", Variable)
 		}
-		option, value = "--ticket "+transport.Excerpt(value), string(b)
+	case value == "-":
+		value, err = firstLine(os.Stdin)
+	case strings.HasPrefix(value, "@"):
+		value, err = head(value[1:])
+	default:
+		option = "--ticket"
+	}
+	if err != nil {
+		return "", fmt.Errorf("--ticket: %w", err)
 	}
 	t, err := transport.ParseTicket(value)
 	if err != nil {
@@ -31,11 +44,27 @@ func Read(value string) (string, error) {
 	return t.Text(), nil
 }
 
-func head(path string) ([]byte, error) {
+func head(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxFile))
+	text, err := io.ReadAll(io.LimitReader(f, maxFile))
+	return string(text), err
+}
+
+// firstLine reads byte by byte, because the rest of the input belongs to the command.
+func firstLine(in io.Reader) (string, error) {
+	line := make([]byte, maxFile)
+	for i := range line {
+		_, err := io.ReadFull(in, line[i:i+1])
+		if err == io.EOF || line[i] == '\n' {
+			return string(line[:i]), nil
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	return string(line), nil
 }

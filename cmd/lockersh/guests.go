@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/ticket"
+	"github.com/lockerd/lockerd/job"
+)
+
+// jobFence returns the fence that the command sees. A store accepts only the highest fence, so all
+// guests use that of their outermost parent.
+func (s *settings) jobFence(own uint64) uint64 { return cmp.Or(s.commonFence, own) }
+
+// ticketVariables returns the changes to the environment for --guests. A guest passes its own ticket on.
+func (s *settings) ticketVariables(l *client.Locker) []string {
+	if !s.guests {
+		return nil
+	}
+	return []string{ticket.Variable + "=" + cmp.Or(s.locker.Ticket, l.Ticket())}
+}
+
+// divides reports whether a request under another hold wants only a part of it.
+func (s *settings) divides() bool {
+	return (s.locker.Take > 0 || s.locker.Amounts != nil) && !s.locker.Shared
+}
+
+// runInside runs the command under the outer hold h, whose share g covers the request.
+func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) (code int, err error) {
+	s.commonFence = h.common
+	const undivided = "other inner calls may get the same slots, because "
+	switch {
+	case !s.divides():
+	case slices.ContainsFunc(s.outer, func(o outerHold) bool { return o.saved }):
+		s.notice(undivided + "the hold of a job with checkpoints cannot be divided")
+	default:
+		code, err = s.runPart(ctx, h)
+		if !errors.Is(err, client.ErrUnsupported) {
+			return code, err
+		}
+		s.notice(undivided + "not all nodes of the cluster are upgraded")
+	}
+	err = writeFence(s.fenceFD, h.common)
+	if err != nil {
+		return exitInternal, err
+	}
+	err = job.Replace(s.job.Argv, s.grantVariables(*g), nil)
+	return job.StartCode(err), err
+}
+
+// runPart runs the command with a part of the outer hold h. The outer job's times cover the part.
+func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err error) {
+	locks, err := s.locksHeldBy(ctx, h)
+	if err != nil {
+		return exitStatus(err), err
+	}
+	part := *s
+	o := &part.locker
+	o.Divide, o.Locks = h.Fence, locks
+	o.Lease, o.Failover, o.HoldLimit = 0, 0, client.NoLimit
+	o.Newest, o.Record, part.onLostRun = false, false, ""
+	return part.runLocked()
+}
+
+// lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
+func lossText(loss client.Loss) string {
+	if loss.Cause == client.CauseUnreserved && loss.By == "" {
+		return "the job that this command belongs to has ended"
+	}
+	return fmt.Sprint(loss)
+}
