@@ -54,6 +54,8 @@ var holderKinds = []holderKind{
 	{row: "`--for`", lock: "for", script: `lockersh --lock $LOCK --for $$ && LOCKER_FENCE=0 exec "$@"`},
 	{row: "a ticket's guest", lock: "guest", script: asGuest, finally: unreserve},
 	{row: "a guest whose reservation ends meanwhile", lock: "last-guest", script: asGuest, meanwhile: unreserve},
+	{row: "such a guest without failover", lock: "awaited", script: strings.Replace(asGuest, "--ticket", "--failover off --grace 1 --ticket", 1), meanwhile: unreserve},
+	{row: "a guest over ssh", lock: "ssh", script: overSSH},
 	{row: "Go", lock: "go", script: "exec goholder", client: viaLibrary},
 	{row: "Python", lock: "python", script: "exec holder.py", client: viaLibrary},
 	{row: "a client of IPC::Locker", lock: "old", script: `exec old-client "$@"`, client: viaIPCLocker},
@@ -207,6 +209,7 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 	}
 	f = newJobFarm(t, o, locks...)
 	f.install(lockctl, programs+"/goholder", "testdata/holders/holder.py", "../client/python/lockerd.py", "testdata/holders/old-client")
+	f.startSSH()
 	if c.host.name == engineHost {
 		f.startDocker()
 		f.setUpPodman()
