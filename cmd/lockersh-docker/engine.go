@@ -14,7 +14,10 @@ import (
 // engineTime is how long the engine may take for a request of our own, before it counts as hanging.
 const engineTime = 5 * time.Second
 
-var errUnknown = errors.New("the engine does not know it")
+var (
+	errUnknown  = errors.New("the engine does not know it")
+	errConflict = errors.New("the state of the container does not allow the request")
+)
 
 // engine is a client of the Docker Engine API. Its paths have no version, so they work with every engine.
 type engine struct{ *http.Transport }
@@ -70,6 +73,8 @@ func (e engine) call(ctx context.Context, method, path string, result any) error
 	switch {
 	case answer.StatusCode == http.StatusNotFound:
 		return errUnknown
+	case answer.StatusCode == http.StatusConflict:
+		return errConflict
 	case answer.StatusCode >= http.StatusBadRequest:
 		failure := struct{ Message string }{answer.Status}
 		_ = docker.Decode(answer.Body, &failure)

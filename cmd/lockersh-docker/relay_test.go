@@ -61,6 +61,8 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		fallthrough
 	case verb == "start" || verb == "unpause":
 		b.states.Store(name, "running")
+	case verb == "pause" && state == "paused":
+		w.WriteHeader(http.StatusConflict)
 	case verb == "pause":
 		b.states.Store(name, "paused")
 	case verb == "kill" && q.FormValue("signal") != "":

@@ -110,7 +110,8 @@ func (r *relay) steer(path string, w *work, d details) error {
 		w.PausedByUs = true
 		_ = r.save()
 		err = post("/pause")
-		w.paused = err == nil
+		w.paused, w.PausedByUs = err == nil, !errors.Is(err, errConflict) // somebody else may have been faster
+		_ = r.save()
 	case !late && w.PausedByUs:
 		if w.paused {
 			err = post("/unpause")
