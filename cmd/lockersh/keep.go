@@ -88,6 +88,7 @@ func (r *lockedJob) keep() job.Exit {
 		fmt.Fprintf(stderr, "lockersh: cannot end %s, even with SIGKILL; the next holder of %s may run beside it\n", r.running(), names)
 	}
 	if r.paused.Load() && !exit.Lost {
+		fmt.Fprintln(stderr, "lockersh: the job has ended during its pause")
 		r.patience = cutOffReleaseTime
 	}
 	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error { return r.lock.Finish(ctx, uint8(exit.Code)) })
