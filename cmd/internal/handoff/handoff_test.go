@@ -15,7 +15,7 @@ var commands = map[string]bool{
 	"ssh -x -- db1 scp -r -t .":                               false,
 	"ssh -L 1:db1:2 db1 -fN":                                  false,
 	"ssh -W [db1]:22 jump":                                    false,
-	"ssh db1 lockersh --ticket @- vacuum":                     false,
+	"ssh db1 lockersh --ticket - vacuum":                      false,
 	"kubectl exec db -- vacuum":                               true,
 	"docker run image sh -c true":                             false,
 	"docker -l debug --context far run image":                 true,
