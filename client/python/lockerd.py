@@ -323,7 +323,7 @@ class Lock:
     def slots_of(self, pool: str) -> tuple[int, ...]:
         """Returns the numbers of the granted slots of one pool."""
         request = self._turns.grant()
-        return tuple(request.slots.get(pool) or request.numbers.get(pool, ())) if request else ()
+        return tuple(request.slots.get(pool) or request.numbers.get(pool) or ()) if request else ()
 
     @property
     def lost(self) -> threading.Event:
@@ -953,7 +953,7 @@ class _Request:
 
     def covers(self, name: str, mode: str, take: int) -> bool:
         """Reports whether the hold includes a share of one of its locks."""
-        own, held = self.terms.share(name)[0], len(self.slots.get(name) or self.numbers.get(name, ()))
+        own, held = self.terms.share(name)[0], len(self.slots.get(name) or self.numbers.get(name) or ())
         if self.terms.ticket and held:  # the reservation may have only a part of the pool
             own = "slots"
         return own == "exclusive" or (own == mode and held >= take)
