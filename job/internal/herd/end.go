@@ -36,7 +36,7 @@ func (e Reaped) apply(s *step) {
 	s.pause.passAt = s.now // a hidden process may have left us its children
 	s.tellRevealed()
 	s.countRest()
-	if s.Held && s.CutShort() && (isCommand || !s.Working) {
+	if s.Held && s.CutShort() && (isCommand && !s.alone || !s.Working) { // if alone, the kill came before the pause
 		s.abort()
 	}
 }
