@@ -65,6 +65,7 @@ const (
 const (
 	kindCancel byte = iota + 96
 	kindExtend
+	kindHangUp
 )
 
 // Flags of requests and of holds.
@@ -163,7 +164,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindExtend) {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindHangUp) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -247,6 +248,8 @@ func kindOf(c Command) byte {
 		return kindCancel
 	case Extend:
 		return kindExtend
+	case HangUp:
+		return kindHangUp
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -294,6 +297,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendString(appendNumbers(b, c.Tickets), c.By)
 	case Extend:
 		b = appendUvarints(appendPass(b, c.Pass), c.For)
+	case HangUp:
+		b = appendUvarints(appendAsk(b, c.Ask), c.Grace)
 	case Release:
 		b = appendString(b, c.Owner)
 		b = appendID(b, c.ID)
@@ -392,6 +397,8 @@ func (r *reader) command(kind byte) Command {
 		return Cancel{Tickets: readNumbers[Ticket](r), By: r.text(MaxOwner, "user name")}
 	case kindExtend:
 		return Extend{Pass: r.pass(), For: r.millis()}
+	case kindHangUp:
+		return HangUp{Ask: r.ask(), Grace: r.millis()}
 	case kindNodeReturned:
 		return NodeReturned{}
 	case kindReclaim:

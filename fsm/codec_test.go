@@ -96,6 +96,7 @@ func fullCommands() []Command {
 		Cancel{Tickets: []Ticket{1, 300}, By: "root"},
 		Extend{Pass{300, Seal(id)}, 5000},
 		Acquire{Locks: []string{"a"}, Guests: true},
+		HangUp{Ask{3, 300}, 30000},
 	}
 }
 

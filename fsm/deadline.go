@@ -32,6 +32,7 @@ func (h *Hold) deadline() (first Millis, why Cause) {
 		consider(h.Granted, h.Limit, CauseLimit)
 	}
 	consider(h.Renewed, h.Lease, CauseLease)
+	consider(0, h.ReturnBy(), CauseProcessGone)
 	if h.Orphaned() != nil {
 		consider(*h.Orphaned(), MoveTime, CauseProcessGone)
 	}

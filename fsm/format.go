@@ -23,7 +23,7 @@ import (
 // It also adds Renew.PinnedBy, Forget.Wait, Acquire.Returned, [NodeReturned] and [Reclaim]. Its snapshots
 // include Wait.Returned and Node.Returned.
 // And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
-// Finally, it adds Acquire.Guests, and parts of holds.
+// Finally, it adds Acquire.Guests, parts of holds, and [HangUp].
 const LatestFormat = 7
 
 // FormatTags is the first format in which optional fields have tags.
@@ -31,6 +31,9 @@ const FormatTags = 7
 
 // FormatAmounts is the first format with amounts by name, requests that pass waiters, [Cancel] and [Extend].
 const FormatAmounts = 7
+
+// FormatHangups is the first format with [HangUp].
+const FormatHangups = 7
 
 // FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
 const FormatPeriods = 7
@@ -79,6 +82,8 @@ func FormatOf(c Command) uint64 {
 		return FormatTags
 	case kindCancel, kindExtend:
 		return FormatAmounts
+	case kindHangUp:
+		return FormatHangups
 	case kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
 		return FormatOutages
 	case kindNoteHosts, kindForget:

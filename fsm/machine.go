@@ -246,6 +246,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.cancel(c)
 	case Extend:
 		return m.extend(c)
+	case HangUp:
+		m.hangUp(c)
 	case Reserve:
 		return m.reserve(c.Pass, nil)
 	case Unreserve:

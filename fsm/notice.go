@@ -152,6 +152,8 @@ func (m *Machine) keptBy(c KeptBy) Result {
 
 func (m *Machine) checkNotice(h *Hold) error {
 	switch {
+	case h.ReturnBy() != 0 && !h.Autounlock:
+		return fmt.Errorf("I22: fence %d awaits the return of its holder without autounlock", h.Fence)
 	case h.noticeFlags() == 0:
 	case m.format < FormatNotice || h.Suspended != nil:
 		return fmt.Errorf("I22: fence %d has a notice, a failover time or a list of processes, but is suspended or of format %d", h.Fence, m.format)

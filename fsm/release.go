@@ -161,6 +161,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	}
 	updated := *cl.hold
 	updated.refresh(m.now)
+	updated.setReturnBy(0)
 	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn {
 		updated.setPin(c.Pin, c.PinnedBy)
 	}

@@ -100,12 +100,13 @@ func (m *Machine) reserve(p Pass, locks []string) Result {
 
 // dropHolder makes a hold with a ticket independent of its request, process and lease.
 func (m *Machine) dropHolder(c *claim, exit Exit) {
-	h, d := *c.hold, *c.hold.Detail
-	if d.Reserved {
+	h := *c.hold
+	if h.reserved() {
 		return
 	}
 	m.supersede(c, Ask{})
 	h.detach()
+	d := *h.Detail
 	d.Reserved, d.Exit, h.Detail = true, exit, &d
 	if !d.Guests { // the record of a run names its host
 		h.Process = Process{}

@@ -261,6 +261,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = c
 	case "withdraw":
 		p.Command = Withdraw{Ask: a.ask(a.word(0))}
+	case "hangup":
+		p.Command = HangUp{a.ask(a.word(0)), Millis(a.number("for"))}
 	case "break":
 		p.Command = Break{Locks: a.locks(), By: a.values["by"], Fence: fence, Now: a.has("atonce")}
 	case "gone":

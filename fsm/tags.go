@@ -18,6 +18,7 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(9, &d.Part)
 	t.flag(10, &d.Awaited)
 	t.exit(11, &d.Exit)
+	t.number(12, (*uint64)(&d.ReturnBy))
 }
 
 func (r *Result) tagged(t *tags) {

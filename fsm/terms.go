@@ -43,6 +43,8 @@ type Detail struct {
 	Part    bool `json:",omitempty"` // the guest has slots or locks that no other part has
 	Awaited bool `json:",omitempty"` // the guest's notice does not run out while it may work
 	Exit    Exit `json:",omitempty"` // of the job, while its hold lingers
+
+	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs [FormatHangups]
 }
 
 // Details returns the hold's Detail, or the zero value.

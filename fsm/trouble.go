@@ -37,8 +37,11 @@ func (h *Hold) setPin(p Pin, by string) {
 	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
 }
 
-// forgetDeath clears Orphaned and KeptBy.
-func (h *Hold) forgetDeath() { h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()}) }
+// forgetDeath clears Orphaned, KeptBy and ReturnBy.
+func (h *Hold) forgetDeath() {
+	h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()})
+	h.setReturnBy(0)
+}
 
 func (h *Hold) troubles() trouble {
 	if h.trouble == nil {

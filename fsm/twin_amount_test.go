@@ -24,6 +24,10 @@ func (s *script) addAmounts(c Command) Command {
 			a.Amounts = append(a.Amounts, amount)
 		}
 		return a
+	case Withdraw:
+		if s.next(2) == 0 {
+			return HangUp{a.Ask, Millis(s.next(4) * 100)}
+		}
 	case Reserve:
 		return Extend{a.Pass, Millis(s.next(4) * 100)}
 	case NodeJoin, Renew:

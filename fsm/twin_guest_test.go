@@ -194,6 +194,7 @@ func (t *twin) dropHolder(h *Hold, exit Exit) {
 		t.supersede(h.Ask, holdEvent(*h))
 	}
 	h.detach()
+	d.ReturnBy = 0
 	d.Reserved, d.Exit, h.Detail = true, exit, &d
 	if !d.Guests {
 		h.Process = Process{}

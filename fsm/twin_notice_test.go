@@ -31,6 +31,7 @@ func (t *twin) dueHolds() {
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
 			due(h.Renewed, h.Lease, CauseLease)
+			due(0, h.ReturnBy(), CauseProcessGone)
 			if h.Orphaned() != nil {
 				due(*h.Orphaned(), 2000, CauseProcessGone)
 			}

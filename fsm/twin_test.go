@@ -101,6 +101,15 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:
 		return t.poolCommand(c)
+	case HangUp:
+		if t.format < 7 {
+			return Result{Code: Refused}
+		}
+		for i, h := range t.holds {
+			if h.Ask == c.Ask && c.Ask != (Ask{}) && h.Autounlock && h.Resumed == nil {
+				t.holds[i].setReturnBy(cmp.Or(h.ReturnBy(), t.now+c.Grace))
+			}
+		}
 	case Cancel, Extend:
 		return t.amountCommand(c)
 	case Acquire:
@@ -249,6 +258,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				}
 				t.holds[i].Attached = h.Attached || c.Attach
 				t.holds[i].Renewed, t.holds[i].Resumed = t.now, nil
+				t.holds[i].setReturnBy(0)
 				t.holds[i].Contact = ContactFresh
 				t.holds[i].setDue(0)
 				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn {

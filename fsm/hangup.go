@@ -1,0 +1,50 @@
+package fsm
+
+import "errors"
+
+// HangUp says that the holder's side has closed the connection of the request Ask, although the holder
+// had promised to keep it open for life. The hold ends after Grace, with CauseProcessGone, unless the
+// holder renews it, moves it or asks for it again.
+//
+// HangUp does nothing if a later request has taken the hold over, or if the hold does not simply end with
+// its process. A repeat does not change the time. HangUp needs [FormatHangups].
+type HangUp struct {
+	Ask   Ask
+	Grace Millis
+}
+
+func (HangUp) isCommand() {}
+
+func (c HangUp) validate() error {
+	if c.Grace == 0 || c.Grace > maxTime {
+		return errors.New("the grace time of a hangup is 0, or too long")
+	}
+	return nil
+}
+
+func (m *Machine) hangUp(c HangUp) {
+	cl := m.asks[c.Ask]
+	if cl == nil || cl.hold == nil || !cl.hold.Autounlock || cl.hold.Resumed != nil || cl.hold.ReturnBy() != 0 {
+		return
+	}
+	h := *cl.hold
+	h.setReturnBy(m.now + c.Grace)
+	m.replaceHold(cl, &h)
+}
+
+// ReturnBy returns the end of the grace time of a [HangUp], or 0.
+func (h *Hold) ReturnBy() Millis {
+	if h.Detail == nil {
+		return 0
+	}
+	return h.Detail.ReturnBy
+}
+
+// setReturnBy is for a Hold that is not in the table yet.
+func (h *Hold) setReturnBy(at Millis) {
+	if at != h.ReturnBy() {
+		d := h.Details()
+		d.ReturnBy = at
+		h.Detail = d.orNil()
+	}
+}
