@@ -161,7 +161,10 @@ func (s *supervisor) coverDeadline() {
 	switch {
 	case !s.shepherdStopped || s.covering || !s.deadline.isSet():
 	case s.deadline.passed():
-		s.woken, s.holding = s.holding, false
+		// If we were stopped too, the news is old. The user may have continued the shepherd already.
+		if isStopped(s.pid) {
+			s.woken, s.holding = s.holding, false
+		}
 		_ = syscall.Kill(s.pid, syscall.SIGCONT)
 	default:
 		s.covering = true

@@ -1,0 +1,45 @@
+package job
+
+import (
+	"os/exec"
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job/internal/herd"
+)
+
+// A batch system stops and continues all processes of a job. The wrapper then learns of the shepherd's
+// stop when that stop is over.
+func TestOldNewsOfAStoppedShepherdLeavesTheCommandRunning(t *testing.T) {
+	const stopped, continued = syscall.WaitStatus(syscall.SIGSTOP<<8 | 0x7f), syscall.WaitStatus(0xffff)
+	sleeper := func() int {
+		cmd := exec.CommandContext(t.Context(), "sleep", "600")
+		err := cmd.Start()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = cmd.Wait() })
+		return cmd.Process.Pid
+	}
+	for _, late := range []bool{false, true} {
+		j := newJob(Options{})
+		d, err := newDeadline()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.close()
+		j.pid, j.command, j.deadline = sleeper(), sleeper(), d
+		if late {
+			d.extend(1)
+		}
+		s := newSupervisor(j, newDriver(j, herd.Terms{}))
+		s.phase = phaseRunning
+		s.shepherdChanged(stopped)
+		s.shepherdChanged(continued)
+		pending, _ := procfs.Of(j.command).Signals("ShdPnd")
+		if inMask(pending, syscall.SIGSTOP) || isStopped(j.command) {
+			t.Errorf("deadline passed: %v: the command stays stopped", late)
+		}
+	}
+}
