@@ -27,7 +27,7 @@ func TestBreakNamesHoldersThatNeverAnswered(t *testing.T) {
 		if r.URL.Path == "/v1/locks" && looks.Add(1) == 2 {
 			close(ended)
 		}
-		io.WriteString(w, `{"holds":[{"owner":"ann","fence":1,"ending":{"left_ms":0}},{"owner":"bob","fence":2,"ending":{"left_ms":600000}}]}`)
+		io.WriteString(w, `{"holds":[{"locks":["a"],"owner":"ann","fence":1,"ending":{"left_ms":0}},{"locks":["a"],"owner":"bob","fence":2,"ending":{"left_ms":600000}}]}`)
 	}))
 	if code, _, errs := lockctl(t, addr, "break a"); code != 0 || !strings.HasPrefix(errs, "lockctl: ann never answered") {
 		t.Errorf("got status %d and %q, want 0 and a line about ann alone", code, errs)

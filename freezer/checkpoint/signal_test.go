@@ -29,8 +29,18 @@ func TestUnsentSignalIsAnError(t *testing.T) {
 			t.Parallel()
 			j := startRole(t, "count")
 			o := Order{Target: Tree(j.pid()), File: j.path("job.ckpt"), Signal: syscall.SIGABRT, NoSync: true, CRIU: c}
-			o.Safe = func(*Manifest) error { failSystemCall(t, tt.call, tt.errno); return nil }
-			_, err := Checkpoint(t.Context(), o)
+			o.Safe = func(*Manifest) error {
+				failSystemCall(t, tt.call, tt.errno)
+				failSystemCall(t, unix.SYS_KILL, tt.errno) // the fallback
+				return nil
+			}
+			result := make(chan error)
+			go func() { // the filter ends with this goroutine's thread
+				defer close(result)
+				_, err := Checkpoint(t.Context(), o)
+				result <- err
+			}()
+			err := <-result
 			if !tt.isError && err != nil {
 				t.Errorf("got error %v, want none", err)
 			}

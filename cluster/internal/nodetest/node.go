@@ -141,7 +141,10 @@ func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 		}
 	}
 	c := &fakeClaim{n: n, notify: notify}
-	return c, n.Apply(a, c), nil
+	// As in a real node, the table does not use the stack of the session, whose size a test measures.
+	result := make(chan fsm.Result)
+	go func() { result <- n.Apply(a, c) }()
+	return c, <-result, nil
 }
 
 func (n *Node) Attach(_ context.Context, r fsm.Renew, notify func(fsm.Event)) (claim, fsm.Result, error) {
