@@ -43,13 +43,16 @@ func TestRequestsForSeveralPools(t *testing.T) {
 		u.start(at, "lockctl slots card 3; lockersh --lock card 'echo $LOCKER_SLOTS; lockctl slots card; lockctl why card'; lockctl usage card").
 			want(0, "(?s).*\n0,1,2\n.*card +3 of 3 .*card has 3 of 3 .*peak +3 of 3.*")
 	})
+	run("a reservation with amounts", func(u *user) {
+		u.start(at, "lockctl reserve bench --slots probe=4 --take probe=2 --reason x >/dev/null").want(0, ".*reserved (bench, slots 0,1 of probe|slots 0,1 of probe, bench)\n")
+	})
 	run("a ticket file", func(u *user) {
 		const reserve = "lockctl reserve board --reason x --newest --ticket-file t"
 		u.start(at, reserve+" && cp t old && "+reserve+" && cmp t old && stat -c %a t").want(0, "600\n")
 		u.start(at, "lockctl reserve other --reason x --ticket-file t").want(1, ".*holds board.*\n")
 		u.start(at, "echo notes >t2; "+reserve+"2").want(64, ".*stays as it is.*\n")
-		u.start(at, "lockctl extend --ticket @t --for 2h && lockctl why board").want(0, "(?s).*ends in (2h|1h59).*")
-		u.start(at, "lockctl extend --ticket @t --for 0.01 && lockersh --lock board true && "+reserve+" && lockersh --ticket @t true").want(0, ".*asking anew\n")
+		u.start(at, "lockctl extend --ticket @t --for 2h && lockctl why board").want(0, "(?s)The reservation now ends at .*ends in (2h|1h59).*")
+		u.start(at, "lockctl extend --ticket @t --for 0.01 >/dev/null && lockersh --lock board true && "+reserve+" && lockersh --ticket @t true").want(0, ".*asking anew\n")
 		u.start(at, "lockctl extend --ticket @old --for 2h").want(1, ".*not valid.*\n")
 	})
 	run("cancel and break", func(u *user) {

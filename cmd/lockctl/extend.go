@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,6 +36,9 @@ func (p *program) extendCommand() *cobra.Command {
 			err = l.Extend(cmd.Context(), limit)
 			if err == nil && p.json {
 				return p.printJSON(map[string]int64{"left_ms": limit.Milliseconds()})
+			}
+			if err == nil {
+				fmt.Fprintln(p.out, "The reservation now ends at", time.Now().Add(limit).Format(time.DateTime))
 			}
 			return fromLocker(err)
 		},

@@ -124,7 +124,7 @@ func (p *program) describeReservation(r client.Reservation, named int) error {
 		}
 		return p.printJSON(fields)
 	case len(r.Slots) > 0:
-		fmt.Fprintf(p.errs, "lockctl: reserved %s of %s\n", explain.Slots(r.Slots, r.Takes, len(locks)), names(locks))
+		fmt.Fprintf(p.errs, "lockctl: reserved %s\n", explain.Parts(r.Slots, r.Takes, r.Locks))
 	case len(locks) < named:
 		fmt.Fprintf(p.errs, "lockctl: reserved %s\n", names(locks))
 	}

@@ -128,3 +128,22 @@ func (s *settings) checkWholeRelease(h client.HoldInfo) error {
 	}
 	return nil
 }
+
+// warnOfStrayAmounts warns of NAME=N where it takes no slots, so that the job would run without them.
+func (s *settings) warnOfStrayAmounts(command []string) {
+	if s.locker.Amounts == nil {
+		return // names such as shard=3 are common
+	}
+	if i := slices.IndexFunc(s.locker.Locks, looksLikeAmount); i >= 0 && !s.quiet {
+		s.warnings = append(s.warnings, transport.Excerpt(s.locker.Locks[i])+" counts as the name of a lock; for slots of a pool, use --take")
+	}
+	if len(command) > 1 && looksLikeAmount(command[0]) {
+		s.warnings = append(s.warnings, transport.Excerpt(command[0])+" counts as a part of the command; for slots of a further pool, repeat --take")
+	}
+}
+
+// looksLikeAmount reports whether a word has the form NAME=N. A name in capitals is that of a variable.
+func looksLikeAmount(word string) bool {
+	name, n, _ := strings.Cut(word, "=")
+	return name != strings.ToUpper(name) && n != "" && strings.Trim(n, "0123456789") == ""
+}

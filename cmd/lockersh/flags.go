@@ -438,6 +438,7 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
 	}
 	s.locker.Command = programName(words, literal)
+	s.warnOfStrayAmounts(words)
 	if s.job.Argv = words; !literal {
 		s.job.Argv = s.shellCommand(words)
 	}

@@ -149,7 +149,7 @@ func (s *settings) reportChoice(g client.Grant) {
 	switch {
 	case s.printEnv:
 	case (s.locker.Take > 0 || s.locker.Amounts != nil) && len(g.Slots) > 0:
-		s.notice("process %d holds %s of %s", s.process, explain.Slots(g.Slots, g.Takes, len(g.Locks)), showNames(g.Locks))
+		s.notice("process %d holds %s", s.process, explain.Parts(g.Slots, g.Takes, g.Locks))
 	case len(g.Locks) >= len(s.locker.Locks):
 	case len(g.Locks) == 1:
 		s.notice("process %d holds %s, which is one of %s", s.process, showNames(g.Locks), s.shownNames())

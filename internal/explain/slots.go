@@ -43,6 +43,18 @@ func Slots(numbers, takes []uint32, locks int) string {
 	return "slots " + transport.JoinNumbers(numbers, takes, locks)
 }
 
+// Parts names what a hold has of each of its locks, as in "slots 0,1 of gpu, workdir".
+func Parts(numbers, takes []uint32, locks []string) string {
+	parts := make([]string, len(locks))
+	for i, lock := range locks {
+		parts[i] = transport.Printable(lock)
+		if own := transport.NumbersOf(numbers, takes, locks, lock); len(own) > 0 {
+			parts[i] = Slots(own, nil, 1) + " of " + parts[i]
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
 // Wish is like Mode, for a waiter.
 func Wish(w api.Waiter) string {
 	text := Name(w.Mode)
