@@ -111,6 +111,36 @@ func (e containerEngine) timeStart(f *jobFarm, lock string) time.Duration {
 	return span
 }
 
+func TestNestedAndCancelledDockerJobs(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := dockerEngine.newFarm(t)
+	f.asRoot(f.host, `mkdir /run/marks; cd /run/marks
+PATH=/run/jobs/bin:$PATH
+work='echo >/w/$0; until [ -e /w/$0.end ]; do sleep 0.1; done'
+run='docker run --rm --network none -v /run/marks:/w'
+await() { for _ in $(seq 300); do "$@" && return; sleep 0.1; done; echo "not true: $*"; cat log; exit 1; }
+
+# A client that uses the inner relay is no cause for a warning.
+lockersh --docker --grace 1 --lock outer -- lockersh --docker --grace 1 --lock inner -- $run job sh -c "$work" nested 2>log &
+await test -e nested
+kill $!
+wait $! || true
+if grep 'may go on' log; then exit 1; fi
+
+# A cancelled docker exec is no success.
+$run -d --name service job sh -c "$work" service
+lockersh --docker --lock exec -- docker exec service sh -c "$work" exec 2>log &
+await test -e exec
+kill $!
+await grep 'lasts until' log
+touch exec.end
+if wait $!; then echo 'the cancelled job has succeeded'; exit 1; fi`)
+}
+
 func TestAnEngineInTroubleKeepsTheLock(t *testing.T) {
 	needEngines(t)
 	t.Parallel()

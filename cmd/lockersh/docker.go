@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/job"
@@ -101,7 +102,8 @@ func (c *containers) environment() []string {
 	if c == nil {
 		return nil
 	}
-	return []string{"DOCKER_HOST=" + c.host(), "DOCKER_CONTEXT"}
+	chain := handoff.Chain(os.Getenv(handoff.RelaysVariable), "unix://"+c.Engine, c.host())
+	return []string{"DOCKER_HOST=" + c.host(), "DOCKER_CONTEXT", handoff.RelaysVariable + "=" + chain}
 }
 
 // order gives the relay an order, and replaces a relay that was killed. Without an answer, containers
@@ -188,6 +190,9 @@ func (r *lockedJob) awaitContainers(exit job.Exit, lost <-chan client.Loss) (_ j
 		report := r.containers.order(docker.Order{End: r.endSignal, Close: true})
 		if len(report.Work) == 0 {
 			return exit, false
+		}
+		if r.interrupted && exit.Code == 0 { // docker exec exits with 0 at a signal, although its work is not done
+			exit.Code = 128 + int(syscall.SIGTERM)
 		}
 		if exit.Lost && time.Since(since) > r.containers.Grace+killTime/2 {
 			exit.Left += len(report.Work)

@@ -86,7 +86,7 @@ func (r *lockedJob) cutShort(sig syscall.Signal, final bool) {
 	if clients := findClients(r.job, r.containers); len(clients) > 0 {
 		r.abandoned = &clients[0]
 	}
-	r.endSignal = cmp.Or(r.endSignal, sig)
+	r.endSignal, r.interrupted = cmp.Or(r.endSignal, sig), true
 	r.containers.order(docker.Order{End: sig, Ending: final})
 }
 

@@ -51,13 +51,14 @@ type lockedJob struct {
 	warn     func()   // if not nil, it is called before the job is ended after a loss
 
 	// See docker.go and handoff.go.
-	containers *containers
-	lostSignal syscall.Signal                 // --on-lost
-	anyEnd     bool                           // --kill-rest=always
-	cancels    <-chan os.Signal               // nil in the shepherd
-	endSignal  syscall.Signal                 // the first signal for the containers; 0 until the job is cut short
-	client     atomic.Pointer[handoff.Client] // one that ran at the last look
-	abandoned  *handoff.Client                // one that ran when the job was cut short
+	containers  *containers
+	lostSignal  syscall.Signal                 // --on-lost
+	anyEnd      bool                           // --kill-rest=always
+	cancels     <-chan os.Signal               // nil in the shepherd
+	endSignal   syscall.Signal                 // the first signal for the containers; 0 until the job is cut short
+	interrupted bool                           // cutShort was called
+	client      atomic.Pointer[handoff.Client] // one that ran at the last look
+	abandoned   *handoff.Client                // one that ran when the job was cut short
 
 	commonFence uint64 // see settings.jobFence
 	mustRelease bool   // see keptLock.MustRelease

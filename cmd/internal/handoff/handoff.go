@@ -50,11 +50,28 @@ func Find(root int, relay string) (clients []Client) {
 			continue
 		}
 		host, _ := dir.Getenv("DOCKER_HOST")
-		if handsOff(kind, dir.Args(), relay != "" && host == relay) {
+		chain, _ := dir.Getenv(RelaysVariable)
+		if handsOff(kind, dir.Args(), reaches(host, relay, strings.Fields(chain))) {
 			clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", stat.Name(), pid)})
 		}
 	}
 	return clients
+}
+
+// RelaysVariable lists the relays of nested jobs, separated by blanks. Each passes its requests on to
+// the one before it.
+const RelaysVariable = "LOCKER_RELAYS"
+
+// Chain returns the value of [RelaysVariable] for a new relay that talks to the DOCKER_HOST engine.
+// outer is the present value.
+func Chain(outer, engine, relay string) string {
+	chain := strings.Fields(outer)
+	return strings.Join(append(chain[:slices.Index(chain, engine)+1], relay), " ")
+}
+
+// reaches reports whether the requests to a DOCKER_HOST go through the relay.
+func reaches(host, relay string, chain []string) bool {
+	return relay != "" && host == relay || slices.Contains(chain[:slices.Index(chain, host)+1], relay)
 }
 
 var (

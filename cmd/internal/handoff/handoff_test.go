@@ -44,3 +44,22 @@ func FuzzDockerClientWithoutARelayAlwaysCounts(f *testing.F) {
 		}
 	})
 }
+
+func TestAnInnerRelayCountsIfItTalksToOurs(t *testing.T) {
+	outer := Chain("", "engine", "outer")
+	for _, c := range []struct {
+		chain, host, relay string
+		want               bool
+	}{
+		{Chain(outer, "outer", "inner"), "inner", "outer", true},
+		{Chain(outer, "outer", "inner"), "outer", "inner", false},
+		{Chain(outer, "outer", "inner"), "engine", "outer", false},
+		{Chain(outer, "engine", "inner"), "inner", "outer", false},
+		{"", "outer", "outer", true},
+		{"", "", "", false},
+	} {
+		if reaches(c.host, c.relay, strings.Fields(c.chain)) != c.want {
+			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
