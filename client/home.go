@@ -11,7 +11,8 @@ import (
 )
 
 // The servers are not sized for a connection from every job. So a client whose list begins with
-// localhost treats that node as its home. It is patient with its home, and returns when the node works again.
+// localhost or a socket treats that node as its home. It is patient with its home, and
+// returns when the node works again.
 
 // A client that is away checks its home after a random time between these bounds.
 const (
@@ -83,6 +84,6 @@ func (l *Locker) homePatience(ctx context.Context) time.Duration {
 	return patience
 }
 
-// ErrNodeDown accompanies an [ErrElsewhere] that may pass: the list of servers begins with localhost, but
-// that node does not answer. It may be restarting.
+// ErrNodeDown accompanies an [ErrElsewhere] that may pass: the list of servers begins with localhost or a
+// socket, but that node does not answer. It may be restarting.
 var ErrNodeDown = errors.New("the node of this host does not answer")

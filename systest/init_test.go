@@ -82,6 +82,10 @@ func TestClusterOfTheREADMEWorksAndIsSecure(t *testing.T) {
 		d.expect(0, "mine", onHost(host, asUser+"lockersh --lock mine -- lockctl locks"))
 		d.expect(1, "only administrators", onHost(host, asUser+"lockctl pause x"))
 	}
+	// A job uses the socket of its host's node, which no other user can have made.
+	d.expect(0, "/run/lockerd/client.sock", onHost("host17", asUser+"lockersh --lock mine -- ss -x"))
+	d.expect(64, "could pose as this node", onHost("bare", "mkdir -m 1777 open; lockerd --data-dir data --socket open/s"))
+	d.expect(64, "despite --plaintext off", onHost("host17", "lockerd --check --config /etc/lockerd.toml --plaintext off"))
 	d.expect(1, "Permission denied", onHost("host17", asUser+"cat /etc/lockerd/agent.key"))
 	d.expect(0, "", onHost("lock2", "lockctl pause x"))
 	d.expect(0, "", onHost("desk", `key=lockerd-cluster/server/server.key; lockctl --key-file $key resume x

@@ -32,6 +32,8 @@ func (o *options) validateAccess() error {
 		return usagef("--tls-cert, --tls-key and --tls-ca work only together: give all three")
 	case own && a.KeyFile == "" && o.gossip != off && !a.Insecure:
 		return usagef("certificates cannot encrypt gossip: give --key-file too; an agent key is enough (lockctl keygen --agent)")
+	case a.Plaintext == "off" && o.hasSocket():
+		return usagef("--socket would admit users without a key despite --plaintext off: remove it, and put localhost in its place in client.toml")
 	case a.Plaintext == "off" && !o.secured() && o.path == "":
 		return usagef("--plaintext off leaves no way for clients to connect, because the node has no key: %s", makeKey)
 	}

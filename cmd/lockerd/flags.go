@@ -62,6 +62,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.host, "host", "localhost", "`address` of this host at which clients connect; 0.0.0.0 means all addresses")
 	fs.StringVar(&o.port, "port", "", "`port` for clients, a number or a service name (default $IPCLOCKER_PORT, the service lockerd, or 1751)")
 	fs.StringVar(&o.path, "path", "", "UNIX `socket` for clients, instead of a port")
+	fs.StringVar(&o.access.Socket, "socket", "", "UNIX `socket` beside the port, at which the users of this host are clients without a key")
 	fs.StringVar(&o.pidstat, "pidstat-port", "", "UDP `port` of pidstat, a number or a service name. On this port, the node answers whether processes of this host are alive, and asks other hosts about theirs. 0 turns both off (default the service pidstatd, or 1752)")
 	fs.StringVar(&o.dataDir, "data-dir", "", "`directory` for the log and the identity of the node (default for root: /var/lib/lockerd; for others: $XDG_STATE_HOME/lockerd or ~/.local/state/lockerd). An agent stores only its machine id, its boot ids and records of checkpoints there. For an agent, the default path ends in -agent")
 	fs.StringVar(&o.logStore, "log-store", cluster.LogStoreWAL, "`format` of the log on disk: wal or bolt. bolt is slower, but the first release can open it. lockerd converts the log when this option changes")
@@ -272,7 +273,7 @@ func (o *options) fillDefaults(getenv func(string) string) error {
 	if strings.HasSuffix(o.advertise, "]") { // with a port, the brackets must stay
 		o.advertise = strings.Trim(o.advertise, "[]")
 	}
-	for _, path := range []*string{&o.port, &o.path, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.powerOff.command, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
+	for _, path := range []*string{&o.port, &o.path, &o.access.Socket, &o.dataDir, &o.backups.Dir, &o.admin, &o.hooks, &o.powerOff.command, &o.access.KeyFile, &o.access.TLSCert, &o.access.TLSKey, &o.access.TLSCA} {
 		if err := expandHome(path, getenv); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strconv"
 	"syscall"
 
@@ -20,6 +21,7 @@ import (
 // a port is in use.
 type listeners struct {
 	client, peer, http net.Listener // peer is nil on an agent; http is nil if turned off
+	socket             net.Listener // nil without --socket
 	pidstat            *net.UDPConn // nil if the node answers no pidstat questions: see listenPidstat
 	pidstatPort        uint16       // the UDP port for pidstat questions, here and on other hosts; 0 if turned off
 	admin              *adminPort   // nil if turned off
@@ -35,12 +37,15 @@ func (o *options) listen(ctx context.Context, log hclog.Logger) (l listeners, er
 		}
 	}()
 	if o.path != "" {
-		l.client, err = listenUnix(ctx, o.path)
+		l.client, err = listenUnix(ctx, "--path", o.path)
 	} else {
 		var port int
 		if port, err = o.clientPort(ctx); err == nil {
 			l.client, err = listenTCP(ctx, "--port", net.JoinHostPort(o.host, strconv.Itoa(port)))
 		}
+	}
+	if err == nil && o.hasSocket() {
+		l.socket, err = listenSocket(ctx, o.access.Socket)
 	}
 	if err == nil && !o.agent {
 		l.peer, err = listenTCP(ctx, "--peer", o.peer)
@@ -62,7 +67,7 @@ func (o *options) listen(ctx context.Context, log hclog.Logger) (l listeners, er
 
 // close closes all listeners. Some may already be closed.
 func (l *listeners) close() {
-	for _, ln := range []net.Listener{l.client, l.peer, l.http} {
+	for _, ln := range []net.Listener{l.client, l.socket, l.peer, l.http} {
 		if ln != nil {
 			ln.Close()
 		}
@@ -100,17 +105,34 @@ func listenTCP(ctx context.Context, flag, addr string) (net.Listener, error) {
 
 // listenUnix opens a UNIX socket for clients. All users of this host can connect to it, as to a
 // TCP port.
-func listenUnix(ctx context.Context, path string) (net.Listener, error) {
+func listenUnix(ctx context.Context, flag, path string) (net.Listener, error) {
 	ln, err := cluster.ListenClient(ctx, "unix", path)
 	if errors.Is(err, syscall.EINVAL) {
 		return nil, fmt.Errorf("%w (the path of a socket can have at most 107 bytes)", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w (give another path with --path)", err)
+		return nil, fmt.Errorf("%w (give another path with %s)", err, flag)
 	}
 	if err := os.Chmod(path, 0o777); err != nil {
 		ln.Close()
 		return nil, fmt.Errorf("open the client socket: %w", err)
 	}
 	return ln, nil
+}
+
+func (o *options) hasSocket() bool { return o.access.Socket != "" && o.access.Socket != off }
+
+// listenSocket opens the socket of --socket. Its clients cannot check the node by a key, so no other
+// user may be able to put a socket there while the node is down.
+func listenSocket(ctx context.Context, path string) (net.Listener, error) {
+	dir := filepath.Dir(path)
+	err := os.MkdirAll(dir, 0o755)
+	if err != nil {
+		return nil, fmt.Errorf("--socket: %w (create the directory for the user that lockerd runs as)", err)
+	}
+	info, err := os.Stat(dir)
+	if err == nil && info.Mode()&0o022 != 0 {
+		return nil, usagef("--socket: other users can write to %s, and could pose as this node: choose another directory", dir)
+	}
+	return listenUnix(ctx, "--socket", path)
 }

@@ -153,6 +153,9 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 			return pidprobe.NewWatcher(dead, warn)
 		},
 	}
+	if ports.socket != nil {
+		cfg.Clients = append(cfg.Clients, ports.socket)
+	}
 	if ports.http != nil {
 		cfg.HTTP = ports.http.Addr().String()
 	}

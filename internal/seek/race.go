@@ -24,7 +24,9 @@ func (s Server) Patience() time.Duration {
 }
 
 // IsLocal reports whether the server is listed as the node of the client's own host.
-func (s Server) IsLocal() bool { return strings.HasPrefix(s.Name, "localhost:") }
+func (s Server) IsLocal() bool {
+	return strings.HasPrefix(s.Name, "localhost:") || strings.HasPrefix(s.Name, "/")
+}
 
 // lookupTime limits the lookup of a name. It allows for one name server that does not answer.
 const lookupTime = 10 * time.Second

@@ -83,7 +83,7 @@ step_init() {
 		printf '%s\n' 'link set lo up' 'link set eth0 up' "address add 192.0.2.1$n/24 dev eth0" | ip -n lock$n -batch -
 		ip netns exec lock$n unshare --uts --pid --fork --mount-proc sh -c 'hostname $0 && exec "$@"' lock$n \
 			lockerd --config "$files/lockerd.toml" --key-file "$files/server.key" \
-			--data-dir "$work/lock$n" --admin "$work/lock$n.sock" >"$work/lock$n.log" 2>&1 &
+			--data-dir "$work/lock$n" --admin "$work/lock$n.sock" --socket off >"$work/lock$n.log" 2>&1 &
 	done
 	await lockctl status
 	inside join_as_agent

@@ -46,6 +46,7 @@ if [ "$3" ]; then
 	bind "$3" /var/lib/lockerd
 	bind "$3.run" /run/lockerd
 	chmod 700 "$3"
+	chmod 755 "$3.run"
 fi
 sh "folders/$2/install"
 [ -z "$3" ] || chown lockerd "$3" "$3.run"`

@@ -4,7 +4,7 @@
 set -e
 umask 022
 mount -t tmpfs -o mode=755 none /run
-mkdir /run/bin /run/hosts
+mkdir /run/bin /run/hosts /run/lockerd
 cp "$PROGRAMS/lockerd" "$PROGRAMS/lockctl" "$PROGRAMS/lockersh" "$UNIT" /run/bin
 cd /run/bin
 cat >ssh <<'END'
@@ -24,8 +24,9 @@ END
 cat >systemctl <<'END'
 #!/bin/sh
 [ "$*" = "enable --now lockerd" ] || exit 64
-install -d -m 700 -o lockerd /var/lib/lockerd "$HOME/../run"
-RUNTIME_DIRECTORY=$HOME/../run setpriv --reuid lockerd --regid lockerd --clear-groups \
+install -d -m 700 -o lockerd /var/lib/lockerd
+chown lockerd /run/lockerd
+RUNTIME_DIRECTORY=/run/lockerd setpriv --reuid lockerd --regid lockerd --clear-groups \
 	$(sed -n 's|^ExecStart=[^ ]*/||p' /run/bin/lockerd.service) >"$HOME/../log" 2>&1 &
 END
 chmod 755 ./*
@@ -48,6 +49,7 @@ while read -r address host; do
 	cat "$dir/up" >"$dir/pid"
 	ip link add "$host" up master br0 type veth peer name eth0 netns "$(cat "$dir/pid")"
 	./ssh "$host" "mount --bind $dir/etc /etc; mount -t tmpfs -o mode=755 none /var; mkdir /var/lib
+		mount -t tmpfs -o mode=755 none /run/lockerd
 		echo $host >/proc/sys/kernel/hostname
 		ip link set lo up; ip addr add $address/24 dev eth0; ip link set eth0 up"
 done </run/hosts/names

@@ -107,6 +107,15 @@ func CallerOf(conn net.Conn) Caller {
 	return c
 }
 
+// ClientOf is [CallerOf] for a connection to a client port.
+func (a *Control) ClientOf(conn net.Conn) Caller {
+	c := CallerOf(conn)
+	if c.unix && c.From == a.cfg.Socket {
+		c.Role = keys.Client.String()
+	}
+	return c
+}
+
 // onSocket asks the kernel which user has connected.
 func onSocket(conn *net.UnixConn) Caller {
 	c := Caller{Role: keys.None.String(), From: conn.LocalAddr().String(), IP: netip.AddrFrom4([4]byte{127, 0, 0, 1}), unix: true}

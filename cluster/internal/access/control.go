@@ -33,6 +33,10 @@ type Config struct {
 	// or "off". Clients on a UNIX socket always may.
 	Plaintext string
 
+	// Socket is the path of a client port that replaces the client key on this host. All its callers
+	// have the role client, so they have the same rights here as at the servers.
+	Socket string
+
 	// HTTPPrivate makes callers on other hosts need a key or a token for the HTTP port, except for
 	// probes and metrics.
 	HTTPPrivate bool

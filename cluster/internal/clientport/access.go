@@ -9,7 +9,7 @@ import (
 // caller returns who has sent a request.
 func (s *session) caller(q *transport.Request) access.Caller {
 	if s.client == nil {
-		s.client = new(access.CallerOf(s.conn))
+		s.client = new(s.cfg.Access.ClientOf(s.conn))
 	}
 	if s.client.User != "" {
 		return *s.client

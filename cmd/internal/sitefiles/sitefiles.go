@@ -139,10 +139,13 @@ func (f folder) Join() (list []string) {
 // its name: on a second host, its folder would form another cluster.
 func (f folder) Asked() []string {
 	if f.IsNode() && !f.Alone() {
-		return append([]string{"localhost"}, f.Servers...)
+		return append([]string{f.Socket()}, f.Servers...)
 	}
 	return f.Servers
 }
+
+// Socket returns where a host's clients reach its node. It is in the unit's RuntimeDirectory.
+func (folder) Socket() string { return "/run/lockerd/client.sock" }
 
 // dropIns returns the names of the files that lockerd.service needs for the executors.
 func (f folder) dropIns() []string {
