@@ -1,7 +1,7 @@
 # make        builds every program into bin/
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/testing.md
-# make ruff mypy checks the Python client
+# make python generates the single file of the Python client, and make ruff mypy checks that client
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
 # make versus compares the speed with that of other products: see bench/README.md
@@ -33,7 +33,7 @@ PROFILE     := cmd/lockerd/cpu.pgo
 PGO         ?= $(PROFILE)
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test test-all lint ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
+.PHONY: build test test-all lint python ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
 
 build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -59,11 +59,14 @@ lint:
 	cd bench && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./... && go test ./...
 	cd $(BROWSERTEST) && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./...
 
+python:
+	python3 client/python/bundle.py
+
 ruff:
 	cd client/python && ruff check --no-cache && ruff format --no-cache --diff
 
 mypy:
-	mypy --strict --cache-dir /dev/null client/python/lockerd.py
+	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
 
 # Some tests run programs, and the test cache does not notice when these change, so
 # -count=1 turns it off. The race detector makes each program sleep for a second before it

@@ -13,8 +13,11 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// oldPythonEnv names an interpreter of the oldest version that the client supports.
-const oldPythonEnv = "SYSTEST_OLD_PYTHON"
+// These variables name interpreters of the oldest and the newest version that the client supports.
+const (
+	oldPythonEnv = "SYSTEST_OLD_PYTHON"
+	newPythonEnv = "SYSTEST_NEW_PYTHON"
+)
 
 // pythonDesk returns a desk whose $PYTHON can import the modules. $SOURCE is client/python.
 func pythonDesk(t *testing.T, modules string) *desk {
@@ -38,22 +41,37 @@ func pythonDesk(t *testing.T, modules string) *desk {
 // unittest is the start of a command that runs tests of client/python/tests on a copy of the one file.
 const unittest = `cp "$SOURCE/lockerd.py" "$SOURCE"/tests/*.py .; exec "$PYTHON" -m unittest -v `
 
+// unittestOfPackage is the same for a copy of the package.
+const unittestOfPackage = `cp -R "$SOURCE/src/lockerd" "$SOURCE"/tests/*.py .; exec "$PYTHON" -m unittest -v `
+
 func TestPythonLibrary(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{"Usual", "Oldest"} {
-		t.Run(version, func(t *testing.T) {
+	for _, c := range []struct{ name, variable, command string }{
+		{"Usual", "", unittest},
+		{"Oldest", oldPythonEnv, unittestOfPackage},
+		{"Newest", newPythonEnv, unittestOfPackage},
+	} {
+		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			d := pythonDesk(t, "unittest")
-			if version == "Oldest" {
-				if os.Getenv(oldPythonEnv) == "" {
-					t.Skip(oldPythonEnv, " is not set")
+			if c.variable != "" {
+				if os.Getenv(c.variable) == "" {
+					t.Skip(c.variable, " is not set")
 				}
-				d.env = append(d.env, "PYTHON="+os.Getenv(oldPythonEnv))
+				d.env = append(d.env, "PYTHON="+os.Getenv(c.variable))
 			}
 			d.use(start(t, farm.Options{}).Nodes[0])
-			d.expect(0, `Ran [1-9]\d+ tests`, unittest)
+			d.expect(0, `Ran [1-9]\d+ tests`, c.command)
 		})
 	}
+}
+
+func TestPythonSingleFileIsCurrent(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "ast")
+	d.expect(0, "", `"$PYTHON" "$SOURCE/bundle.py" --check`)
+	d.expect(1, "make python", `cp -R "$SOURCE" copy; echo '_NEW = 1' >>copy/src/lockerd/_times.py; "$PYTHON" copy/bundle.py --check`)
+	d.expect(1, "both define _NEW", `echo '_NEW = 2' >>copy/src/lockerd/_lock.py; "$PYTHON" copy/bundle.py`)
 }
 
 const useCertificate = "export IPCLOCKER_TLS_CERT=client.pem IPCLOCKER_TLS_KEY=client.pem IPCLOCKER_TLS_CA=client.pem; "
@@ -108,9 +126,10 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		pip install --target from-git "git+file://$PWD/checkout#subdirectory=client/python"
 		pip wheel checkout/client/python
 		pip install --target from-wheel lockerd-*-py3-none-any.whl
+		mkdir from-file; cp checkout/client/python/lockerd.py from-file
 		rm -rf checkout
 		for dir in from-git from-wheel; do
-			cmp "$SOURCE/lockerd.py" $dir/lockerd/__init__.py
+			diff -r -x __pycache__ "$SOURCE/src/lockerd" $dir/lockerd
 			test -f $dir/lockerd/py.typed
 		done`)
 
@@ -125,8 +144,11 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 	if len(examples) != len(outputs) {
 		t.Fatalf("docs/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))
 	}
+	d.env = append(d.env, "OLD="+os.Getenv(oldPythonEnv), "NEW="+os.Getenv(newPythonEnv))
 	for i, example := range examples {
 		must(t, os.WriteFile(d.path("example.py"), []byte(example[1]), 0o600))
 		d.expect(0, outputs[i], `PYTHONPATH=from-wheel "$PYTHON" example.py`)
+		d.expect(0, outputs[i], `PYTHONPATH=from-git "${NEW:-$PYTHON}" example.py`)
+		d.expect(0, outputs[i], `PYTHONPATH=from-file "${OLD:-$PYTHON}" example.py`)
 	}
 }

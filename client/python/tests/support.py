@@ -13,9 +13,33 @@ import threading
 import time
 import unittest
 from concurrent.futures import Future
+from typing import Any, Iterator
+from unittest import mock
+
+import lockerd
 
 PATIENCE = 60  # only a test that fails waits this long
 NODE = os.environ["IPCLOCKER_HOST"]
+
+
+def modules_with(name: str) -> list:
+    """Returns the modules that have a private name, in the package or in the single file."""
+    found = [m for key, m in sys.modules.copy().items() if key.partition(".")[0] == lockerd.__name__ and hasattr(m, name)]
+    assert found, f"the client has no {name}"
+    return found
+
+
+def private(name: str) -> Any:
+    return getattr(modules_with(name)[0], name)
+
+
+@contextlib.contextmanager
+def tuned(**constants: object) -> Iterator[None]:
+    with contextlib.ExitStack() as stack:
+        for name, value in constants.items():
+            for module in modules_with(name):
+                stack.enter_context(mock.patch.object(module, name, value))
+        yield
 
 
 def connect():

@@ -2,9 +2,8 @@ import json
 import os
 import pathlib
 
-from support import Case
+from support import Case, private
 
-import lockerd
 from lockerd import Busy, Deadlock, Lock, Stale, all_of, any_of
 
 ROOT = pathlib.Path(os.environ.get("SOURCE") or pathlib.Path(__file__).parent / "..").resolve().parents[1]
@@ -15,7 +14,7 @@ class Amounts(Case):
     def test_requests_get_the_same_answers_as_in_go(self) -> None:
         def ask(locks: int = 1, every: bool = False, timeout: "float | None" = None, **options: object) -> None:
             choice = (all_of if every else any_of)(*map(str, range(locks)))
-            lockerd._Use(Lock(choice, **options), timeout, blocks_thread=True)
+            private("_Use")(Lock(choice, **options), timeout, blocks_thread=True)
 
         for case in json.loads(CASES.read_text()):
             with self.subTest(case=str(case)):

@@ -7,7 +7,7 @@ import tempfile
 import unittest
 from unittest import mock
 
-import lockerd
+from support import private, tuned
 
 SAMPLE = """# the farm
 servers = ["lock1:1", 'lock2:2', # "lock9"
@@ -27,12 +27,12 @@ class Config(unittest.TestCase):
         self.system, self.own = pathlib.Path(home.name, "system.toml"), pathlib.Path(home.name, ".config/lockerd/client.toml")
         self.own.parent.mkdir(parents=True)
         environment = mock.patch.dict(os.environ, HOME=home.name, clear=True)
-        for patch in (environment, mock.patch.object(lockerd, "_SYSTEM_CONFIG", str(self.system))):
-            patch.start()
-            self.addCleanup(patch.stop)
+        for patch in (environment, tuned(_SYSTEM_CONFIG=str(self.system))):
+            patch.__enter__()
+            self.addCleanup(patch.__exit__, None, None, None)
 
     def servers(self, option=None):
-        return lockerd._find_cluster(option).servers
+        return private("_find_cluster")(option).servers
 
     def test_later_sources_win(self):
         self.system.write_text(SAMPLE)
@@ -63,7 +63,7 @@ class Config(unittest.TestCase):
                 text = text[:at] + choose.choice(["", *"\"'[]{},.=#\\\n\0 a1\xa0"]) + text[at + choose.randint(0, 2) :]
             self.own.write_bytes(text.encode())
             try:
-                got, _ = lockerd._read_config(str(self.own))
+                got, _ = private("_read_config")(str(self.own))
                 self.assertEqual(got, tomllib.loads(text).get("servers", []), text)
             except tomllib.TOMLDecodeError:
                 pass  # the client does not check the numbers for lockersh

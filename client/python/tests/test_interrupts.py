@@ -78,7 +78,7 @@ class Interrupts(Case):
 
     def test_signals_at_random_times(self):
         def ring(_, frame):
-            if frame.f_globals["__name__"] == "lockerd":
+            if frame.f_globals["__name__"].partition(".")[0] == "lockerd":
                 raise self.random.choice([KeyboardInterrupt, TimeoutError])
 
         usual = self.usual_time()

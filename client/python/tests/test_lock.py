@@ -228,6 +228,23 @@ class Threads(Case):
         inner.release()
         self.assertEqual(self.table(), [])
 
+    def test_blocks_may_end_in_any_order(self) -> None:
+        lock = Lock(self.name, reentrant=True)
+
+        @lock
+        def holding():
+            yield
+
+        first, second = holding(), holding()
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(lock)
+            next(first)
+            next(second)
+        first.close()
+        self.assertTrue(lock.held)
+        in_thread(second.close).result(PATIENCE)
+        self.assertEqual(self.table(), [])
+
     def test_reentry_does_not_make_a_shared_hold_exclusive(self):
         with Lock(self.name, shared=True):
             self.assertRaises(Deadlock, Lock(self.name, reentrant=True).acquire)

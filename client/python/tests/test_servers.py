@@ -6,25 +6,24 @@ import socketserver
 import time
 from unittest import mock
 
-from support import NODE, PATIENCE, Case, in_thread, wait_for
+from support import NODE, PATIENCE, Case, in_thread, private, tuned, wait_for
 
-import lockerd
 from lockerd import Busy, Error, Lock, Lost, Unavailable
 
 
 class Servers(Case):
     def setUp(self):
         super().setUp()
-        lockerd._failures.clear()
+        private("_failures").clear()
 
     def resume(self, relay):
         relay.running.set()
         wait_for(lambda: relay.finished == relay.accepted)
 
-    @mock.patch.multiple(lockerd, _CONNECT_TIME=1000, _ANSWER_TIME=1000)
+    @tuned(_CONNECT_TIME=1000, _ANSWER_TIME=1000)
     def test_hung_server_is_passed_over_and_does_no_harm_later(self):
         for point in (b"VERSION", b"\nLOCK", b"locked 1", b"UNLOCK", b"locked 0"):
-            lockerd._failures.clear()
+            private("_failures").clear()
             relay = self.relay(hang_at=point)
             with self.subTest(point), Lock(self.name, PATIENCE, servers=[relay.address, NODE]):
                 if not relay.running.is_set():
@@ -37,15 +36,15 @@ class Servers(Case):
         relay = self.relay(hang_at=b"VERSION")
         Lock(self.name, servers=[relay.address, NODE])(self.table)()
         before = relay.accepted
-        with mock.patch.object(lockerd, "_STAGGER", 5):
+        with tuned(_STAGGER=5):
             Lock(self.name, servers=[relay.address, NODE])(self.table)()
         self.assertEqual(relay.accepted, before)
 
-    @mock.patch.object(lockerd, "_HOME_PATIENCE", PATIENCE)
+    @tuned(_HOME_PATIENCE=PATIENCE)
     def test_short_stall_of_the_agent_sends_nobody_to_a_server(self):
         agent, server = self.relay(), self.relay()
         servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
-        with mock.patch.object(lockerd, "_STAGGER", 1), Lock(self.name, servers=servers):
+        with tuned(_STAGGER=1), Lock(self.name, servers=servers):
             jobs = [in_thread(Lock(self.name, servers=servers)(self.table))]
             self.await_table("hold", "waiter")
             agent.running.clear()
@@ -56,7 +55,7 @@ class Servers(Case):
             job.result(PATIENCE)
         self.assertEqual(server.accepted, 0)
 
-    @mock.patch.multiple(lockerd, _HOME_PATIENCE=0.5, _HOME_PAUSE=0.2)
+    @tuned(_HOME_PATIENCE=0.5, _HOME_PAUSE=0.2)
     def test_holder_and_waiter_return_to_the_agent(self):
         agent, server = self.relay(hang_at=b"VERSION"), self.relay()
         servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
@@ -70,7 +69,7 @@ class Servers(Case):
 
     def test_slow_servers_grant_one_hold(self):
         relays = [self.relay(delay=lambda: random.uniform(0, 0.03)) for _ in range(3)]
-        with mock.patch.object(lockerd, "_STAGGER", 0.002):
+        with tuned(_STAGGER=0.002):
             for _ in range(5):
                 with Lock(self.name, 0, servers=[r.address for r in relays]):
                     wait_for(lambda: sum(r.accepted - r.finished for r in relays) == 1)
@@ -104,7 +103,7 @@ class Servers(Case):
                 self.assertEqual(self.table(), ["hold"])
             server.shutdown()
 
-    @mock.patch.object(lockerd, "_SHORT_PATIENCE", 0.1)
+    @tuned(_SHORT_PATIENCE=0.1)
     def test_withdrawal_goes_on_after_the_error(self):
         relay = self.relay(hang_at=b"locked 1")
         while relay.running.is_set():
@@ -118,7 +117,7 @@ class Servers(Case):
         lock = Lock(self.name, servers=relay.address)
         lock.acquire()
         relay.running.clear()
-        with mock.patch.object(lockerd, "_PATIENCE", 0.1):
+        with tuned(_PATIENCE=0.1):
             self.assertRaises(Unavailable, lock.release)
             self.assertRaises(Unavailable, lock.release)
         relay.running.set()

@@ -1,1 +1,50 @@
-../../lockerd.py
+"""A client of lockerd for Python 3.8 and newer. It needs only the standard library.
+
+    with lockerd.Lock("nightly") as lock:
+        write_report(lock.fence)
+
+A lock has no time limit, and ends with the process that took it. The servers come from
+IPCLOCKER_HOST or client.toml. See docs/clients.md.
+"""
+
+# The client has four layers. Each imports only from itself and from those below it:
+#
+#   _lock, _uses, _blocks, _barrier          what the program wants; runs in the program's threads
+#   _children, _request, _terms              one thread for each request, which makes the cluster agree with that
+#   _search, _connection                     finding a server, and the wire protocol
+#   _config, _toml, _host, _times, _errors   the configuration
+#
+# A signal handler can raise an exception at almost any point of the first layer. So a Lock does
+# not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is
+# only for speed: every waiting thread checks its condition after _TICK anyway.
+#
+# bundle.py joins the modules into one file. So each private name is unique, and begins with an underscore.
+
+from ._barrier import Waited, wait
+from ._children import _watch_children
+from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, Stale, Unavailable
+from ._lock import Lock
+from ._terms import Choice, all_of, any_of
+
+__all__ = [
+    "Busy",
+    "Cancelled",
+    "Choice",
+    "Deadlock",
+    "Error",
+    "Lock",
+    "Lost",
+    "Replaced",
+    "Stale",
+    "Unavailable",
+    "Waited",
+    "all_of",
+    "any_of",
+    "wait",
+]
+__version__ = "1.0.0"
+
+for _public in __all__:  # tracebacks and pickles are the same for the package and the single file
+    globals()[_public].__module__ = __name__
+
+_watch_children()

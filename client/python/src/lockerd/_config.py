@@ -1,0 +1,185 @@
+"""The servers and the certificate, from client.toml and the environment."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Sequence, Tuple, Union
+
+from ._errors import Error
+from ._host import _expand_home
+from ._toml import _Toml
+
+if TYPE_CHECKING:
+    import ssl
+
+_SYSTEM_CONFIG = "/etc/lockerd/client.toml"
+_MAX_CONFIG = 1 << 16
+_TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
+_CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
+_CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
+_EXPORT_ADVICE = (
+    'run "lockctl keygen --cert KEYFILE >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
+    " or in tls-cert, tls-key and tls-ca of client.toml"
+)
+_Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
+_contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
+
+
+class _Tls(NamedTuple):
+    """The paths of a client's certificate, of its private key, and of the nodes' authorities."""
+
+    cert: str
+    key: str
+    ca: str
+
+    def context(self) -> ssl.SSLContext:
+        """Reads the files again if they have changed, so that a long job survives a rotation of the key."""
+        seen, context = _contexts.get(self, (None, None))
+        try:
+            versions = [(s.st_ino, s.st_size, s.st_ctime_ns) for s in map(os.stat, self)]
+            if context is None or versions != seen:
+                context = self._load()
+                _contexts[self] = versions, context
+        except OSError as e:
+            if context is None:  # otherwise a file is being replaced, and the old certificate may still work
+                files = ", ".join(dict.fromkeys(self))
+                raise Error(f"cannot load the certificate from {files}: {e}; {_EXPORT_ADVICE}") from None
+        return context
+
+    def _load(self) -> ssl.SSLContext:
+        import ssl
+
+        def no_password() -> NoReturn:
+            raise OSError("the private key has a pass phrase")
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.check_hostname = False  # see _Connection._transfer_tls
+        context.load_cert_chain(self.cert, self.key, no_password)
+        context.load_verify_locations(self.ca)
+        # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
+        names = [name for ca in context.get_ca_certs() for name in _subject(ca, "commonName")]
+        if keys := [name.split()[-1] for name in names if name.startswith("lockerd server authority ")]:
+            context.set_alpn_protocols(["lockerd-key-" + key for key in keys])
+        return context
+
+
+def _subject(certificate: Any, field: str) -> list[str]:
+    return [value for part in certificate["subject"] for key, value in part if key == field]
+
+
+class _Cluster(NamedTuple):
+    servers: list[_Address]
+    source: str  # the option, variable or file that names the servers
+    tls: _Tls | None
+
+
+def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
+    """Applies the files, the environment and the option servers, by the rules of internal/clientconfig."""
+    hosts, source = ["localhost"], "IPCLOCKER_HOST"
+    credentials: dict[str, str] = {}
+    credentials_source = ""
+    for path in _config_files():
+        listed, files = _read_config(path)
+        if listed:
+            hosts, source = listed, path
+        if files:
+            credentials, credentials_source = files, path
+    variables = {key: _variable("IPCLOCKER_" + key.upper().replace("-", "_")) for key in _CREDENTIAL_KEYS}
+    if any(variables.values()):
+        credentials, credentials_source = variables, "IPCLOCKER_KEY_FILE or IPCLOCKER_TLS_*"
+
+    tls = None
+    if credentials:
+        stem, suffix = os.path.splitext(credentials.get("key-file", ""))
+        if suffix == ".key" and not any(credentials.get(key) for key in _TLS_KEYS) and os.path.exists(stem + ".pem"):
+            credentials = dict.fromkeys(_TLS_KEYS, stem + ".pem")
+        if not all(credentials.get(key) for key in _TLS_KEYS):
+            raise Error(f"{credentials_source} asks for TLS, but Python has no TLS without a certificate; {_EXPORT_ADVICE}")
+        tls = _Tls(*[os.path.abspath(credentials[key]) for key in _TLS_KEYS])
+        tls.context()
+
+    port = re.sub("^tcp://.*:", "", os.environ.get("IPCLOCKER_PORT", "").strip())  # from Kubernetes
+    if option is not None:
+        hosts, source = [option] if isinstance(option, str) else list(option), "the option servers"
+    elif port.startswith("/"):
+        return _Cluster([port], "IPCLOCKER_PORT", tls)
+    elif os.environ.get("IPCLOCKER_HOST", "").strip():
+        hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
+    return _Cluster(_servers(hosts, "" if port.startswith("/") else port, source), source, tls)
+
+
+def _variable(name: str) -> str:
+    return os.environ.get(name, "").lstrip("\ufeff").strip().strip("\"'")
+
+
+def _servers(lists: Sequence[str], port: str, source: str) -> list[_Address]:
+    """Parses lists in the form of IPCLOCKER_HOST."""
+    servers: list[_Address] = []
+    for hosts in lists:
+        if "://" in hosts and source != "IPCLOCKER_HOST":
+            raise ValueError(f"{source} wants host or host:port, not a URL")
+        for part in [hosts.strip()] if "/" in hosts else hosts.replace(",", " ").split():
+            with contextlib.suppress(OSError, ValueError):
+                socket.inet_pton(socket.AF_INET6, part.partition("%")[0])
+                part = f"[{part}]"
+            for host, own_port in re.findall(r"(\[[^]]*\]|[^:]+)(?::([0-9]+)(?![^:]))?", part):
+                if host.startswith("/") and not own_port:
+                    servers.append(host)
+                elif re.fullmatch(r"\[[\w:.%]+\]|([\w-]{1,63}\.)*[\w-]{1,63}\.?", host, re.ASCII) and not host.isdigit():
+                    servers.append((host.strip("[]"), _port(own_port or port, source if own_port else "IPCLOCKER_PORT")))
+                else:
+                    raise ValueError(f"{source} has {host!a}, which is not a host")
+    if not servers:
+        raise ValueError(f"{source} names no host")
+    return servers
+
+
+def _port(text: str, source: str) -> int:
+    if re.fullmatch("[0-9]{1,20}", text) and 1 <= int(text) <= 65535:
+        return int(text)
+    with contextlib.suppress(OSError):
+        return socket.getservbyname(text or "lockerd", "tcp")
+    if text:
+        raise ValueError(f"{source}: port {text!r} is neither a number from 1 to 65535 nor a service of /etc/services")
+    return 1751
+
+
+def _config_files() -> list[str]:
+    if named := _variable("LOCKERD_CLIENT_CONFIG"):
+        return [] if named.lower() == "off" else [_expand_home(named)]
+    paths = [_SYSTEM_CONFIG, _expand_home("~/.config/lockerd/client.toml")]
+    return [path for path in paths if os.path.isabs(path) and os.path.lexists(path)]
+
+
+def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
+    """Returns the servers and the files of credentials that one client.toml names."""
+    try:
+        with open(path, "rb") as f:
+            data = f.read(_MAX_CONFIG + 1)
+    except OSError as e:
+        raise ValueError(f"cannot read the client configuration {path}: {e.strerror}") from None
+    if len(data) > _MAX_CONFIG:
+        raise ValueError(f"{path} is longer than {_MAX_CONFIG} bytes, so it is not a client configuration")
+    servers: list[str] = []
+    files = {}
+    for keys, value, where in _Toml(path, data).entries():
+        key = ".".join(keys)
+        if keys[0] == "lockersh":
+            if keys[-1] in _CONFIG_KEYS:
+                raise ValueError(f"{where}: {keys[-1]} is not an option of lockersh: move it above [lockersh]")
+        elif key == "servers":
+            servers = value if isinstance(value, list) else [value]
+            if not all(isinstance(item, str) for item in servers):
+                raise ValueError(f'{where}: servers wants addresses in quotes, as in ["lock1", "lock2"]')
+            _servers(servers, "", f"{where}: servers")
+        elif key in _CREDENTIAL_KEYS:
+            if not isinstance(value, str) or not value.strip() or not value.strip().isprintable():
+                raise ValueError(f"{where}: {key} wants the name of a file, in quotes")
+            files[key] = os.path.join(os.path.dirname(path), _expand_home(value.strip()))
+        elif key not in _CONFIG_KEYS:
+            raise ValueError(f"{where}: unknown key {key!a}: the keys are {', '.join(_CONFIG_KEYS)}, and the table [lockersh]")
+    return servers, files

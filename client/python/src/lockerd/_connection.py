@@ -1,0 +1,280 @@
+"""The wire protocol of docs/protocol.md, on one connection."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import selectors
+import socket
+import threading
+import time
+from typing import Any, cast
+
+from ._config import _Address, _Cluster, _subject
+from ._errors import Cancelled, Error, Replaced, Stale
+from ._times import _TICK, _lease_clock
+
+_MAX_LINE = 1 << 16
+_MAX_NAMES = 64
+# A retry cannot help after these errors. After all others, another server or a later request may succeed.
+_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "stale")
+_connections: set[_Connection] = set()  # the connections that the child of a fork closes
+
+
+class _Refusal(OSError):
+    """A server answers, but this client cannot use it until somebody changes the set-up."""
+
+
+class _Reply:
+    """A status block, or a single line whose first word is kind."""
+
+    def __init__(self, kind: str = "status", text: str = "") -> None:
+        self.kind, self.text = kind, text  # a status block's text is its error line
+        self.error = self.owner = ""
+        self.locked: bool | None = None
+        self.fence = 0
+        self.names: list[str] = []
+        self.watchers: dict[_Address, str] = {}  # ports of nodes on this host, with each node's instance
+        self.slots: list[list[int]] = []  # for each of names
+        self.numbers: list[list[int]] = []  # likewise
+        self.behind = False  # owner is a waiter
+        self.cancelled_by = ""
+
+    def refusal(self, name: str) -> Error:
+        if self.cancelled_by:
+            return Cancelled(f"the request for {name} was cancelled by {self.cancelled_by}")
+        kind = {"replaced": Replaced, "stale": Stale}.get(self.error, Error)
+        return kind(f"the server refuses the lock {name}: {self.text}")
+
+
+class _Connection:
+    """A connection to one server. No method blocks, and every failure is an OSError.
+
+    The first reply, "version", ends the server's greeting.
+    """
+
+    def __init__(self, address: _Address, cluster: _Cluster) -> None:
+        self.address = address
+        self.features: list[str] = []
+        self.waits_for = ""  # the holder, once this server has queued our request
+        self.cause = ""  # from the line "lost"
+        self.ending = ""  # the cause in the line "ending"
+        self.asked = 0.0  # the time of the last request, by _lease_clock
+        self.events = selectors.EVENT_WRITE
+        self._tls = None if isinstance(address, str) or not cluster.tls else cluster.tls.context()
+        self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
+        self._status = _Reply()
+        self._connected = self._secured = self._is_lockerd = self._greeted = False
+        self._closing = threading.RLock()
+        self.socket = _connect(address)
+        _connections.add(self)
+
+    def close(self) -> None:
+        locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
+        self.socket.close()  # this sends no close_notify, which would end an anchor for all processes
+        if locked:
+            self._closing.release()
+        _connections.discard(self)
+
+    def interrupt(self) -> None:
+        """Wakes the thread that polls this connection."""
+        with self._closing:
+            try:
+                socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+            except OSError as e:
+                if e.errno is None:  # it comes from a signal handler
+                    raise
+
+    def require(self, feature: str) -> None:
+        if feature not in self.features:
+            raise _Refusal(f'it lacks the feature "{feature}"; upgrade it')
+
+    def is_alive(self) -> bool:
+        """Reports whether the connection is still open. It discards the replies."""
+        try:
+            while self.read():
+                pass
+        except OSError:
+            return False
+        return True
+
+    def send(self, text: str) -> None:
+        """Queues a request, which the next read() sends."""
+        self.asked = _lease_clock()
+        self._output += _encode(text)
+
+    def read(self) -> _Reply | None:
+        """Returns the next reply, or None if the caller must poll first."""
+        while True:
+            line, newline, rest = self._input.partition(b"\n")
+            if newline:
+                self._input = rest
+                word, _, text = line.decode("utf-8", "surrogateescape").partition(" ")
+                if reply := self._parse(word, text):
+                    return reply
+            elif len(line) > _MAX_LINE:
+                raise OSError("the server sent a line that is too long")
+            elif not self._transfer():
+                return None
+
+    def _parse(self, word: str, text: str) -> _Reply | None:
+        status = self._status
+        if word == "moved":
+            raise OSError("the server is stopping")
+        if word == "proto":
+            self._is_lockerd = True
+        elif word == "features":
+            self.features = text.split()
+        elif word == "version" and not self._greeted:
+            if not self._is_lockerd:
+                raise _Refusal("it has no fences; is it a server of IPC::Locker?")
+            self._greeted = True
+            return _Reply(word)
+        elif word == "error":
+            status.error, status.text = text.partition(" ")[0], _printable(text)
+            if not self._greeted:
+                raise (_Refusal if status.error in _FINAL_ERRORS else OSError)(status.text)
+        elif not self._greeted:
+            pass
+        elif word in ("pong", "anchored", "deadlock", "process"):
+            return _Reply(word, _printable(text))
+        elif word == "print_waiting":
+            self.waits_for = _printable(text)
+            return _Reply(word)
+        elif word == "lost":
+            self.cause = _printable("".join(text.split()[1:2])) or "unknown"
+        elif word == "ending":
+            self.ending = _printable("".join(text.split()[1:2])) or "unknown"
+        elif word == "slots" and re.fullmatch("[0-9]{1,10}([,:][0-9]{1,10})*", text):
+            status.slots = [[int(n) for n in part.split(",")] for part in text.split(":")]
+        elif word == "numbers":
+            status.numbers = [[int(n) for n in re.findall("[0-9]{1,10}", part)] for part in text.split(":")]
+        elif word == "behind":
+            status.behind = text == "1"
+        elif word == "cancelled_by":
+            status.cancelled_by = _printable(text)
+        elif word == "owner":
+            status.owner = _printable(text)
+        elif word == "locked":
+            status.locked = text == "1"
+        elif word == "lockname" and len(status.names) < _MAX_NAMES:
+            status.names.append(text)
+        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
+            status.fence = int(text)
+        elif word == "watcher" and len(status.watchers) < _MAX_NAMES:
+            if match := re.fullmatch(r"(\S+) (?:unix (/.*)|tcp \[?([0-9.]+|[\w.%]*:[\w:.%]*)\]?:([0-9]{1,5}))", text):
+                status.watchers[match[2] or (match[3], int(match[4]))] = match[1]
+        elif not word and status.locked is not None:
+            self._status = _Reply()
+            return status
+        return None
+
+    def _transfer(self) -> bool:
+        """Connects, sends and receives as far as possible. Reports whether there is new input."""
+        if not self._connected:
+            if not _poll([self], 0):
+                return False
+            if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(code, os.strerror(code))
+            self._connected = True
+            if self._tls:
+                self.socket = self._tls.wrap_socket(self.socket, do_handshake_on_connect=False)
+        try:
+            return self._transfer_tls() if self._tls else self._transfer_bytes()
+        except BlockingIOError:
+            self.events = selectors.EVENT_WRITE if self._output else selectors.EVENT_READ
+            return False
+
+    def _transfer_tls(self) -> bool:
+        import ssl
+
+        tls = cast(ssl.SSLSocket, self.socket)
+        try:
+            if not self._secured:
+                tls.do_handshake()
+                # The role replaces the check of the host name. A client's certificate may have the same authority.
+                if not {"lockerd-server", "lockerd-agent"} & set(_subject(tls.getpeercert(), "organizationalUnitName")):
+                    raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
+                self._secured = True
+            return self._transfer_bytes()
+        except ssl.SSLWantReadError:
+            self.events = selectors.EVENT_READ
+        except ssl.SSLWantWriteError:
+            self.events = selectors.EVENT_WRITE
+        except ssl.SSLError as e:
+            reason = getattr(e, "reason", None) or ""
+            if re.search("ALERT|VERIFY|VERSION", reason):
+                raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
+            raise
+        return False
+
+    def _transfer_bytes(self) -> bool:
+        while self._output:
+            sent = self.socket.send(self._output, 0 if self._tls else getattr(socket, "MSG_NOSIGNAL", 0))
+            self._output = self._output[sent:]
+        data = self.socket.recv(4096)
+        if not data:
+            raise OSError("the server closed the connection")
+        self._input += data
+        return True
+
+
+def _connect(address: _Address) -> socket.socket:
+    """Starts to connect to a path or a numeric address."""
+    target: Any
+    if isinstance(address, str):
+        family, target = socket.AF_UNIX, address
+    else:
+        family, _, _, _, target = socket.getaddrinfo(address[0].encode(), address[1], flags=socket.AI_NUMERICHOST)[0]
+    sock = socket.socket(family)
+    try:
+        sock.setblocking(False)
+        if not isinstance(address, str):
+            # Keepalive detects a dead host in 9 s, also on a connection without pings.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in (("TCP_NODELAY", 1), ("TCP_KEEPIDLE", 3), ("TCP_KEEPINTVL", 1), ("TCP_KEEPCNT", 6)):
+                if hasattr(socket, option):
+                    sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+        if (code := sock.connect_ex(target)) not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
+            raise OSError(code, os.strerror(code))
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+def _poll(conns: list[_Connection], seconds: float) -> bool:
+    """Waits until a connection can go on, but at most _TICK."""
+    seconds = max(0, min(seconds, _TICK))
+    if not conns:
+        time.sleep(seconds)
+        return False
+    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # these need no descriptor
+        for conn in conns:
+            selector.register(conn.socket, conn.events)
+        return bool(selector.select(seconds))
+
+
+def _show(address: _Address) -> str:
+    if isinstance(address, str):
+        return address
+    host, port = address
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _printable(text: str) -> str:
+    return text if text.isprintable() else ascii(text)[1:-1]
+
+
+def _encode(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _word(what: str, text: object) -> str:
+    """Returns text if it is one word of the protocol. A blank or a newline would split it."""
+    if not isinstance(text, str):
+        raise TypeError(f"a {what} must be a str, not {type(text).__name__}")
+    if not 1 <= len(_encode(text)) <= 1024 or re.search("[\x00-\x20\x7f]", text):
+        raise ValueError(f"a {what} needs 1 to 1024 bytes without blanks or control characters: {text[:80]!r}")
+    return text

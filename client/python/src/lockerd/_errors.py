@@ -1,0 +1,39 @@
+"""The exceptions and the logger."""
+
+from __future__ import annotations
+
+import logging
+
+_log = logging.getLogger("lockerd")
+
+
+class Error(Exception):
+    """A request has failed. The other exceptions of this module derive from this one."""
+
+
+class Busy(Error):
+    """The lock was not granted within the timeout."""
+
+
+class Cancelled(Error):
+    """lockctl cancel has dropped the request."""
+
+
+class Deadlock(Error):
+    """The caller would wait for ever, because of a lock that it holds itself."""
+
+
+class Lost(Error):
+    """The hold ended before release() was called."""
+
+
+class Replaced(Error):
+    """A newer request with newest or replace has come."""
+
+
+class Stale(Error):
+    """The reservation of the ticket has ended, or is for another lock."""
+
+
+class Unavailable(Error):
+    """No server could carry out the request."""

@@ -1,0 +1,102 @@
+"""Facts about this host, its processes and the user."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+
+from ._errors import Error
+
+
+def _account() -> tuple[str, str]:
+    """Returns the name and the home directory of this user in passwd(5)."""
+    try:
+        import pwd
+
+        entry = pwd.getpwuid(os.geteuid())
+    except ImportError:
+        return "", ""
+    except KeyError:
+        return str(os.geteuid()), ""
+    return entry.pw_name, entry.pw_dir
+
+
+def _user_name() -> str:
+    name = os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+    return re.sub("[\x00-\x20\x7f]", "_", name)
+
+
+def _expand_home(path: str) -> str:
+    """Uses HOME, unless it belongs to another user, as under sudo -E, or is "/", as in some system crontabs."""
+
+    def owns(home: str) -> bool:
+        return hasattr(os, "geteuid") and os.path.isabs(home) and os.path.isdir(home) and os.stat(home).st_uid == os.geteuid()
+
+    if not path.startswith("~/"):
+        return path
+    home = os.environ.get("HOME", "")
+    if (home == "/" or not owns(home)) and owns(listed := _account()[1]):
+        home = listed
+    return os.path.join(home, path[2:]) if os.path.isabs(home) else path
+
+
+def _read(path: str) -> str:
+    try:
+        with open(path, encoding="utf-8", errors="replace") as f:
+            return f.read()
+    except OSError:
+        return ""
+
+
+def _hostname() -> str:
+    """Returns the name that the other clients give this host. It does not ask DNS."""
+    host = socket.gethostname().strip(".") or "localhost"
+    if "." in host:
+        return host
+    domains = re.findall(r"(?m)^[ \t]*(?:domain|search)[ \t]+(\S+)", _read("/etc/resolv.conf"))
+    domain = domains[-1].strip(".") if domains else ""
+    if domain:
+        return f"{host}.{domain}" if "." in domain else host
+    for line in _read("/etc/hosts").splitlines():
+        names = line.partition("#")[0].split()[1:]
+        for name in names:
+            if host in names and name.startswith(host + "."):
+                return name
+    return host
+
+
+def _process() -> str:
+    """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
+    try:
+        start = _read("/proc/self/stat").rpartition(")")[2].split()[19]
+        boot = _read("/proc/sys/kernel/random/boot_id").split()[0]
+        return f"start {start}\nboot {boot}/{os.stat('/proc/self/ns/pid').st_ino}\n"
+    except (OSError, IndexError):
+        return ""
+
+
+def _stat(pid: int) -> list[str]:
+    """Returns the fields of proc_pid_stat(5) from the third on, or nothing if /proc does not show the process."""
+    if _read("/proc/self/stat").partition(" ")[0] != str(os.getpid()):  # it may be that of another pid namespace
+        return []
+    return _read(f"/proc/{pid}/stat").rpartition(")")[2].split()
+
+
+def _start_time(pid: int) -> str:
+    return "".join(_stat(pid)[19:20])
+
+
+def _has_ended(pid: int, start: str) -> bool:
+    """Reports whether a process of this host has certainly ended."""
+    fields = _stat(pid)
+    if len(fields) > 19:
+        state, threads, started = fields[0], fields[17], fields[19]
+        return (state in "ZX" and int(threads) <= 1) or start not in ("", started)
+    if os.name != "posix":  # there, os.kill would end the process
+        raise Error("wait() cannot watch the processes of this host on this system")
+    try:
+        os.kill(pid, 0)
+    except (ProcessLookupError, PermissionError) as e:
+        return isinstance(e, ProcessLookupError)
+    return False

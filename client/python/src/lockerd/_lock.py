@@ -1,0 +1,304 @@
+"""The class Lock."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import os
+import re
+import threading
+from typing import TYPE_CHECKING, Any, Callable, Sequence, TypeVar, cast
+
+from ._blocks import _Block, _calling_frame, _TrackedExit
+from ._config import _find_cluster
+from ._connection import _encode, _word
+from ._errors import Error
+from ._request import _Request
+from ._search import _Background
+from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _Terms, _ticket, _whole, _with_pools, any_of
+from ._times import _MIN_LEASE, _PATIENCE, _RESERVE_LEASE, _check_timeout
+from ._uses import _Turns, _Use
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+_Self = TypeVar("_Self", bound="Lock")
+
+
+class Lock:
+    """A lock of a lockerd cluster, for "with", for "async with", or as a decorator.
+
+    Threads and tasks that share a Lock take turns, also with shared or slots.
+
+    name: the lock's name, or the result of any_of or all_of.
+    timeout: the longest wait in seconds. None waits for ever, and 0 does not wait.
+    on_lost: a function that a background thread calls with the cause when the hold is lost.
+    user: the owner that others see. The default is HOST_PID_USER.
+    shared: any number of shared holders may have the lock together.
+    slots: the lock has so many slots, unless the cluster has stored a count. The holder gets one.
+    take: take so many slots, or so many names of any_of.
+        take and slots may be dicts with a number for each pool. The request then takes these pools
+        and name in one step: see slots_of.
+    newest: drop the older waiters that gave newest or replace.
+    replace: like newest, and a holder that gave replace loses the lock. After such a loss, the next
+        holder waits for the release, but at most for so many seconds.
+    reason: a text for the people who wait.
+    ticket: work under this reservation: see reserve.
+    lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
+    priority: queue as if the request had come so many minutes earlier.
+    reentrant: if the thread or task already holds the lock, use that hold.
+    servers: addresses to use instead of IPCLOCKER_HOST and client.toml.
+    """
+
+    def __init__(
+        self,
+        name: str | Choice,
+        timeout: float | None = None,
+        on_lost: Callable[[str], object] | None = None,
+        user: str | None = None,
+        *,
+        shared: bool = False,
+        slots: int | dict[str, int] | None = None,
+        lease: float | None = None,
+        priority: int = 0,
+        reentrant: bool = False,
+        servers: str | Sequence[str] | None = None,
+        take: int | dict[str, int] | None = None,
+        newest: bool = False,
+        replace: float | None = None,
+        reason: str = "",
+        ticket: str | None = None,
+    ) -> None:
+        _check_timeout(timeout)
+        amounts: tuple[_Amount, ...] = ()
+        if isinstance(take, dict) or isinstance(slots, dict):
+            amounts, take, slots = _amounts(take, slots), None, None
+            name = _with_pools(name, amounts)
+        if shared and slots is not None:
+            raise ValueError("shared and slots exclude each other")
+        if lease is not None and not _MIN_LEASE <= lease <= 1e9:
+            raise ValueError(f"the lease must be None or from {_MIN_LEASE} to 1e9 seconds, not {lease!r}")
+        mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
+        self._choice = _choice(*name) if isinstance(name, Choice) else None
+        self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
+        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= 3600):
+            raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
+        self._terms = _Terms(
+            mode,
+            float(lease or 0),
+            _whole("priority", priority, -10000, 10000),
+            user,
+            take=0 if take is None else _whole("take", take, 1, _MAX_TAKE),
+            newest=newest or replace is not None,
+            replace=float(replace or 0),
+            reason=_encode(re.sub("[\x00-\x1f\x7f]", " ", reason))[:_MAX_REASON].decode("utf-8", "ignore"),
+            ticket="" if ticket is None else _ticket(ticket),
+            amounts=amounts,
+        )
+        self._terms.check(self._wish())
+        self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
+        self._cluster = _Background(lambda: _find_cluster(servers)).result()
+        self._turns: _Turns = _Turns()
+
+    def __repr__(self) -> str:
+        return f"<lockerd.Lock {self.name!r}, {f'held with fence {self.fence}' if self.held else 'not held'}>"
+
+    def __getstate__(self) -> dict[str, Any]:
+        if self.held:
+            raise TypeError(f"cannot pickle or copy the lock {self.name} while it is held; pass its fence, or a new Lock")
+        return {**self.__dict__, "_turns": None}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        self.__dict__.update(state, _turns=_Turns())
+
+    @property
+    def held(self) -> bool:
+        """Whether this process got the lock, has not released it, and has seen no loss."""
+        request = self._turns.grant()
+        return request is not None and request.holds()
+
+    @property
+    def fence(self) -> int | None:
+        """The fence of the grant, or None after the release."""
+        request = self._turns.grant()
+        return request.fence if request else None
+
+    @property
+    def granted(self) -> tuple[str, ...]:
+        """The names of the granted locks. The tuple is empty after the release."""
+        request = self._turns.grant()
+        if not request:
+            return ()
+        choice = self._wish()
+        names = [name for name in choice.names if name in request.granted]
+        return tuple(names[: self._terms.names(choice, bool(request.slots))])
+
+    @property
+    def slots(self) -> tuple[int, ...]:
+        """The numbers of the granted slots, from 0, in the order of granted."""
+        return tuple(n for name in self.granted for n in self.slots_of(name))
+
+    def slots_of(self, pool: str) -> tuple[int, ...]:
+        """Returns the numbers of the granted slots of one pool."""
+        request = self._turns.grant()
+        return tuple(request.slots.get(pool) or request.numbers.get(pool) or ()) if request else ()
+
+    @property
+    def lost(self) -> threading.Event:
+        """An Event that is set when the hold is lost. Each grant has a new Event."""
+        request = self._turns.grant()
+        return request.lost if request else self._turns.last_lost
+
+    def acquire(self, *, timeout: float | None = None) -> int:
+        """Takes the lock, and returns the fence. Raises Busy, Deadlock, Unavailable or Error.
+
+        A timeout replaces the Lock's own. After any exception, the request is withdrawn.
+        """
+        use = _Use(self, timeout, blocks_thread=True)
+        try:
+            use.run(use.acquiring())
+            return use.fence
+        except BaseException as e:
+            use.ended = True
+            use.run(use.withdrawing(e))
+            raise
+
+    async def acquire_async(self, *, timeout: float | None = None) -> int:
+        """Like acquire, for asyncio. If the task is cancelled, the request is withdrawn."""
+        use = _Use(self, timeout, blocks_thread=False)
+        try:
+            await use.run_async(use.acquiring())
+            return use.fence
+        except BaseException as e:
+            use.ended = True
+            if not isinstance(e, GeneratorExit):  # a coroutine that is being closed may not wait
+                await use.run_async(use.withdrawing(e))
+            raise
+
+    def release(self) -> None:
+        """Releases the lock, if this process took it. Raises Lost if the hold had ended before.
+
+        If the Lock is not held, but another thread waits in acquire(), that call fails.
+        After Unavailable or an interruption, the release goes on in the background.
+        """
+        if use := self._turns.to_release():
+            use.ended = True
+            use.run(use.releasing())
+
+    async def release_async(self) -> None:
+        """Like release, for asyncio. If the task is cancelled, the release goes on."""
+        if use := self._turns.to_release():
+            use.ended = True
+            await use.run_async(use.releasing())
+
+    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> None:
+        """Waits like acquire, and takes the lock without a process, until unreserve or for limit seconds.
+
+        keep must store the ticket that it gets, or pass it on. Only then does the reservation become
+        independent of this process. After any exception, the reservation is ended.
+        """
+        if self._terms.ticket or self._terms.lease:
+            raise ValueError("a reservation can have neither a ticket nor a lease")
+        if limit is not None and not 0 < limit <= 1e9:
+            raise ValueError(f"the limit must be None, or above 0 and at most 1e9 seconds, not {limit!r}")
+        taker = copy.copy(self)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=float(limit or 0), lease=_RESERVE_LEASE)
+        taker._on_lost, taker._reentrant = None, False
+        with taker:
+            request = cast(_Request, taker._turns.grant())
+            keep(request.ticket())
+            _Background(lambda: request.use_ticket("RESERVE", _PATIENCE)).result()
+            request.reserved = True
+
+    def unreserve(self) -> None:
+        """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
+        if not self._terms.ticket:
+            raise ValueError("unreserve needs a Lock with a ticket")
+        request = _Request(_Use(self, None, blocks_thread=True), [])
+        _Background(lambda: request.use_ticket("UNRESERVE", _PATIENCE)).result()
+
+    def extend(self, limit: float) -> None:
+        """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
+        if not self._terms.ticket or not 0 < limit <= 1e9:
+            raise ValueError("extend needs a Lock with a ticket, and a limit above 0 and at most 1e9 seconds")
+        request = _Request(_Use(self, None, blocks_thread=True), [])
+        _Background(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit))).result()
+
+    def fileno(self) -> int:
+        """Returns a descriptor for the pass_fds of a subprocess, which then keeps the lock as a forked child does."""
+        request = self._turns.grant()
+        if not request or not request.holds():
+            raise Error(f"the lock {self.name} is not held")
+        anchor = _Background(request.anchor).result()
+        if not anchor:
+            raise Error(f"child processes cannot keep the lock {self.name}: no node watches this host; run an agent here")
+        return anchor.socket.fileno()
+
+    def __enter__(self: _Self) -> _Self:
+        block = _TrackedExit.new_block(self, _calling_frame())
+        try:
+            self._turns.blocks[block] = None
+            self.acquire()
+            return self
+        except BaseException:
+            block.frame = None
+            raise
+
+    def __exit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
+        block = self._turns.leave()
+        try:
+            self.release()
+        except Error:
+            if kind is None:  # do not hide an exception from the body of the with statement
+                raise
+        finally:
+            if block:
+                block.frame = None
+
+    if not TYPE_CHECKING:
+        __exit__ = _TrackedExit(__exit__)
+
+    async def __aenter__(self: _Self) -> _Self:
+        block = _Block(_calling_frame(), None)
+        try:
+            self._turns.blocks[block] = None
+            await self.acquire_async()
+            return self
+        except BaseException:
+            block.frame = None
+            raise
+
+    async def __aexit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
+        block = self._turns.leave()
+        try:
+            if kind is not GeneratorExit:
+                await self.release_async()
+        except Error:
+            if kind is None:
+                raise
+        finally:
+            if block:
+                block.frame = None
+
+    def __call__(self, function: _Function) -> _Function:
+        """Decorates a function, a generator function or a coroutine function: each call runs under the lock."""
+        import inspect
+
+        if inspect.isasyncgenfunction(function):
+            raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
+
+        def plain(*args: Any, **kwargs: Any) -> Any:
+            with self:
+                return function(*args, **kwargs)
+
+        def generator(*args: Any, **kwargs: Any) -> Any:
+            with self:
+                return (yield from function(*args, **kwargs))
+
+        async def coroutine(*args: Any, **kwargs: Any) -> Any:
+            async with self:
+                return await function(*args, **kwargs)
+
+        wrapper = generator if inspect.isgeneratorfunction(function) else plain
+        return cast(_Function, functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper))
+
+    def _wish(self) -> Choice:
+        return self._choice or any_of(self.name)

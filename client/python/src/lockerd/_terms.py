@@ -1,0 +1,136 @@
+"""What a request asks for, and which requests are valid."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple, Sequence
+
+from ._config import _Cluster
+from ._connection import _MAX_NAMES, _word
+
+_MAX_INSIDE = 16
+_MAX_TAKE = 4096
+_MAX_REASON = 256
+
+
+class Choice(NamedTuple):
+    """Several names for one Lock: see any_of and all_of."""
+
+    kind: str
+    names: tuple[str, ...]
+
+
+def any_of(*names: str) -> Choice:
+    """Lock(any_of("a", "b")) takes the first lock that is free. Lock.granted says which."""
+    return _choice("any", names)
+
+
+def all_of(*names: str) -> Choice:
+    """Lock(all_of("a", "b")) takes all locks in one step, and holds none while it waits."""
+    return _choice("all", names)
+
+
+def _choice(kind: str, names: Sequence[str]) -> Choice:
+    if not 1 <= len(names) <= _MAX_NAMES:
+        raise ValueError(f"{kind}_of needs 1 to {_MAX_NAMES} lock names, not {len(names)}")
+    return Choice(kind, tuple(dict.fromkeys([_word("lock name", name) for name in names])))
+
+
+class _Amount(NamedTuple):
+    pool: str
+    take: int
+    slots: int  # 0 if the cluster has the count
+
+
+def _amounts(take: int | dict[str, int] | None, slots: int | dict[str, int] | None) -> tuple[_Amount, ...]:
+    take, slots = {} if take is None else take, {} if slots is None else slots
+    if not isinstance(take, dict) or not isinstance(slots, dict):
+        raise ValueError("an amount by name and a number of slots without a name exclude each other")
+    counts = {pool: _whole("slots", n, 1, 2**32 - 1) for pool, n in slots.items()}
+    return tuple(
+        _Amount(pool, _whole("take", take.get(pool, 1), 1, _MAX_TAKE), counts.get(pool, 0)) for pool in {**take, **slots}
+    )
+
+
+def _with_pools(name: str | Choice, amounts: Sequence[_Amount]) -> Choice:
+    choice = name if isinstance(name, Choice) else all_of(name)
+    if choice.kind == "any" and len(choice.names) > 1:
+        raise ValueError("a request with amounts by name takes all its locks: use all_of")
+    return all_of(*dict.fromkeys([*choice.names, *(amount.pool for amount in amounts)]))
+
+
+class _Terms(NamedTuple):
+    """The options of a Lock that the cluster sees."""
+
+    mode: str
+    lease: float
+    priority: int
+    user: str | None
+    take: int = 0
+    newest: bool = False
+    replace: float = 0
+    reason: str = ""
+    ticket: str = ""
+    secret: str = ""  # of a new reservation
+    limit: float = 0
+    amounts: tuple[_Amount, ...] = ()
+
+    def check(self, choice: Choice) -> None:
+        """Applies the rules of internal/request that concern several options."""
+        taken = self.take * self.names(choice, pooled=True) + sum(amount.take for amount in self.amounts)
+        if taken > _MAX_TAKE:
+            raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")
+        if self.replace and (taken or self.mode != "exclusive" or self.names(choice, pooled=False) < len(choice.names)):
+            raise ValueError("a request to replace a job must take all its locks in exclusive mode")
+        if self.ticket and (self.newest or self.mode == "shared"):
+            raise ValueError("a request with a ticket cannot be shared, or drop older ones")
+
+    def share(self, name: str) -> tuple[str, int]:
+        """Returns the mode in which the request takes one of its locks, and the number of slots."""
+        for amount in self.amounts:
+            if amount.pool == name:
+                return "slots", amount.take
+        return ("slots", self.take or 1) if self.take or self.mode.startswith("slots") else (self.mode, 0)
+
+    def pools(self) -> str:
+        """Returns the settings that need the feature "pools"."""
+        settings = {
+            "take": self.take,
+            "newest": int(self.newest),
+            "replace": int(self.replace > 0),
+            "notice": self.replace,
+            "reason": self.reason,
+            "ticket": self.ticket,
+            "reserve": self.secret,
+        }
+        return "".join(f"{key} {value}\n" for key, value in settings.items() if value)
+
+    def names(self, choice: Choice, pooled: bool) -> int:
+        """Returns how many names of a choice the request needs. pooled says that the locks have slots."""
+        return len(choice.names) if choice.kind == "all" else 1 if pooled else self.take or 1
+
+
+class _Call(NamedTuple):
+    """What one call of acquire asks for."""
+
+    name: str
+    choice: Choice
+    terms: _Terms
+    cluster: _Cluster
+    timeout: float | None
+    deadline: float  # by time.monotonic
+    began: float  # by _lease_clock
+    pid: int
+
+
+def _ticket(text: str) -> str:
+    text = text.strip(" \t\r\n\"'\xa0\ufeff")
+    if not re.fullmatch("[0-9]{1,20}-[0-9a-fA-F]{32}", text):
+        raise ValueError("a ticket is a number, a dash and 32 hexadecimal digits")
+    return text
+
+
+def _whole(what: str, number: int, least: int, most: int) -> int:
+    if not least <= number <= most or number != int(number):
+        raise ValueError(f"{what} must be a whole number from {least} to {most}, not {number!r}")
+    return int(number)

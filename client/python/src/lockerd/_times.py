@@ -1,0 +1,38 @@
+"""Timeouts and intervals in seconds, and the clock of leases."""
+
+from __future__ import annotations
+
+import time
+from typing import Callable, Iterator
+
+_STAGGER = 0.25  # how long a server may be silent before the next one is tried too (RFC 8305)
+_CONNECT_TIME = 5  # timeout for connecting and the server's greeting
+_ANSWER_TIME = 10  # timeout for an answer
+_PING_INTERVAL = 3  # time between two pings while the lock is held
+_PROBE_TIME = 0.4  # the shortest time between two probes of a waiter, and the first timeout of a probe or ping
+_HOME_PATIENCE = 5  # replaces _STAGGER and _PROBE_TIME for the node of this host: see _Home
+_HOME_PAUSE = 20  # the longest time between two checks whether that node works again
+_REATTACH_INTERVAL = 15  # see _Request._keep
+_PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a waiter's place this long
+_SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
+_DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
+_LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
+_TICK = 1  # the longest sleep of any thread
+_MIN_LEASE = 2  # leaves time for an election between two renewals
+_RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
+
+
+def _lease_clock() -> float:
+    """Returns a time that also advances while the host sleeps."""
+    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+    return time.monotonic() if clock is None else time.clock_gettime(clock)
+
+
+def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
+    while not condition() and (left := deadline - time.monotonic()) > 0:
+        yield left
+
+
+def _check_timeout(timeout: float | None) -> None:
+    if timeout is not None and not timeout >= 0:
+        raise ValueError(f"the timeout must be None or at least 0, not {timeout!r}")

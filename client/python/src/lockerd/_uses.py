@@ -1,0 +1,309 @@
+"""The threads and tasks that use a Lock: their turns, reentry and deadlocks."""
+
+from __future__ import annotations
+
+import _thread
+import contextlib
+import itertools
+import math
+import os
+import sys
+import threading
+import time
+import weakref
+from typing import TYPE_CHECKING, Callable, Iterator, NoReturn
+
+from ._blocks import _Block, _caller, _local
+from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
+from ._request import _Request, _requests
+from ._terms import _MAX_INSIDE, _Call
+from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _check_timeout, _lease_clock, _until
+
+if TYPE_CHECKING:
+    from ._lock import Lock
+
+_serials = itertools.count(1)
+
+
+class _Use:
+    """One call of acquire, until its release. Reentrant calls share a _Request.
+
+    Its generators yield how long to sleep, so that run and run_async need no logic of their own.
+    """
+
+    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool) -> None:
+        _check_timeout(timeout)
+        self.lock, self.choice = lock, lock._wish()
+        timeout = lock._timeout if timeout is None else timeout
+        if timeout == 0 and lock._terms.newest:
+            raise ValueError("a request that drops older ones must wait for the lock")
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
+        self.call = _Call(lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid)
+        self.serial = next(_serials)
+        self.block: _Block | None = None
+        self.request: _Request | None = None
+        self.fence = 0  # set when acquire succeeds
+        self.ended = False
+        self._turns, self._blocks_thread = lock._turns, blocks_thread
+        self._sleepers: list[Callable[[], object]] = []
+
+    def is_open(self) -> bool:
+        return not self.ended and (self.block is None or self.block.is_open())
+
+    def is_lost(self) -> bool:
+        return bool(self.fence and self.request and not self.request.holds())
+
+    def wake(self) -> None:
+        for wake in self._sleepers.copy():
+            wake()
+
+    def report_loss(self, cause: str) -> None:
+        """Runs in a thread of its own, which acts for the holder."""
+        _local.acts_for = self.caller
+        self._turns.wake_first()
+        if self.lock._on_lost:
+            self.lock._on_lost(cause)
+
+    def run(self, steps: Iterator[float]) -> None:
+        bell = threading.Lock()  # unlike an Event, it survives an exception at any point
+
+        def wake() -> None:
+            with contextlib.suppress(RuntimeError):  # it has been rung already
+                bell.release()
+
+        self._sleepers.append(wake)
+        for seconds in steps:
+            bell.acquire(timeout=min(seconds, _TICK))
+
+    async def run_async(self, steps: Iterator[float]) -> None:
+        import asyncio
+
+        loop, called = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake() -> None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(called.set)
+
+        self._sleepers.append(wake)
+        for seconds in steps:
+            timer = loop.call_later(min(seconds, _TICK), called.set)
+            try:
+                await called.wait()
+            finally:
+                timer.cancel()
+            called.clear()
+
+    def acquiring(self) -> Iterator[float]:
+        self._arrive()
+        if not (self.lock._reentrant and self._reenter()):
+            inside = self._outer_holds()
+            yield from _until(lambda: self.ended or self._turns.first() is self, self.call.deadline)
+            if not self.ended:
+                if self._turns.first() is not self:
+                    self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
+                request = self.request = _Request(self, inside)
+                _thread.start_new_thread(request.run, ())  # unlike Thread.start, this is atomic
+                yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
+        if self.ended or not self.request:
+            self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))
+        if self.request.error:
+            self._fail(self.request.error)
+        self.fence, self._turns.last_lost = self.request.fence, self.request.lost
+
+    def withdrawing(self, reason: BaseException) -> Iterator[float]:
+        self._notify()
+        if self.request:
+            patience = _SHORT_PATIENCE if isinstance(reason, Error) else _TICK
+            yield from _until(self.request.is_settled, time.monotonic() + patience)
+        self._turns.failed[self.caller] = next(_serials)
+
+    def releasing(self) -> Iterator[float]:
+        self._notify()
+        request, name = self.request, self.lock.name
+        if not request:
+            return
+        if not sys.is_finalizing():
+            yield from _until(request.is_settled, time.monotonic() + _PATIENCE)
+        elif not request.is_settled():  # the interpreter has stopped all other threads
+            request.give_back(_SHORT_PATIENCE)
+            request.running = False
+        settled = request.is_settled()
+        self._turns.unconfirmed = None if settled else self
+        if not settled:
+            problem = request.servers.problem
+            raise Unavailable(f"no server has confirmed the release of {name}; still trying. The last was {problem}")
+        if request.cause and not request.reserved:
+            raise Lost(f"the lock {name} was lost before its release: {request.cause}")
+
+    def _notify(self) -> None:
+        self._turns.uses.pop(self, None)
+        if self.request and not self.request.is_wanted():
+            self.request.interrupt()
+        self.wake()
+        self._turns.wake_first()
+
+    def _fail(self, error: Exception) -> NoReturn:
+        self.ended = True
+        raise error
+
+    def _arrive(self) -> None:
+        """Joins the Lock's queue, and the caller's with statement if that has no hold."""
+        self._turns.failed.pop(self.caller, None)
+        for use in self._turns.active():
+            if use.caller is self.caller and use.is_lost():
+                if self.lock._reentrant:
+                    self._fail(Lost(f"the lock {self.lock.name} was lost; release it before you take it again"))
+                use.ended = True
+        blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
+        if blocks and not (blocks[-1].use and blocks[-1].use.is_open()):
+            self.block, blocks[-1].use = blocks[-1], self
+        self._turns.uses[self] = None
+
+    def _holds(self) -> list[tuple[_Use, _Request]]:
+        """Returns the holds of this process in the same cluster."""
+        servers = set(self.lock._cluster.servers)
+        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.servers)]
+        return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
+
+    def _reenter(self) -> bool:
+        for outer, request in self._holds():
+            if outer.caller is self.caller and self._fits_into(request):
+                request.uses = [use for use in request.uses if use.is_open()] + [self]
+                self.request = request
+                if not outer.is_open():
+                    self._fail(Error(f"another thread has released {self.lock.name} during a reentrant acquire()"))
+                return True
+        return False
+
+    def _fits_into(self, outer: _Request) -> bool:
+        terms = self.lock._terms
+        held = [name for name in self.choice.names if name in outer.granted]
+        if len(held) < terms.names(self.choice, bool(outer.slots)) or terms.ticket:
+            return False
+        if terms.amounts or outer.numbers:
+            return all(outer.covers(name, *terms.share(name)) for name in held)
+        if outer.slots:
+            return self._shares_with(outer) and len(outer.slots[held[0]]) >= terms.take
+        return outer.terms.mode in ("exclusive", terms.mode)
+
+    def _shares_with(self, outer: _Request) -> bool:
+        """Reports whether this call may get a lock beside the outer hold. Only the cluster knows if there is room."""
+        terms = self.lock._terms
+        if not terms.ticket and (terms.amounts or outer.terms.amounts):
+            common = set(self.choice.names) & set(outer.granted)
+            return all(terms.share(name)[0] == outer.terms.share(name)[0] != "exclusive" for name in common)
+        if terms.ticket or (outer.slots and (terms.take or terms.mode.startswith("slots"))):
+            return True
+        return outer.terms.mode == terms.mode != "exclusive"
+
+    def _outer_holds(self) -> list[_Request]:
+        """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
+        name, inside = self.lock.name, []
+        first = self._turns.first()
+        if first and first is not self and (first.caller is self.caller or self._stalls(first)):
+            self._fail(Deadlock(f"this Lock already holds {name}; release it first, or use reentrant=True"))
+        if self.call.deadline < math.inf:
+            return []
+        enough = any if self.choice.kind == "all" else all
+        for outer, request in self._holds():
+            in_the_way = not self._shares_with(request) and enough([n in request.granted for n in self.choice.names])
+            if self._stalls(outer):
+                if in_the_way:
+                    self._fail(
+                        Deadlock(f"this thread holds {name} through another Lock, and would wait for ever; see reentrant=True")
+                    )
+                inside.append(request)
+            elif in_the_way and outer.caller is self.caller:
+                _log.warning("lockerd: this thread waits for %s, which it took itself; another thread must release it", name)
+        return inside[-_MAX_INSIDE:]
+
+    def _stalls(self, outer: _Use) -> bool:
+        """Reports whether the outer use cannot end while this call waits.
+
+        The same thread is no proof: a thread of a pool takes locks for others, who release them.
+        """
+        if outer.thread is not self.thread:
+            return False
+        in_task = outer.caller is not outer.thread
+        if in_task and outer.caller is self.caller and not self._blocks_thread:
+            return True
+        if self._blocks_thread and (threading.active_count() == 1 or (in_task and outer.block)):
+            return True
+        return outer.block is not None and (not in_task or outer.caller is self.caller) and outer.block.encloses_caller()
+
+
+class _Turns:
+    """The callers of one Lock, in the order of their arrival.
+
+    The dicts are ordered sets. Each operation on them is atomic, so there is no mutex that an
+    exception or a fork could leave locked.
+    """
+
+    def __init__(self) -> None:
+        self.uses: dict[_Use, None] = {}
+        self.blocks: dict[_Block, None] = {}
+        self.failed: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()  # a caller's failure, as a serial
+        self.unconfirmed: _Use | None = None  # its release has raised Unavailable
+        self.last_lost = threading.Event()
+
+    def open_blocks(self) -> list[_Block]:
+        for block in self.blocks.copy():
+            if not block.is_open():
+                self.blocks.pop(block, None)
+        return list(self.blocks.copy())
+
+    def active(self) -> list[_Use]:
+        for use in self.uses.copy():
+            if not use.is_open():
+                self.uses.pop(use, None)
+        pid = os.getpid()
+        return [use for use in self.uses.copy() if use.pid == pid]
+
+    def first(self) -> _Use | None:
+        """Returns the use whose turn it is. After a loss, only a with statement keeps its turn."""
+        pid = os.getpid()
+        for use in self.uses.copy():
+            if use.pid == pid and use.is_open() and (use.block or not use.is_lost()):
+                return use
+        return None
+
+    def wake_first(self) -> None:
+        if use := self.first():
+            use.wake()
+
+    def grant(self) -> _Request | None:
+        """Returns the caller's grant, or else the latest one. The child of a fork sees its parent's."""
+        caller = _caller()
+        granted = [use for use in self.uses.copy() if use.fence and use.is_open()]
+        granted = [use for use in granted if use.caller is caller] or granted
+        return granted[-1].request if granted else None
+
+    def leave(self) -> _Block | None:
+        """Returns the block that __exit__ ends: the one that _Exit has marked, the caller's last, or the holder's."""
+        caller, blocks = _caller(), self.open_blocks()
+        marked = [b for b in blocks if b.leaving and b.caller is caller]
+        blocks = [b for b in blocks if not b.leaving]
+        blocks = [b for b in blocks if not b.statement] or blocks
+        found = marked or [b for b in blocks if b.caller is caller] or [b for b in blocks if b.use and b.use.fence]
+        if not found:
+            return None
+        found[-1].leave()
+        return found[-1]
+
+    def to_release(self) -> _Use | None:
+        """Returns the use that release() ends: the caller's own, or else that of another thread."""
+        caller, uses = _caller(), self.active()
+        for block in reversed(self.open_blocks()):
+            if block.leaving and block.caller is caller:
+                return block.use if block.use in uses else None
+        if own := [use for use in uses if use.caller is caller]:
+            return own[-1]
+        again = self.unconfirmed
+        if again and again.pid == os.getpid() and (again.caller is caller or not uses):
+            return again
+        # "try: acquire() finally: release()" must not release the hold that made acquire() fail.
+        failed = self.failed.pop(caller, 0)
+        uses = [use for use in uses if use.serial > failed]
+        found = [use for use in reversed(uses) if use.fence] or [use for use in uses if not use.block]
+        return found[0] if found else None
