@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -33,27 +32,6 @@ func (s *settings) shellCommand(words []string) []string {
 
 // quoted returns a text as one word for the shell.
 func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-
-// programName names a command for the history, which everybody may read. Arguments may be secrets, so
-// it adds only a first argument that is a file, as in "python3 train.py".
-func programName(words []string, literal bool) string {
-	if literal && len(words) > 2 && words[1] == "-c" && strings.HasSuffix(words[0], "sh") {
-		words, literal = words[2:3], false
-	}
-	if !literal {
-		words = strings.Fields(strings.Join(words, " "))
-	}
-	if len(words) == 0 || strings.ContainsAny(words[0], "=@<>") {
-		return ""
-	}
-	name := filepath.Base(words[0])
-	if len(words) > 1 {
-		if info, err := os.Stat(words[1]); err == nil && info.Mode().IsRegular() {
-			name += " " + filepath.Base(words[1])
-		}
-	}
-	return name
-}
 
 func isLockersh(word string) bool { return filepath.Base(word) == "lockersh" }
 

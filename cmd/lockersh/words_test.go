@@ -38,10 +38,43 @@ func TestProgramNameHasNoSecrets(t *testing.T) {
 	for want, words := range map[string][]string{
 		"curl":        {"/bin/curl", "-u", "ann:secret"},
 		"go words.go": {"/bin/sh", "-c", "go ./words.go secret"},
-		"":            {"bash", "-c", "TOKEN=secret make"},
+		"make":        {"bash", "-c", "TOKEN=secret make"},
 	} {
 		if got := programName(words, true); got != want {
 			t.Errorf("%q: got %q, want %q", words, got, want)
 		}
 	}
+}
+
+func TestProgramNameSkipsPreparations(t *testing.T) {
+	for line, want := range map[string]string{
+		"cd x && VAR=1 ./train secret":                             "train",
+		"cd ..;go lockersh/words.go":                               "go words.go",
+		`A="a secret" B='b;secret' C=c\ secret exec env D=1 make`:  "make",
+		`A="$(get "a secret")" B=${C:-a secret} D=$((1 + 2)) make`: "make",
+		"A=`get secret` make":                                      "make",
+		"# a secret\n. env.sh 2>&1; conda activate x\nmake":        "make",
+		`(cd x && "$(dirname secret)/train")`:                      "train",
+		"for i in a secret; do make; done":                         "make",
+		"env -u secret make":                                       "env",
+		"cd x":                                                     "cd",
+		"source <<END\nsecret\nEND":                                "source",
+		"A=(a secret) make":                                        "",
+		`A=$'a\' secret' make`:                                     "",
+		`A="a secret`:                                              "",
+	} {
+		if got := programName([]string{line}, false); got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}
+
+func FuzzProgramNameIgnoresValues(f *testing.F) {
+	f.Add(`a "b" $(c) 'd'; e`)
+	f.Fuzz(func(t *testing.T, text string) {
+		simpleCommands(text)
+		if got := programName([]string{"A=" + quoted(text), "make"}, false); got != "make" {
+			t.Fatalf("got %q", got)
+		}
+	})
 }

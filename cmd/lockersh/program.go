@@ -1,0 +1,149 @@
+package main
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+var (
+	// preparations are the commands that come before the real program in a command line.
+	preparations = []string{"cd", "pushd", "export", "unset", "set", "source", ".", "umask", "ulimit", "trap", "module", "mkdir", "for"}
+
+	// prefixes are the words that another command follows.
+	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "do"}
+)
+
+// programName names a command for the history, which everybody may read. Arguments and variables may
+// be secrets, so it adds only a first argument that is a file, as in "python3 train.py".
+func programName(words []string, literal bool) string {
+	commands := [][]string{words}
+	switch {
+	case !literal:
+		commands = simpleCommands(strings.Join(words, " "))
+	case len(words) > 2 && strings.HasSuffix(words[0], "sh") && slices.Contains([]string{"-c", "-ec", "-lc", "-xc"}, words[1]):
+		commands = simpleCommands(words[2])
+	}
+	var dir, firstPreparation string
+	for _, command := range commands {
+		command = withoutPrefixes(command)
+		if len(command) == 0 {
+			continue
+		}
+		if strings.ContainsAny(command[0], "=@<>") {
+			break
+		}
+		name, argument := filepath.Base(command[0]), ""
+		if len(command) > 1 {
+			argument = command[1]
+		}
+		path := argument
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
+		}
+		info, err := os.Stat(path)
+		if err == nil && info.Mode().IsRegular() {
+			name += " " + filepath.Base(path)
+		}
+		if !slices.Contains(preparations, command[0]) && (name != "conda" || argument != "activate") {
+			return name
+		}
+		if name == "cd" || name == "pushd" {
+			dir = path
+		}
+		firstPreparation = cmp.Or(firstPreparation, name)
+	}
+	return firstPreparation
+}
+
+// withoutPrefixes drops assignments, and words such as exec. A prefix with options stays, because the
+// next word could be the value of an option.
+func withoutPrefixes(words []string) []string {
+	for len(words) > 0 {
+		variable, _, assigns := strings.Cut(words[0], "=")
+		isPrefix := len(words) > 1 && slices.Contains(prefixes, filepath.Base(words[0])) && !strings.HasPrefix(words[1], "-")
+		if !isPrefix && (!assigns || strings.ContainsAny(variable, "/:")) {
+			break
+		}
+		words = words[1:]
+	}
+	return words
+}
+
+// simpleCommands splits the beginning of a shell's command line into commands and words. It stops at
+// syntax that it does not know, so that no part of a value can pass for a program.
+func simpleCommands(line string) [][]string {
+	var commands [][]string
+	var words []string
+	for {
+		line = strings.TrimLeft(line, " \t")
+		switch {
+		case line == "":
+			return append(commands, words)
+		case strings.HasPrefix(line, "\\\n"):
+			line = line[2:]
+		case line[0] == '#':
+			line = line[strings.IndexByte(line+"\n", '\n'):]
+		case strings.Contains(operators, line[:1]) && !strings.HasPrefix(line, "&>"), line[0] == ')', line[0] == '(' && len(words) == 0:
+			commands, words, line = append(commands, words), nil, line[1:]
+		default:
+			size := wordSize(line)
+			if size == 0 {
+				return append(commands, words)
+			}
+			words, line = append(words, withoutQuotes(line[:size])), line[size:]
+		}
+	}
+}
+
+// wordSize returns the length of the first word, or 0 if its end is in doubt.
+func wordSize(line string) int {
+	var closers []byte // of the open quotes and substitutions
+	for i := 0; i < len(line); i++ {
+		c, closer := line[i], byte(0)
+		if len(closers) > 0 {
+			closer = closers[len(closers)-1]
+		}
+		at := func(text string) bool { return strings.HasPrefix(line[i:], text) }
+		switch {
+		case closer != 0 && c == closer:
+			closers = closers[:len(closers)-1]
+		case closer == '\'':
+		case c == '\\':
+			i++
+		case at("$("):
+			closers, i = append(closers, ')'), i+1
+		case at("${"):
+			closers = append(closers, '}')
+		case c == '`':
+			closers = append(closers, c)
+		case closer == '"':
+		case at("$'"), at("$["), at("<<"), closer == 0 && c == '(', closer == ')' && (c == '#' || at("case ")):
+			return 0
+		case c == '\'', c == '"':
+			closers = append(closers, c)
+		case c == '(':
+			closers = append(closers, ')')
+		case at(">&"), at("<&"), at(">|"), at("&>"):
+			i++
+		case closer == 0 && strings.IndexByte(operators+" \t)", c) >= 0:
+			return i
+		}
+	}
+	if len(closers) > 0 {
+		return 0
+	}
+	return len(line)
+}
+
+// withoutQuotes returns a word without its quotes, and with "$" in place of its substitutions, which
+// may contain secrets.
+func withoutQuotes(word string) string {
+	from, to := strings.IndexAny(word, "({`"), strings.LastIndexAny(word, ")}`")
+	if from >= 0 && from < to {
+		word = strings.TrimSuffix(word[:from], "$") + "$" + word[to+1:]
+	}
+	return strings.NewReplacer(`"`, "", "'", "", `\`, "").Replace(word)
+}
