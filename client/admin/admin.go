@@ -193,21 +193,13 @@ func (c *Client) fetchAt(ctx context.Context, node seek.Server, r request) ([]by
 
 // send sends a request to one node, and returns the body of a successful answer.
 func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.ReadCloser, error) {
-	req, err := c.encode(ctx, node, r)
+	req, err := r.encode()
 	if err != nil {
 		return nil, err
 	}
-	conn, err := c.dial(ctx, node)
+	resp, err := c.exchange(ctx, node, req)
 	if err != nil {
-		return nil, notSent{c.failed(ctx, node, err)}
-	}
-	// The transport has only this connection, which is encrypted already. So it cannot repeat the
-	// request, use a proxy, or follow a redirect to an address without TLS.
-	once := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
-	resp, err := once.RoundTrip(req)
-	if err != nil {
-		_ = conn.Close() // the transport may not have taken it yet
-		return nil, c.failed(ctx, node, err)
+		return nil, err
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
@@ -223,11 +215,51 @@ func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.Read
 	return nil, &StatusError{Node: node.Name, Code: resp.StatusCode, Message: f.Error}
 }
 
-func (c *Client) encode(ctx context.Context, node seek.Server, r request) (*http.Request, error) {
-	u := url.URL{Scheme: "http", Host: node.Name, Path: r.path, RawQuery: r.query.Encode()}
-	if c.options.Socket != "" {
-		u.Host = "lockerd"
+// RoundTrip implements [http.RoundTripper], for pages and routes that have no method here. It sends the
+// request once to a live node, with the client's key or token, and ignores the URL's scheme and host.
+// [Options].Timeout limits only the search for the node.
+func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
+	search, cancel := context.WithTimeoutCause(req.Context(), c.options.Timeout, timeout(c.options.Timeout))
+	defer cancel()
+	var resp *http.Response
+	node, err := c.choose(search)
+	if err == nil {
+		resp, err = c.exchange(req.Context(), node, req)
 	}
+	if errors.Is(err, ErrNotSent) && req.Body != nil {
+		_ = req.Body.Close() // a RoundTripper must always close the body
+	}
+	return resp, err
+}
+
+// exchange sends a request to one node, and returns the answer, whatever its status.
+func (c *Client) exchange(ctx context.Context, node seek.Server, req *http.Request) (*http.Response, error) {
+	req = req.Clone(ctx)
+	req.URL.Scheme, req.URL.Host, req.Host = "http", node.Name, ""
+	if c.options.Socket != "" {
+		req.URL.Host = "lockerd"
+	}
+	req.Header.Set(transport.ProgramHeader, "client/admin")
+	if c.options.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+c.options.Token)
+	}
+	conn, err := c.dial(ctx, node)
+	if err != nil {
+		return nil, notSent{c.failed(ctx, node, err)}
+	}
+	// The transport has only this connection, which is encrypted already. So it cannot repeat the
+	// request, use a proxy, or follow a redirect to an address without TLS.
+	once := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
+	resp, err := once.RoundTrip(req)
+	if err != nil {
+		_ = conn.Close() // the transport may not have taken it yet
+		return nil, c.failed(ctx, node, err)
+	}
+	return resp, nil
+}
+
+func (r request) encode() (*http.Request, error) {
+	u := url.URL{Path: r.path, RawQuery: r.query.Encode()}
 	method, content := http.MethodGet, io.Reader(nil)
 	if r.body != nil {
 		text, err := json.Marshal(r.body)
@@ -236,18 +268,11 @@ func (c *Client) encode(ctx context.Context, node seek.Server, r request) (*http
 		}
 		method, content = http.MethodPost, bytes.NewReader(text)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, u.String(), content)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", node, err)
-	}
-	req.Header.Set(transport.ProgramHeader, "client/admin")
-	if r.body != nil {
+	req, err := http.NewRequest(method, u.String(), content)
+	if err == nil && r.body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if c.options.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.options.Token)
-	}
-	return req, nil
+	return req, err
 }
 
 func (c *Client) dial(ctx context.Context, node seek.Server) (net.Conn, error) {

@@ -164,6 +164,7 @@ signal n ended the command. Otherwise:
  127  there is no such command
  128+n  signal n ended lockctl while it waited for an answer`,
 		Example: `  lockctl status
+  lockctl console
   lockctl locks build
   lockctl why build
   lockctl runs nightly
@@ -227,7 +228,7 @@ signal n ended the command. Otherwise:
 	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.extendCommand(), p.unreserveCommand(), p.cancelCommand())
 	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
 	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
-	root.AddCommand(p.historyCommand(), p.usageCommand())
+	root.AddCommand(p.historyCommand(), p.usageCommand(), p.consoleCommand())
 	getopt.Decimal(root)
 	return root
 }

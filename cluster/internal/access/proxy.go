@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/sockowner"
 )
 
 // BehindProxy returns the sender of a request that c, a proxy, has passed on. If the proxy runs on
@@ -34,11 +35,11 @@ func FromWebServer(conn net.Conn) bool {
 	if !okOurs || !okTheirs || !isThisHost(plain(theirs.AddrPort().Addr())) {
 		return false
 	}
-	uid, ok := socketOwner(theirs.AddrPort(), ours.AddrPort())
+	uid, ok := sockowner.TCP(theirs.AddrPort(), ours.AddrPort())
 	if !ok {
 		// A visitor that leaves early makes the proxy close its socket, and must gain nothing by
 		// that. But if our own socket has no owner either, the kernel cannot tell.
-		_, ok = socketOwner(ours.AddrPort(), theirs.AddrPort())
+		_, ok = sockowner.TCP(ours.AddrPort(), theirs.AddrPort())
 		return ok
 	}
 	return int(uid) != os.Getuid() && slices.Contains(webAccounts, account.NameOf(uid))

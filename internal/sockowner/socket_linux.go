@@ -1,4 +1,4 @@
-package access
+package sockowner
 
 import (
 	"encoding/binary"
@@ -30,17 +30,17 @@ type (
 	}
 )
 
-// socketOwner returns the user of an open TCP socket of this host.
-func socketOwner(local, remote netip.AddrPort) (uid uint32, ok bool) {
+// TCP returns the user of an open TCP socket of this host.
+func TCP(local, remote netip.AddrPort) (uid uint32, ok bool) {
 	q := socketQuery{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, States: ^uint32(0), ID: socketID{Cookie: ^uint64(0)}}
 	q.Header = unix.NlMsghdr{Len: uint32(binary.Size(q)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
-	if plain(local.Addr()).Is4() {
+	if local.Addr().Unmap().Is4() {
 		q.Family = unix.AF_INET
 	}
 	binary.BigEndian.PutUint16(q.ID.LocalPort[:], local.Port())
 	binary.BigEndian.PutUint16(q.ID.RemotePort[:], remote.Port())
-	copy(q.ID.Local[:], plain(local.Addr()).AsSlice())
-	copy(q.ID.Remote[:], plain(remote.Addr()).AsSlice())
+	copy(q.ID.Local[:], local.Addr().Unmap().AsSlice())
+	copy(q.ID.Remote[:], remote.Addr().Unmap().AsSlice())
 
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
