@@ -90,5 +90,6 @@ func (n webNode) Runs() *history.Runs {
 	r := new(history.Runs)
 	r.Waits, r.Holds = n.server.history.Durations()
 	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
+	r.Pools = history.StoredPools(n.server.replica.Exclusive)
 	return r
 }

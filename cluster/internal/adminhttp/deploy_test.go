@@ -46,5 +46,5 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 }
 
 func (*adminFake) Runs() *history.Runs {
-	return &history.Runs{Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}}
+	return &history.Runs{Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}}
 }

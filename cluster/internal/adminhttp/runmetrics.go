@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// maxSchedules limits the values of the label "lock".
-const maxSchedules = 1000
+// maxLockLabels limits the values of the label "lock".
+const maxLockLabels = 1000
 
 func runSeries(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("lockerd_"+name, help, labels, nil)
@@ -27,6 +27,12 @@ var (
 	oncePeriod  = runSeries("once_period_seconds", "Like lockerd_once_recent_period_seconds, but over at least eight days, so that it covers nights and weekends.", "lock")
 	onceRecent  = runSeries("once_recent_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
 	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
+
+	poolSlots    = runSeries("pool_slots", "The stored count of a pool's slots.", "lock")
+	poolUsed     = runSeries("pool_slots_used", "Slots of a pool that are held or reserved. After the count was lowered, this may exceed it.", "lock")
+	poolWaiters  = runSeries("pool_waiters", "Requests that wait for a pool.", "lock")
+	poolWait     = runSeries("pool_longest_wait_seconds", "How long the oldest waiter of a pool has waited.", "lock")
+	poolsOmitted = runSeries("pools_omitted", "Pools with a stored count that have no series, because there are too many or this scraper may not list them.")
 )
 
 // runMetrics returns the collector of the jobs' metrics for one request. The metrics are open to
@@ -36,7 +42,7 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	if node, ok := p.node.(interface{ Runs() *history.Runs }); ok {
 		c.Runs = node.Runs()
 	}
-	if c.Runs == nil || len(c.Schedules) == 0 {
+	if c.Runs == nil || len(c.Schedules)+len(c.Pools) == 0 {
 		return c
 	}
 	who := connected(r)
@@ -44,16 +50,20 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 		who, _ = p.identify(r) // after an error, who lacks the token's rights
 	}
 	shut := p.checkHost(r) != nil || p.access.HTTPIsPrivate() && who.IsStranger()
-	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return shut || !p.access.Sees(who, []string{s.Lock}) })
+	hidden := func(lock string) bool { return shut || !p.access.Sees(who, []string{lock}) }
+	pools := slices.DeleteFunc(slices.Clone(c.Pools), func(v history.Pool) bool { return hidden(v.Lock) })
+	c.namedPools = pools[:min(len(pools), maxLockLabels)]
+	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return hidden(s.Lock) })
 	// Names that have run only once cannot push a regular job out.
 	slices.SortFunc(list, func(a, b fsm.Schedule) int { return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock)) })
-	c.named = list[:min(len(list), maxSchedules)]
+	c.named = list[:min(len(list), maxLockLabels)]
 	return c
 }
 
 type runCollector struct {
 	*history.Runs
-	named []fsm.Schedule
+	named      []fsm.Schedule
+	namedPools []history.Pool
 }
 
 // Describe implements prometheus.Collector.
@@ -68,6 +78,7 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 		count, sum, buckets := h.Seconds()
 		ch <- prometheus.MustNewConstHistogram(desc, count, sum, buckets)
 	}
+	c.collectPools(ch)
 	ch <- prometheus.MustNewConstMetric(onceOmitted, prometheus.GaugeValue, float64(len(c.Schedules)-len(c.named)))
 	for _, s := range c.named {
 		seconds := func(desc *prometheus.Desc, ms fsm.Millis) {
@@ -78,5 +89,18 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 			seconds(oncePeriod, s.Period)
 			seconds(onceRecent, s.Recent)
 		}
+	}
+}
+
+func (c runCollector) collectPools(ch chan<- prometheus.Metric) {
+	ch <- prometheus.MustNewConstMetric(poolsOmitted, prometheus.GaugeValue, float64(len(c.Pools)-len(c.namedPools)))
+	for _, p := range c.namedPools {
+		gauge := func(desc *prometheus.Desc, value float64) {
+			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, transport.ToUTF8(p.Lock))
+		}
+		gauge(poolSlots, float64(p.Slots))
+		gauge(poolUsed, float64(p.Used))
+		gauge(poolWaiters, float64(p.Waiting))
+		gauge(poolWait, float64(p.LongestWait)/1000)
 	}
 }

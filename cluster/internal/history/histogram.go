@@ -6,6 +6,7 @@ import "github.com/lockerd/lockerd/fsm"
 type Runs struct {
 	Waits, Holds Histogram
 	Schedules    []fsm.Schedule
+	Pools        []Pool
 }
 
 // bounds are the upper limits of a histogram's buckets, in milliseconds.

@@ -1,0 +1,50 @@
+package history
+
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Pool is the state of a lock that has a stored count.
+type Pool struct {
+	Lock string
+	Used uint32
+	Present
+}
+
+// StoredPools returns the pools with stored counts, sorted by name. view must call its argument with
+// the table. The queues are read from a snapshot, so that their length delays no grant.
+func StoredPools(view func(func(*fsm.Machine))) (pools []Pool) {
+	var table *fsm.Snapshot
+	view(func(m *fsm.Machine) {
+		for _, stored := range m.Pools() {
+			used, count := m.Slots(stored.Lock)
+			pools = append(pools, Pool{stored.Lock, used, Present{Slots: count}})
+		}
+		if len(pools) > 0 {
+			table = m.Snapshot()
+		}
+	})
+	if table == nil {
+		return nil
+	}
+	queues := queuesOf(table.Waits(), table.Now())
+	for i, p := range pools {
+		pools[i].Waiting, pools[i].LongestWait = queues[p.Lock].Waiting, queues[p.Lock].LongestWait
+	}
+	return pools
+}
+
+// queuesOf returns Waiting and LongestWait for each lock that has waiters.
+func queuesOf(waits []*fsm.Wait, tableTime fsm.Millis) map[string]Present {
+	now := fsm.Moment{Table: tableTime, Unix: fsm.Millis(time.Now().UnixMilli())}
+	queues := make(map[string]Present)
+	for _, w := range waits {
+		for _, name := range w.Request.Locks {
+			q := queues[name]
+			queues[name] = Present{Waiting: q.Waiting + 1, LongestWait: max(q.LongestWait, int64(w.Waited(now)))}
+		}
+	}
+	return queues
+}
