@@ -33,6 +33,11 @@ func (c *Client) Usage(ctx context.Context, lock string, since, until time.Time)
 	return call[api.Usage](ctx, c, get("/v1/usage", "lock", lock, "since", moment(since), "until", moment(until)))
 }
 
+// Usages is like [Client.Usage], for each used lock and each pool whose name begins with prefix.
+func (c *Client) Usages(ctx context.Context, prefix string, since, until time.Time) ([]api.Usage, error) {
+	return call[[]api.Usage](ctx, c, get("/v1/usages", "prefix", prefix, "since", moment(since), "until", moment(until)))
+}
+
 func moment(t time.Time) string {
 	if t.IsZero() {
 		return ""

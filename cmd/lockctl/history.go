@@ -27,8 +27,9 @@ const (
 
 	staleNote = "lockctl: the cluster has no leader, so the latest changes may be missing"
 
-	timesHelp = `A time is 12h or 7d (ago), 22:00, today, yesterday, 2026-03-01 or '2026-03-01 22:00'. Times are local,
-unless they end with Z or an offset.`
+	timesHelp = `A time is 12h or 7d (ago), 22:00, 9am, today, yesterday, monday, 2026-03-01 or '2026-03-01 22:00'.
+Times are local, unless they end with Z or an offset. --since 9am --until 5pm is one working day, and
+--since monday --until friday includes the Friday.`
 )
 
 // period has the options --since and --until.
@@ -39,9 +40,10 @@ func (o *period) declare(c *cobra.Command, since string) {
 	c.Flags().StringVar(&o.until, "until", "", "end at this `time`")
 }
 
+// read returns the period. A zero time stands for an open end.
 func (o *period) read() (since, until time.Time, err error) {
 	now := time.Now()
-	parse := func(name, text string) (t time.Time) {
+	parse := func(name, text string) (t timespan.Moment) {
 		if text != "" && err == nil {
 			if t, err = timespan.ParseMoment(text, now); err != nil {
 				err = fmt.Errorf("--%s %s: %w", name, getopt.Quote(text), err)
@@ -49,11 +51,32 @@ func (o *period) read() (since, until time.Time, err error) {
 		}
 		return t
 	}
-	since, until = parse("since", o.since), parse("until", o.until)
-	if end := cmp.Or(until, now); err == nil && end.Before(since) {
-		err = fmt.Errorf("the period would begin at %s and end at %s: give an earlier --since", explain.Time(since.UnixMilli()), explain.Time(end.UnixMilli()))
+	from, to := parse("since", o.since), parse("until", o.until)
+	since, until = from.Start(), to.End(from)
+	switch {
+	case err != nil:
+	case since.After(now):
+		err = fmt.Errorf("the period would begin at %s, which is in the future: give an earlier --since", explain.Time(since.UnixMilli()))
+	case until.After(now):
+		until = time.Time{}
+	case !until.IsZero() && !until.After(since):
+		err = fmt.Errorf("the period would begin at %s and end at %s: give an earlier --since", explain.Time(since.UnixMilli()), explain.Time(until.UnixMilli()))
 	}
 	return since, until, err
+}
+
+// noteEmptyPeriod says how lockctl has read a period in which it has found nothing.
+func (p *program) noteEmptyPeriod(since, until time.Time) {
+	if since.IsZero() && until.IsZero() {
+		return
+	}
+	name := func(t time.Time, open string) string {
+		if t.IsZero() {
+			return open
+		}
+		return t.Local().Format("Mon " + time.DateTime + " MST")
+	}
+	fmt.Fprintf(p.errs, "lockctl: nothing was found from %s until %s\n", name(since, "the beginning of the history"), name(until, "now"))
 }
 
 func (p *program) historyCommand() *cobra.Command {
@@ -129,6 +152,9 @@ func (p *program) listHistory(ctx context.Context, q admin.HistoryQuery, print f
 		if len(page.Records) > 0 || last {
 			print(page.Records, first, last)
 			first = false
+		}
+		if last && count == 0 {
+			p.noteEmptyPeriod(q.Since, q.Until)
 		}
 		switch asked := cmp.Or(q.Since, q.Until); {
 		case !last:
@@ -223,7 +249,6 @@ func (p *program) historyCSV(list []api.Record, first, _ bool) {
 	if first {
 		rows = append(rows, strings.Fields("kind start end lock slots user owner host pid command reason wait_seconds held_seconds status cause by action fence under"))
 	}
-	seconds := func(ms int64) string { return strconv.FormatFloat(float64(ms)/1000, 'f', 3, 64) }
 	unlessZero := func(n int64, text string) string {
 		if n == 0 {
 			return ""
@@ -232,7 +257,7 @@ func (p *program) historyCSV(list []api.Record, first, _ bool) {
 	}
 	number := func(n int64) string { return unlessZero(n, strconv.FormatInt(n, 10)) }
 	moment := func(ms int64) string {
-		return unlessZero(ms, time.UnixMilli(ms).Format("2006-01-02T15:04:05.000Z07:00"))
+		return unlessZero(ms, time.UnixMilli(ms).Format(timeCell))
 	}
 	text := func(s string) string { return textCell(plain(s)) }
 	for _, r := range list {
@@ -243,11 +268,16 @@ func (p *program) historyCSV(list []api.Record, first, _ bool) {
 		rows = append(rows, []string{
 			text(r.Kind), moment(r.Began), moment(r.Ended), textCell(lockNames(r)), strings.Trim(fmt.Sprint(r.Slots), "[]"),
 			text(r.User), text(r.Owner), text(r.Host), number(int64(r.PID)), text(r.Command), text(r.Reason),
-			seconds(r.Waited), seconds(r.Took), status, text(r.Cause), text(r.By), text(r.Action), number(int64(r.Fence)), number(int64(r.Under)),
+			secondsCell(r.Waited), secondsCell(r.Took), status, text(r.Cause), text(r.By), text(r.Action), number(int64(r.Fence)), number(int64(r.Under)),
 		})
 	}
 	_ = csv.NewWriter(p.out).WriteAll(rows) // p.out keeps the error
 }
+
+// timeCell is the layout of a time in CSV.
+const timeCell = "2006-01-02T15:04:05.000Z07:00"
+
+func secondsCell(ms int64) string { return strconv.FormatFloat(float64(ms)/1000, 'f', 3, 64) }
 
 // textCell puts an apostrophe where a spreadsheet would see the beginning of a formula. In many
 // countries, spreadsheets also begin a cell after a semicolon.

@@ -2,8 +2,12 @@ package main
 
 import (
 	"context"
+	"encoding/csv"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,57 +19,134 @@ import (
 
 func (p *program) usageCommand() *cobra.Command {
 	var when period
+	var exact string
+	var asCSV bool
 	c := &cobra.Command{
-		Use:   "usage LOCK",
-		Short: "Sum up the use of a lock or a pool, its users, and their waits",
-		Long:  "usage sums up the history of one lock, to show whether a pool needs more slots.\n\n" + timesHelp,
-		Args:  oneLock,
+		Use:   "usage LOCK|'PREFIX*'",
+		Short: "Sum up the use of locks or pools, their users, and their waits",
+		Long: `usage sums up the history of a lock, to show whether a pool needs more slots. With a prefix, it prints
+a line for each used lock and each pool.
+
+` + timesHelp,
+		Example: `  lockctl usage matlab --since monday
+  lockctl usage 'licence/*' --since 30d --csv >licences.csv`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if exact != "" {
+				args = append(args, exact)
+			}
 			since, until, err := when.read()
-			if err != nil {
+			switch {
+			case err != nil:
 				return err
+			case len(args) != 1 || args[0] == "":
+				return errors.New("usage takes the name of one lock, or 'PREFIX*' in quotes")
+			case asCSV && p.json:
+				return errors.New("give either --csv or --json")
 			}
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
-			_, err = show(cmd, p, func(c *admin.Client, ctx context.Context) (api.Usage, error) {
-				return c.Usage(ctx, transport.ToUTF8(args[0]), since, until)
-			}, p.printUsage)
+			name := transport.ToUTF8(args[0])
+			isPrefix := exact == "" && strings.HasSuffix(name, "*")
+			list, err := show(cmd, p, usageOf(name, isPrefix, since, until), func(list []api.Usage) {
+				switch {
+				case asCSV:
+					p.usageCSV(list)
+				case isPrefix:
+					p.usageTable(list)
+				default:
+					p.printUsage(list[0])
+				}
+			})
+			if len(list) > 0 && list[0].Stale {
+				fmt.Fprintln(p.errs, staleNote)
+			}
+			if err == nil && !slices.ContainsFunc(list, explain.WasUsed) {
+				p.noteEmptyPeriod(since, until)
+			}
 			return err
 		},
 	}
 	when.declare(c, "7d")
+	c.Flags().StringVar(&exact, "lock", "", "sum up the lock with exactly this `name`, even if it ends in *")
+	c.Flags().BoolVar(&asCSV, "csv", false, "print CSV, for spreadsheets")
 	return c
 }
 
+func usageOf(name string, isPrefix bool, since, until time.Time) question[[]api.Usage] {
+	return func(c *admin.Client, ctx context.Context) ([]api.Usage, error) {
+		if isPrefix {
+			return c.Usages(ctx, strings.TrimSuffix(name, "*"), since, until)
+		}
+		u, err := c.Usage(ctx, name, since, until)
+		return []api.Usage{u}, err
+	}
+}
+
+const (
+	noUse    = "No use is known in this time."
+	gapsNote = "%s of this time are left out, and holds that ended in a gap are not counted: see lockctl history"
+)
+
+func (p *program) usageTable(list []api.Usage) {
+	if len(list) == 0 {
+		fmt.Fprintln(p.out, noUse)
+		return
+	}
+	fmt.Fprintf(p.out, "From %s to %s\n", explain.Time(list[0].Since), explain.Time(list[0].Until))
+	if list[0].Gaps > 0 {
+		fmt.Fprintf(p.out, gapsNote+"\n", duration(list[0].Missing))
+	}
+	w := p.columns()
+	fmt.Fprintln(w, "LOCK\tSLOTS\tIN USE\tAVERAGE\tPEAK\tHOLDS\tFAILED\tWAITS\tLONGEST WAIT")
+	for _, u := range list {
+		fmt.Fprintf(w, "%s\t%s\t%.1f %%\t%.1f\t%d\t%d\t%d\t%d\t%s\n", plain(u.Lock), orDash(slotCount(u)),
+			100*explain.PerPeriod(u, u.InUse), explain.PerPeriod(u, u.Held), u.Peak, u.Holds, u.Failed, u.Waits+u.GaveUp+u.Waiting, duration(u.LongestWait))
+	}
+	w.Flush()
+}
+
+func (p *program) usageCSV(list []api.Usage) {
+	rows := [][]string{strings.Fields(`lock since until slots in_use_percent average peak in_use_seconds held_seconds at_peak_seconds
+		holds failed waits gave_up waiting median_wait_seconds longest_wait_seconds gaps missing_seconds`)}
+	for _, u := range list {
+		rows = append(rows, []string{
+			textCell(plain(u.Lock)), time.UnixMilli(u.Since).Format(timeCell), time.UnixMilli(u.Until).Format(timeCell), slotCount(u),
+			fmt.Sprintf("%.1f", 100*explain.PerPeriod(u, u.InUse)), fmt.Sprintf("%.3f", explain.PerPeriod(u, u.Held)), fmt.Sprint(u.Peak),
+			secondsCell(u.InUse), secondsCell(u.Held), secondsCell(u.AtPeak),
+			fmt.Sprint(u.Holds), fmt.Sprint(u.Failed), fmt.Sprint(u.Waits), fmt.Sprint(u.GaveUp), fmt.Sprint(u.Waiting),
+			secondsCell(u.MedianWait), secondsCell(u.LongestWait), fmt.Sprint(u.Gaps), secondsCell(u.Missing),
+		})
+	}
+	_ = csv.NewWriter(p.out).WriteAll(rows) // p.out keeps the error
+}
+
+func slotCount(u api.Usage) string {
+	if u.Slots == 0 {
+		return ""
+	}
+	return fmt.Sprint(u.Slots)
+}
+
 func (p *program) printUsage(u api.Usage) {
-	if u.Stale {
-		fmt.Fprintln(p.errs, staleNote)
-	}
-	known := max(u.Until-u.Since-u.Missing, 1)
-	share := func(part, whole int64) string {
-		return fmt.Sprintf("%.1f %%", 100*float64(part)/float64(max(whole, 1)))
-	}
 	line := func(label, format string, args ...any) {
 		fmt.Fprintf(p.out, "%-8s%s\n", label, fmt.Sprintf(format, args...))
 	}
 	fmt.Fprintf(p.out, "%s from %s to %s\n", plain(u.Lock), explain.Time(u.Since), explain.Time(u.Until))
 	if u.Gaps > 0 {
-		line("gaps", "%s of this time are left out, and holds that ended in a gap are not counted: see lockctl history", duration(u.Missing))
+		line("gaps", gapsNote, duration(u.Missing))
 	}
-	if u.Holds+u.GaveUp+u.Waiting == 0 {
-		if fmt.Fprintln(p.out, "No use is known in this time."); strings.HasSuffix(u.Lock, "*") {
-			fmt.Fprintln(p.errs, "lockctl: usage takes the whole name of one lock; lockctl history takes a prefix")
-		}
+	if !explain.WasUsed(u) {
+		fmt.Fprintln(p.out, noUse)
 		return
 	}
 	of := ""
 	if u.Slots > 0 {
 		of = fmt.Sprint(" of ", u.Slots)
 	}
-	line("in use", "%s of the time; on average %.1f%s", share(u.InUse, known), float64(u.Held)/float64(known), of)
+	line("in use", "%.1f %% of the time; on average %.1f%s", 100*explain.PerPeriod(u, u.InUse), explain.PerPeriod(u, u.Held), of)
 	if u.Slots > 0 && u.Peak > int(u.Slots) {
 		of = " (the count has been lowered since)"
 	}
-	line("peak", "%d%s, for %s of the time", u.Peak, of, share(u.AtPeak, known))
+	line("peak", "%d%s, for %.1f %% of the time", u.Peak, of, 100*explain.PerPeriod(u, u.AtPeak))
 	line("holds", "%d, of which %d failed", u.Holds, u.Failed)
 	median := ""
 	if u.Waits > 0 {
@@ -76,15 +157,11 @@ func (p *program) printUsage(u api.Usage) {
 	if len(u.Users) == 0 {
 		return
 	}
-	var listed int64 // unlike u.Held, it includes the time in gaps
-	for _, v := range u.Users {
-		listed += v.Held
-	}
 	w := p.columns()
 	fmt.Fprintln(p.out)
 	fmt.Fprintln(w, "USER\tHOLDS\tHELD\tSHARE")
 	for _, v := range u.Users {
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", plain(v.User), v.Holds, duration(v.Held), share(v.Held, max(u.Held, listed)))
+		fmt.Fprintf(w, "%s\t%d\t%s\t%.1f %%\n", plain(v.User), v.Holds, duration(v.Held), 100*explain.UserShare(u, v))
 	}
 	w.Flush()
 }

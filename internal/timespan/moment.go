@@ -2,53 +2,98 @@ package timespan
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
 // ErrMoment is the error for a text that is not a point in time.
-var ErrMoment = errors.New("wants a time such as 12h, 7d, 22:00, yesterday, 2026-03-01 or '2026-03-01 22:00'")
+var ErrMoment = errors.New("wants a time such as 12h, 7d, 22:00, 9am, yesterday, monday, 2026-03-01 or '2026-03-01 22:00'")
+
+// Moment is a point in time as a user has named it. Its meaning can depend on its place in a period: see
+// [Moment.Start] and [Moment.End].
+type Moment struct {
+	at       time.Time
+	every    int  // the name fits again after so many days; 0 if it never does
+	wholeDay bool // a day without a time
+	relative bool // a length of time before now
+}
 
 // ParseMoment reads a point in time:
 //
 //   - a length of time before now: 12h, -12h, "2 days ago"
 //   - a day, with an optional time and zone: yesterday, "today 6:00", 2026-03-01T22:00:00+01:00
-//   - a time of day, which means the latest such moment: 22:00
+//   - a weekday, with an optional time: monday, "fri 5pm", "last monday" (which is never today)
+//   - a time of day: 22:00, 9am, "9:30 pm", noon, midnight
 //   - now, or a Unix time: @1772400000
 //
 // Without a zone, the zone of now applies. A bare number is an error, because it could be a year, an
 // hour or a number of days.
-func ParseMoment(text string, now time.Time) (time.Time, error) {
+func ParseMoment(text string, now time.Time) (Moment, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if d, err := sum(strings.TrimPrefix(strings.TrimSuffix(text, " ago"), "-")); err == nil {
-		return now.Add(-d), nil
+		return Moment{at: now.Add(-d), relative: true}, nil
 	}
 	if digits, ok := strings.CutPrefix(text, "@"); ok {
 		if seconds, err := strconv.ParseUint(digits, 10, 36); err == nil {
-			return time.Unix(int64(seconds), 0), nil
+			return Moment{at: time.Unix(int64(seconds), 0)}, nil
 		}
 	}
-	day := func(offset int) string {
-		return time.Date(now.Year(), now.Month(), now.Day()+offset, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
-	}
-	text = strings.NewReplacer("TODAY", day(0), "YESTERDAY", day(-1), "UTC", "Z", "T", " ").Replace(strings.ToUpper(text))
+	text = strings.ToUpper(text)
 	if text == "NOW" {
-		return now, nil
+		return Moment{at: now}, nil
 	}
-	if t, ok := parseDate(text, now.Location()); ok {
-		return t, nil
-	}
-	for offset := 1; offset >= -2 && strings.Contains(text, ":"); offset-- { // another zone may have another date
-		if t, ok := parseDate(day(offset)+" "+text, now.Location()); ok && !t.After(now) {
-			return t, nil
+	offset, every, text := cutDay(text, now.Weekday())
+	text = strings.NewReplacer("NOON", "12:00", "MIDNIGHT", "0:00", "A.M.", "AM", "P.M.", "PM", "UTC", "Z", "T", " ").Replace(text)
+	wholeDay := !strings.ContainsAny(text, ":M")
+	if every == 1 {
+		if t, ok := parseDate(text, now.Location()); ok {
+			return Moment{at: t, wholeDay: wholeDay}, nil
+		}
+		if wholeDay {
+			return Moment{}, ErrMoment
 		}
 	}
-	return time.Time{}, ErrMoment
+	for try := range 4 {
+		day := time.Date(now.Year(), now.Month(), now.Day()+offset-try*every, 0, 0, 0, 0, time.UTC)
+		t, ok := parseDate(strings.TrimSpace(day.Format(time.DateOnly)+" "+text), now.Location())
+		if ok && (every == 0 || !t.After(now)) {
+			return Moment{at: t, every: every, wholeDay: wholeDay}, nil
+		}
+	}
+	return Moment{}, ErrMoment
+}
+
+// cutDay takes the name of a day out of a text in upper case. It returns the latest day that the text
+// can mean, counted from today, and [Moment.every].
+func cutDay(text string, today time.Weekday) (offset, every int, rest string) {
+	words := strings.Fields(strings.NewReplacer(", ", " ", " AT ", " ", "LAST ", "LAST-").Replace(text))
+	for i, word := range words[:min(len(words), 4)] {
+		rest = strings.Join(slices.Concat(words[:i], words[i+1:]), " ")
+		switch word {
+		case "TODAY":
+			return 0, 0, rest
+		case "YESTERDAY":
+			return -1, 0, rest
+		}
+		word, last := strings.CutPrefix(word, "LAST-")
+		for back := range 7 {
+			name := strings.ToUpper(((today + 7 - time.Weekday(back)) % 7).String())
+			switch {
+			case len(word) < 3 || !strings.HasPrefix(name, word):
+			case last && back == 0:
+				return -7, 7, rest
+			default:
+				return -back, 7, rest
+			}
+		}
+	}
+	return 1, 1, text // in another zone, it may be tomorrow already
 }
 
 func parseDate(text string, local *time.Location) (time.Time, bool) {
-	for _, clock := range []string{"", " 15:04", " 15:04:05"} {
+	for _, clock := range []string{"", " 15:04", " 15:04:05", " 3PM", " 3 PM", " 3:04PM", " 3:04 PM"} {
 		for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700"} {
 			if t, err := time.ParseInLocation("2006-1-2"+clock+zone, text, local); err == nil && (clock != "" || zone == "" || strings.HasSuffix(text, "Z")) {
 				return t, true

@@ -73,6 +73,10 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			return
 		}
 		v, err := f(ctx, historyRead{source: node.History, query: q, admin: who.IsAdmin(), sees: sees})
+		if errors.Is(err, history.ErrTooManyLocks) {
+			fail(w, http.StatusBadRequest, err)
+			return
+		}
 		if err != nil {
 			failNode(w, err)
 			return
@@ -107,6 +111,19 @@ func usage(ctx context.Context, h historyRead) (any, error) {
 	return h.source.Usage(ctx, history.Query{Lock: h.query.Lock, Since: h.query.Since, Until: h.query.Until}, h.sees)
 }
 
+// usages answers GET /v1/usages.
+func (p *webPort) usages(ctx context.Context, h historyRead) (any, error) {
+	status, err := p.node.Report(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	table, err := p.node.Table(ctx, status.LeaderID == "")
+	if err != nil {
+		return nil, err
+	}
+	return h.source.Usages(ctx, history.Query{Lock: h.query.Lock, Since: h.query.Since, Until: h.query.Until}, table, h.sees)
+}
+
 func historyQuery(r *http.Request) (q history.Query, err error) {
 	lock, prefix := r.URL.Query().Get("lock"), r.URL.Query().Get("prefix")
 	q.Lock, q.Prefix = []byte(transport.FromUTF8(lock+prefix)), lock == ""
@@ -128,6 +145,8 @@ func historyQuery(r *http.Request) (q history.Query, err error) {
 		return q, fmt.Errorf("limit: wants a number up to %d", history.MaxLimit)
 	case lock == "" && r.URL.Path == "/v1/usage":
 		return q, errors.New(`"lock" is missing: give the name of a lock`)
+	case lock != "" && r.URL.Path == "/v1/usages":
+		return q, errors.New("give a prefix, or ask /v1/usage for one lock")
 	case lock != "" && prefix != "":
 		return q, errors.New("give either lock or prefix")
 	case len(q.Lock) > fsm.MaxName:

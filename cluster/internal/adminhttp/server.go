@@ -132,6 +132,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/why", p.why)
 	m.HandleFunc("GET /v1/history", p.readHistory(httpWait, historyPage))
 	m.HandleFunc("GET /v1/usage", p.readHistory(usageWait, usage))
+	m.HandleFunc("GET /v1/usages", p.readHistory(usageWait, p.usages))
 	m.HandleFunc("GET /v1/hosts", p.listHosts)
 	m.HandleFunc("POST /v1/forget", p.forget)
 	m.HandleFunc("GET /v1/events", p.events)

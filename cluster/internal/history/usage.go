@@ -25,22 +25,37 @@ const (
 
 // Usage sums up the records of the lock in q, as far as sees accepts their locks.
 func (src Source) Usage(ctx context.Context, q Query, sees func(locks []string) bool) (api.Usage, error) {
-	t := tally{waits: map[int64]int{}, users: map[string]*api.UserUsage{}}
-	t.Lock = transport.ToUTF8(string(q.Lock))
-	clipped := Source(func(ctx context.Context, q Query) (Page, error) {
+	t := tally{}.forLock(string(q.Lock))
+	all, err := t.clip(src).Walk(ctx, q, func(r *Record) bool {
+		if sees(r.Locks) {
+			t.add(r)
+		}
+		return true
+	}, nil)
+	return t.finish(q, all), err
+}
+
+// forLock returns a copy of a tally that has no holds yet.
+func (t tally) forLock(name string) *tally {
+	t.Lock, t.mostUsers = transport.ToUTF8(name), maxUsers
+	t.waits, t.users = map[int64]int{}, map[string]*api.UserUsage{}
+	return &t
+}
+
+// clip returns a source whose first page sets the period of the tally.
+func (t *tally) clip(src Source) Source {
+	return func(ctx context.Context, q Query) (Page, error) {
 		p, err := src(ctx, q)
 		if q.Cursor == (Cursor{}) {
 			t.Until = min(cmp.Or(q.Until, p.Now), p.Now)
 			t.Since, t.at = min(p.Since, t.Until), t.Until
 		}
 		return p, err
-	})
-	all, err := clipped.Walk(ctx, q, func(r *Record) bool {
-		if sees(r.Locks) {
-			t.add(r)
-		}
-		return true
-	}, nil)
+	}
+}
+
+// finish returns the sums at the end of a walk.
+func (t *tally) finish(q Query, all Page) api.Usage {
 	t.Since, t.Slots, t.Stale = min(all.Since, t.Until), cmp.Or(all.Slots, t.Slots), all.Stale
 	t.moveTo(t.Since, true)
 	if q.Until == 0 {
@@ -51,7 +66,7 @@ func (src Source) Usage(ctx context.Context, q Query, sees func(locks []string) 
 		u.User = transport.ToUTF8(u.User)
 		t.Users = append(t.Users, *u)
 	}
-	return t.Usage, err
+	return t.Usage
 }
 
 // tally sweeps backwards through time. Records come in the order of their ends, so it only has to
@@ -63,6 +78,8 @@ type tally struct {
 	level int           // slots in use at that moment
 	waits map[int64]int // how often each rounded time has occurred
 	users map[string]*api.UserUsage
+
+	mostUsers int // its part of maxUsers
 }
 
 func (t *tally) add(r *Record) {
@@ -142,8 +159,8 @@ func (t *tally) user(name string) *api.UserUsage {
 	if u := t.users[name]; u != nil {
 		return u
 	}
-	if len(t.users) == maxUsers {
-		for _, u := range t.largest(math.MaxInt)[maxUsers/2:] {
+	if len(t.users) >= t.mostUsers {
+		for _, u := range t.largest(math.MaxInt)[t.mostUsers/2:] {
 			delete(t.users, u.User)
 		}
 	}
