@@ -12,7 +12,7 @@ PACKAGE = HERE / "src" / "lockerd"
 LAYERS = [
     ["_errors", "_times", "_host", "_toml", "_config"],
     ["_connection", "_search"],
-    ["_terms", "_request", "_children"],
+    ["_terms", "_outer", "_tie", "_request", "_children"],
     ["_barrier", "_blocks", "_uses", "_lock", "__init__"],
 ]
 MODULES = [module for layer in LAYERS for module in layer]  # at run time, each may import only earlier ones

@@ -30,14 +30,18 @@ import copy
 import errno
 import functools
 import itertools
+import json
 import logging
 import math
+import multiprocessing.context
+import multiprocessing.reduction
 import operator
 import os
 import random
 import re
 import selectors
 import socket
+import struct
 import sys
 import threading
 import time
@@ -77,6 +81,10 @@ class Replaced(Error):
     """A newer request with newest or replace has come."""
 
 
+class Skipped(Error):
+    """With once: another run does the work."""
+
+
 class Stale(Error):
     """The reservation of the ticket has ended, or is for another lock."""
 
@@ -99,7 +107,9 @@ _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a
 _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
+_LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
 _TICK = 1  # the longest sleep of any thread
+_CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
@@ -118,6 +128,13 @@ def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
 def _check_timeout(timeout: float | None) -> None:
     if timeout is not None and not timeout >= 0:
         raise ValueError(f"the timeout must be None or at least 0, not {timeout!r}")
+
+
+def _duration(what: str, seconds: float | None) -> float:
+    """Returns 0 for None. It rounds up to milliseconds, so that a tiny time does not become "none"."""
+    if seconds is not None and (isinstance(seconds, bool) or not 0 < seconds <= 1e9):
+        raise ValueError(f"{what} must be None, or above 0 and at most 1e9 seconds, not {seconds!r}")
+    return math.ceil((seconds or 0) * 1000) / 1000
 
 
 # ---- _host.py: Facts about this host, its processes and the user.
@@ -486,15 +503,37 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
 
 # ---- _connection.py: The wire protocol of docs/protocol.md, on one connection.
 
-_MAX_LINE = 1 << 16
+_MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
 _MAX_NAMES = 64
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
-_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "stale")
+_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
 _connections: set[_Connection] = set()  # the connections that the child of a fork closes
 
 
 class _Refusal(OSError):
     """A server answers, but this client cannot use it until somebody changes the set-up."""
+
+
+class _Hold(NamedTuple):
+    """A line of the answer to HOLDS."""
+
+    fence: int
+    owner: str
+    modes: dict[str, str]  # by lock
+    numbers: dict[str, list[int]]  # likewise
+
+
+def _parse_hold(text: str) -> _Hold:
+    try:
+        hold = json.loads(text)
+        locks, numbers = hold["locks"], hold.get("numbers", [])
+        modes = hold.get("modes") or [hold["mode"]] * len(locks)
+        takes = hold.get("takes") or [len(numbers) // len(locks)] * len(locks)
+        rest = iter(numbers)
+        parts = {name: list(itertools.islice(rest, takes[i])) for i, name in enumerate(locks)}
+        return _Hold(int(hold["fence"]), hold["owner"], dict(zip(locks, modes)), parts)
+    except (ArithmeticError, LookupError, RecursionError, TypeError, ValueError):
+        raise OSError("the server sent an invalid description of a hold") from None
 
 
 class _Reply:
@@ -511,10 +550,13 @@ class _Reply:
         self.numbers: list[list[int]] = []  # likewise
         self.behind = False  # owner is a waiter
         self.cancelled_by = ""
+        self.holds: dict[int, _Hold] = {}  # by fence
 
     def refusal(self, name: str) -> Error:
         if self.cancelled_by:
             return Cancelled(f"the request for {name} was cancelled by {self.cancelled_by}")
+        if self.error == "skipped":
+            return Skipped(f"the work under {name} is skipped: {self.text.partition(' ')[2]}")
         kind = {"replaced": Replaced, "stale": Stale}.get(self.error, Error)
         return kind(f"the server refuses the lock {name}: {self.text}")
 
@@ -537,22 +579,50 @@ class _Connection:
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._status = _Reply()
         self._connected = self._secured = self._is_lockerd = self._greeted = False
+        self._tied = False
+        self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
         self.socket = _connect(address)
         _connections.add(self)
 
     def close(self) -> None:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
+        if self._tied:
+            self.reset_at_close()
         self.socket.close()  # this sends no close_notify, which would end an anchor for all processes
         if locked:
             self._closing.release()
         _connections.discard(self)
 
-    def interrupt(self) -> None:
-        """Wakes the thread that polls this connection."""
+    def tie(self) -> str:
+        """Returns the setting "tied". From now on, close() resets the connection."""
+        self._tied = True
+        return f"tied {_show(self.socket.getsockname()[:2])} {_show(self.socket.getpeername()[:2])}\n"
+
+    def reset_at_close(self) -> None:
+        """Makes the last close a reset, in any process."""
+        with contextlib.suppress(OSError):  # the connection has ended
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    def outlast_exec(self) -> None:
+        """A process goes on after an exec, so its tied connection must stay open."""
+        if self._tied:
+            self.socket.set_inheritable(True)
+
+    def duplicate(self) -> int | None:
+        with self._closing:
+            return os.dup(self.socket.fileno()) if self.socket.fileno() >= 0 else None
+
+    def ask_holds(self, fences: Sequence[int]) -> str:
+        """Returns the verbs whose reply has the holds with these fences. The pong marks the end of the list."""
+        self._sought = fences
+        return "HOLDS\nPING\n"
+
+    def shutdown(self, how: int) -> None:
+        """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
         with self._closing:
             try:
-                socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+                socket.socket.shutdown(self.socket, how)
             except OSError as e:
                 if e.errno is None:  # it comes from a signal handler
                     raise
@@ -608,6 +678,12 @@ class _Connection:
                 raise (_Refusal if status.error in _FINAL_ERRORS else OSError)(status.text)
         elif not self._greeted:
             pass
+        elif word == "hold" and self._sought:
+            hold = _parse_hold(text)
+            if hold.fence in self._sought:
+                status.holds[hold.fence] = hold
+        elif word == "pong" and self._sought:
+            return status
         elif word in ("pong", "anchored", "deadlock", "process"):
             return _Reply(word, _printable(text))
         elif word == "print_waiting":
@@ -822,13 +898,17 @@ class _Name:
         try:
             found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
-            self.addresses = [(socket.getnameinfo(cast(Any, info[4]), numeric)[0], port) for info in found]
+            families: dict[int, list[_Address]] = {}
+            for family, _, _, _, address in found:
+                families.setdefault(family, []).append((socket.getnameinfo(cast(Any, address), numeric)[0], port))
+            # The families alternate, so that a broken one costs a single step (RFC 8305).
+            self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
         except OSError as e:
             self.problem = f"{host}: {e}"
 
 
 class _Home:
-    """The node of this host, if the list of servers begins with localhost.
+    """The node of this host, if the list of servers begins with localhost or a UNIX socket.
 
     The servers are not sized for a connection from every job. So a request is patient with its home, and
     returns when that node works again.
@@ -836,7 +916,7 @@ class _Home:
 
     def __init__(self, names: list[_Name], lease: float = 0) -> None:
         self._patience = min(_HOME_PATIENCE, lease / 8 or math.inf)
-        self._names = [name for name in names[:1] if name.server[0] == "localhost"]
+        self._names = [name for name in names[:1] if isinstance(name.server, str) or name.server[0] == "localhost"]
         self._pause = random.uniform(0.25, 1) * _HOME_PAUSE
         self._due = math.inf
         self._check: _Background[bool] | None = None
@@ -1125,6 +1205,8 @@ class _Terms(NamedTuple):
     ticket: str = ""
     secret: str = ""  # of a new reservation
     limit: float = 0
+    once: float = 0
+    retry: bool = False
     amounts: tuple[_Amount, ...] = ()
 
     def check(self, choice: Choice) -> None:
@@ -1134,6 +1216,12 @@ class _Terms(NamedTuple):
             raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")
         if self.replace and (taken or self.mode != "exclusive" or self.names(choice, pooled=False) < len(choice.names)):
             raise ValueError("a request to replace a job must take all its locks in exclusive mode")
+        if self.once and (taken or self.mode != "exclusive" or len(choice.names) > 1):
+            raise ValueError("a request to run once needs exactly one lock, in exclusive mode")
+        if self.once and (self.replace or self.ticket):
+            raise ValueError("a request that replaces a job, or has a ticket, cannot run once")
+        if self.retry and not self.once:
+            raise ValueError("once_retry is allowed only in a request to run once")
         if self.ticket and (self.newest or self.mode == "shared"):
             raise ValueError("a request with a ticket cannot be shared, or drop older ones")
 
@@ -1143,6 +1231,30 @@ class _Terms(NamedTuple):
             if amount.pool == name:
                 return "slots", amount.take
         return ("slots", self.take or 1) if self.take or self.mode.startswith("slots") else (self.mode, 0)
+
+    def slot_count(self, name: str) -> int:
+        """Returns how many slots a pool has according to the request, or 0."""
+        counts = {amount.pool: amount.slots for amount in self.amounts}
+        return counts.get(name, int(self.mode.partition(" ")[2] or 0))
+
+    def settings(self, conn: _Connection) -> str:
+        """Returns the lines for a LOCK. Raises _Refusal if the server would skip one."""
+        text, pools = f"mode {self.mode}\ntimeout {self.limit}\n", self.pools()
+        if pools:
+            conn.require("pools")
+            text += pools
+        for amount in self.amounts:
+            conn.require("amounts")
+            text += f"amount {amount.pool} {amount.take} {amount.slots}\n"
+        if self.once:
+            conn.require("runs")
+            text += f"once {self.once}\nretry {self.retry:d}\n"
+        if self.lease:
+            text += f"lease {self.lease}\n"
+        if self.priority:
+            conn.require("priority")
+            text += f"priority {self.priority}\n"
+        return text
 
     def pools(self) -> str:
         """Returns the settings that need the feature "pools"."""
@@ -1173,6 +1285,7 @@ class _Call(NamedTuple):
     deadline: float  # by time.monotonic
     began: float  # by _lease_clock
     pid: int
+    reentrant: bool
 
 
 def _ticket(text: str) -> str:
@@ -1188,6 +1301,118 @@ def _whole(what: str, number: int, least: int, most: int) -> int:
     return int(number)
 
 
+# ---- _outer.py: The holds of a lockersh that has started this program.
+
+class _Outer(NamedTuple):
+    """One hold in LOCKER_HOLDS."""
+
+    fence: int
+    request: str
+    owner: str
+    common: int  # the fence that the job shows to a store
+    saved: bool  # the job may be saved to disk, and a connection would prevent that
+
+
+class _Loan(NamedTuple):
+    """The part of an outer hold that covers a request."""
+
+    outer: _Outer
+    numbers: dict[str, list[int]]  # the locks, each with its slots
+    candidates: tuple[str, ...]  # all wanted locks that the hold covers
+
+
+def _lockersh_holds() -> list[_Outer]:
+    """Reads LOCKER_HOLDS, which has the innermost hold last. A later lockersh may add other words."""
+    holds: list[_Outer] = []
+    for word in os.environ.get("LOCKER_HOLDS", "").split(" "):
+        hold = re.fullmatch(r"([1-9][0-9]{0,18}):([0-9a-f]{32})/[0-9]+/[^/]*/([^\x00-\x20\x7f]{1,1024})", word)
+        common = re.fullmatch("common=([1-9][0-9]{0,18})", word)
+        if hold:
+            holds.append(_Outer(int(hold[1]), hold[2], hold[3], common=int(hold[1]), saved=False))
+        elif holds and common:
+            holds[-1] = holds[-1]._replace(common=int(common[1]))
+        elif holds and word == "saved":
+            holds[-1] = holds[-1]._replace(saved=True)
+    return holds[-_MAX_INSIDE:]
+
+
+def _find_loan(call: _Call, outers: list[_Outer], holds: dict[int, _Hold]) -> _Loan | None:
+    """Returns the innermost cover. The variable may be old or from another cluster, so only the cluster's holds count."""
+    for outer in reversed(outers):
+        hold = holds.get(outer.fence)
+        if not hold or hold.owner != outer.owner:
+            continue
+        parts = {name: _part_of(hold, name, call.terms) for name in call.choice.names if name in hold.modes}
+        covered = [(name, numbers) for name, numbers in parts.items() if numbers is not None]
+        needed = call.terms.names(call.choice, pooled=any(numbers for _, numbers in covered))
+        if len(covered) >= needed:
+            return _Loan(outer, dict(covered[:needed]), tuple(name for name, _ in covered))
+    return None
+
+
+def _part_of(hold: _Hold, name: str, terms: _Terms) -> list[int] | None:
+    """Returns the slots of one lock that a hold has for a request, or None if it has too little."""
+    mode, take = terms.share(name)
+    numbers = hold.numbers[name]
+    if hold.modes[name] not in ("exclusive", mode):
+        return None
+    if hold.modes[name] == "exclusive" and not numbers:
+        numbers = list(range(min(take, terms.slot_count(name))))
+        if not numbers:  # the lock is not a pool
+            return []
+    if len(numbers) < take:
+        return None
+    return numbers[:take] if take else numbers
+
+
+# ---- _tie.py: The evidence that a program on a host without a node has ended: see "tied" in docs/protocol.md.
+
+class _Tie:
+    """Ties one hold to its connection, which the kernel closes in order when the program ends.
+
+    Every other close of a tied connection is a reset, which ends no hold. Children get a copy of one
+    connection. They cannot follow to the next, so from then on no other connection may be tied.
+    """
+
+    def __init__(self) -> None:
+        self._mutex = threading.RLock()
+        self._conns: list[_Connection] = []
+        self._extensible = True
+        self._copy: int | None = None  # a plain descriptor, which no garbage collector closes in a child
+
+    def setting(self, conn: _Connection) -> str:
+        """Returns the line for a LOCK or a RENEW. A RENEW without the line unties the hold."""
+        with self._mutex:
+            if self._extensible and conn not in self._conns and not isinstance(conn.address, str):
+                self._conns = [*_connections.intersection(self._conns), conn]
+            return conn.tie() if conn in self._conns else ""
+
+    def share(self, conn: _Connection | None) -> int:
+        """Returns a descriptor for children. While a process has it open, the tie does not end the hold."""
+        with self._mutex:
+            if self._copy is None:
+                self._copy = conn.duplicate() if conn and conn in self._conns else None
+                self.cut(keep=None if self._copy is None else conn)
+            if self._copy is None:  # the hold is not tied, so any descriptor keeps that promise
+                self._copy = os.open(os.devnull, os.O_RDONLY)
+            return self._copy
+
+    def cut(self, keep: _Connection | None = None) -> None:
+        """Unties all connections but one, at once and for good."""
+        with self._mutex:
+            self._extensible = False
+            for conn in self._conns:
+                if conn is not keep:
+                    conn.reset_at_close()
+            self._conns = [conn for conn in self._conns if conn is keep]
+
+    def close(self) -> None:
+        with self._mutex:
+            descriptor, self._copy = self._copy, None
+            if descriptor is not None:
+                os.close(descriptor)
+
+
 # ---- _request.py: The thread that gets, keeps and releases one hold.
 
 _requests: set[_Request] = set()  # the requests whose threads run
@@ -1197,6 +1422,8 @@ class _Interest(Protocol):
     """A use of a Lock, as its request sees it."""
 
     call: _Call
+    fence: int  # 0 until the program has got the lock
+    status: int | None
 
     @property
     def lock(self) -> object: ...
@@ -1225,9 +1452,16 @@ class _Request:
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
         self.running = False
-        self.next_anchor = 0.0  # after a failure, forks go without an anchor until this time
+        self.lender: _Outer | None = None  # the request uses this hold, and has none of its own
+        self.tie = _Tie()
+        self.bequeathing = threading.RLock()  # keeps the descriptors for children open
         self.servers = _Servers(self.cluster, self.terms.lease)
-        self._call, self._inside = use.call, inside
+        self._first, self._call, self._inside = use, use.call, inside
+        self._names = use.call.choice.names  # without those that a ticket or a divided hold lacks
+        self._outers: list[_Outer] = []
+        self._divided = 0  # the fence of the outer hold whose slots the request takes
+        self._warned = False
+        self._expires = self._confirm_at = math.inf  # for hold_limit and once, by _lease_clock
         self._settings = self._process = ""
         self._turn = 0
         self._in_cluster = False  # whether the cluster may have a hold or a waiter
@@ -1235,7 +1469,7 @@ class _Request:
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
         self._anchor: _Connection | None = None
-        self._anchoring = threading.RLock()
+        self._next_anchor = 0.0  # after a failure, children go without an anchor until this time
 
     def covers(self, name: str, mode: str, take: int) -> bool:
         """Reports whether the hold includes a share of one of its locks."""
@@ -1254,14 +1488,18 @@ class _Request:
 
     def is_settled(self) -> bool:
         """Reports whether a use that has ended has nothing to wait for."""
-        return not self.running or self.is_wanted()
+        return not self.running or self.lender is not None or self.is_wanted()
 
     def holds(self) -> bool:
         return bool(self.fence) and not self.cause and self._call.pid == os.getpid() and self._lease_left() > 0
 
+    def keeps_others_out(self) -> bool:
+        """Unlike holds, this is also true while a replaced holder ends its work."""
+        return bool(self.fence) and self._in_cluster and self.is_wanted()
+
     def interrupt(self) -> None:
         if conn := self._conn:
-            conn.interrupt()
+            conn.shutdown(socket.SHUT_RD)
 
     def run(self) -> None:
         self.running = True  # before the first check of is_wanted: see is_settled
@@ -1269,7 +1507,7 @@ class _Request:
         try:
             self._obtain()
             self._wake()
-            self._lose(self._keep())
+            self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
             pass
         except Exception as e:
@@ -1280,11 +1518,16 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
-        self._switch(None)
+        if not self.fence:
+            self._switch(None)
         if self._in_cluster and not self.reserved:
-            self.give_back(math.inf)
+            self.give_back(math.inf)  # the tie stays until then, because the program may end first
+            if self._conn:
+                self._conn.shutdown(socket.SHUT_RDWR)  # children may still have it open
+        self._switch(None)
         _requests.discard(self)
-        with self._anchoring:
+        with self.bequeathing:
+            self.tie.close()
             if self._anchor:
                 self._anchor.close()
         self.running = False
@@ -1309,29 +1552,104 @@ class _Request:
     def ticket(self) -> str:
         return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
 
-    def use_ticket(self, verb: str, patience: float, limit: float = 0) -> None:
+    def use_ticket(self, verb: str, patience: float, limit: float = 0, check: Callable[[], None] = lambda: None) -> _Reply:
         """Sends RESERVE, UNRESERVE, or EXTEND with a limit."""
 
         def text(conn: _Connection) -> str:
             conn.require("amounts" if limit else "pools")
-            names = " ".join(self.granted or self._call.choice.names)
+            names = " ".join(self.granted or self._names)
             return f"user {self._user(_hostname())}\nlocks {names}\ntimeout {limit}\nticket {self.ticket()}\n{verb}\n"
 
-        search = _Search(self.servers, text, final=_FINAL_ERRORS, is_lock=True)
+        search = _Search(self.servers, text, check, _FINAL_ERRORS, is_lock=True)
         conn, reply = search.run(patience)
         conn.close()
         ended_by_us = verb == "UNRESERVE" and reply.error == "stale" and search.sent > 1
         if reply.error and not ended_by_us:
             raise reply.refusal(self._call.name)
+        return reply
+
+    def unreserve(self) -> None:
+        self._narrow_to_ticket(_PATIENCE, lambda: None)
+        self.use_ticket("UNRESERVE", _PATIENCE)
+
+    def _narrow_to_ticket(self, patience: float, check: Callable[[], None]) -> None:
+        """Finds out which names of any_of are reserved. The cluster refuses a ticket that lacks a named lock."""
+        if self._call.choice.kind == "any" and len(self._names) > 1:
+            reply = self.use_ticket("RESERVE", patience, check=check)
+            reserved = tuple(name for name in self._names if name in reply.names)
+            if len(reserved) >= self.terms.names(self._call.choice, bool(reply.slots)):
+                self._names = reserved
+                if not reply.slots and not reply.numbers:  # take has counted names
+                    self.terms = self.terms._replace(take=0)
 
     def _obtain(self) -> None:
-        call, name = self._call, self._call.name
-        host = _hostname()
-        self._settings = f"user {self._user(host)}\nlocks {' '.join(call.choice.names)}\n"
+        call, host = self._call, _hostname()
+        user = f"user {self._user(host)}\n"
         self._process = f"pid {call.pid}\nhostname {host}\n{_process()}"
-        patience = _SHORT_PATIENCE if call.timeout == 0 else _PATIENCE
+        self._outers = _lockersh_holds()
+        if self.terms.secret:  # a reservation outlives its program
+            self.tie.cut()
+        patience = _SHORT_PATIENCE if call.timeout == 0 and not self.terms.once else _PATIENCE
         # Even the shortest timeout gets a free lock.
         deadline = math.inf if call.timeout == 0 else max(call.deadline, time.monotonic() + _TICK)
+        if self.terms.ticket:
+            self._narrow_to_ticket(min(patience, deadline - time.monotonic()), self._check)
+        elif call.reentrant and self._outers:
+            self._borrow(patience, deadline)
+        self._settings = f"{user}locks {' '.join(self._names)}\n"
+        if not self.lender:
+            self._take(patience, deadline)
+
+    def _borrow(self, patience: float, deadline: float) -> None:
+        """Uses an outer hold that covers the request. As in lockersh, requests with take divide its slots."""
+        holds, features = self._look_up(self._outers, patience, deadline)
+        loan = _find_loan(self._call, self._outers, holds)
+        if not loan:
+            return
+        terms, pooled = self.terms, any(loan.numbers.values())
+        if pooled and (terms.take or terms.amounts) and terms.mode != "shared":
+            if "guests" in features and not any(outer.saved for outer in self._outers):
+                self._divided, self._names = loan.outer.fence, loan.candidates
+                self.terms = terms._replace(lease=0, limit=0, newest=False)
+                return
+            _log.warning("lockerd: other calls may get the same slots of %s: the outer hold cannot be divided", self._call.name)
+        if pooled and terms.share(loan.candidates[0])[1] and not terms.amounts:
+            self.slots = loan.numbers
+        elif pooled:
+            self.numbers = loan.numbers
+        self.lender, self.terms = loan.outer, terms._replace(lease=0, limit=0)
+        self.granted, self.fence = list(loan.numbers), loan.outer.common
+
+    def _look_up(self, outers: list[_Outer], patience: float, deadline: float) -> tuple[dict[int, _Hold], list[str]]:
+        """Returns those outer holds that still exist, and the server's features. It tries the cheap list of this host first."""
+        host, fences = _hostname(), [outer.fence for outer in outers]
+
+        def text(scope: str, conn: _Connection) -> str:
+            return f"user {self._user(host)}\n{scope}{conn.ask_holds(fences)}"
+
+        for scope in (f"on_host {host}\n", ""):
+            conn, reply = _Search(self.servers, functools.partial(text, scope), self._check, ()).run(patience, deadline)
+            conn.close()
+            if len(reply.holds) == len(fences):
+                break
+        return reply.holds, conn.features
+
+    def _watch_lender(self, lender: _Outer) -> str:
+        """Returns when the outer hold has ended. lockersh ends its job at a loss, but a daemon outlives the job."""
+        question = f"user {lender.owner}\nlocks {self.granted[0]}\nSTATUS\n"
+        pause = math.inf if lender.saved else _LENDER_POLL
+        while True:
+            for seconds in _until(lambda: not self.is_wanted(), time.monotonic() + pause):
+                time.sleep(min(seconds, _TICK))
+            conn, reply = _Search(self.servers, lambda _: question, self._check, _FINAL_ERRORS).run(math.inf)
+            conn.close()
+            if reply.fence != lender.fence:  # the owner may have several holds
+                holds, _ = self._look_up([lender], math.inf, math.inf)
+                if not holds:
+                    return "unknown"
+
+    def _take(self, patience: float, deadline: float) -> None:
+        call, name = self._call, self._call.name
         reply: _Reply | None
         while True:
             try:
@@ -1365,6 +1683,11 @@ class _Request:
             raise Unavailable(f"the grant of {name} took most of its lease; use a longer lease")
         self.slots = dict(zip(reply.names, reply.slots))
         self.numbers = dict(zip(reply.names, reply.numbers))
+        if self.terms.limit and not self.terms.secret:
+            self._expires = (_lease_clock() if conn.waits_for else conn.asked) + self.terms.limit
+        if self.terms.once:
+            self._confirm_at = _lease_clock() + _CONFIRM_TIME
+        conn.outlast_exec()
         self.servers.held = reply.names[0]
         self.granted, self.fence = reply.names, reply.fence
 
@@ -1374,23 +1697,16 @@ class _Request:
 
     def _lock_text(self, conn: _Connection) -> str:
         call, terms = self._call, self.terms
-        text = f"choice {call.choice.kind}\nmode {terms.mode}\nblock {call.timeout != 0:d}\ntimeout {terms.limit}\nautounlock 1\n"
-        if pools := terms.pools():
-            conn.require("pools")
-            text += pools
-        for amount in terms.amounts:
-            conn.require("amounts")
-            text += f"amount {amount.pool} {amount.take} {amount.slots}\n"
-        if terms.newest:
+        text = f"choice {call.choice.kind}\nblock {call.timeout != 0:d}\nautounlock 1\n{terms.settings(conn)}"
+        if terms.newest or terms.once:
             text += f"age {_lease_clock() - call.began:.3f}\n"
-        if terms.lease:
-            text += f"lease {math.ceil(terms.lease * 1000) / 1000:.3f}\n"
-        if terms.priority:
-            if "priority" not in conn.features:
-                raise _Refusal("it is too old for priorities; upgrade it")
-            text += f"priority {terms.priority}\n"
-        if self._inside:
-            text += f"deadlock warn\ninside {' '.join(f'{r.fence}:{r.id}' for r in self._inside)}\n"
+        if self._divided:
+            conn.require("guests")
+            text += f"divide {self._divided}\n"
+        inside = [f"{o.fence}:{o.request}" for o in self._outers] + [f"{r.fence}:{r.id}" for r in reversed(self._inside)]
+        if inside:
+            text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
+        text += self.tie.setting(conn)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
@@ -1410,7 +1726,7 @@ class _Request:
                 self._check()
                 while reply := conn.read():
                     if reply.kind == "deadlock":
-                        raise Deadlock(f"deadlock: {reply.text}; take the locks with all_of, or always in the same order")
+                        self._on_cycle(reply.text)
                     if reply.kind == "status":
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
@@ -1447,6 +1763,17 @@ class _Request:
             if probe:
                 probe.close()
 
+    def _on_cycle(self, cycle: str) -> None:
+        """A wait with a timeout goes on, because a job may queue its own next run and then end."""
+        advice = "take the locks with all_of, or always in the same order"
+        if self._outers:
+            advice = "this program runs under lockersh: use that hold with reentrant=True, or take all locks in one step"
+        if self._call.deadline == math.inf:
+            raise Deadlock(f"deadlock: {cycle}; {advice}")
+        if not self._warned:
+            self._warned = True
+            _log.warning("lockerd: deadlock until the timeout: %s; %s", cycle, advice)
+
     def _suspect(self, conn: _Connection) -> None:
         """Notes a late answer. The timeout grows, so that the clients of a slow cluster do not add to its load."""
         _note_failure(conn.address)
@@ -1462,19 +1789,25 @@ class _Request:
         """Returns how long the hold is reliable. The last quarter of a lease is for the program to stop its work."""
         return self._renewed + self.terms.lease * 0.75 - _lease_clock() if self.terms.lease else math.inf
 
+    def _renewal(self, conn: _Connection) -> str:
+        tied = self.tie.setting(conn)
+        conn.outlast_exec()
+        return f"{self._settings}{self._process}autounlock 1\n{tied}fence {self.fence}\nRENEW\n"
+
     def _keep(self) -> str:
         """Stays connected to the cluster until the hold is lost, and returns the cause."""
-        renewal = f"{self._settings}fence {self.fence}\nRENEW\n"
         interval = self.terms.lease / 4 or math.inf
 
         def check() -> None:
             self._check()
             if self._lease_left() <= 0:
                 raise Lost
+            if _lease_clock() >= self._expires:  # a holder that is cut off gets no notice
+                self._report("limit")
 
         try:
-            while not (cause := self._conn and self._watch(self._conn, renewal, interval, check)):
-                search = _Search(self.servers, lambda _: renewal, check)
+            while not (cause := self._conn and self._watch(self._conn, interval, check)):
+                search = _Search(self.servers, self._renewal, check)
                 conn, reply = search.run(math.inf)
                 self._switch(conn)
                 if not reply.locked or reply.fence != self.fence:
@@ -1488,7 +1821,7 @@ class _Request:
             return "lease"
         return cause
 
-    def _watch(self, conn: _Connection, renewal: str, interval: float, check: Callable[[], None]) -> str:
+    def _watch(self, conn: _Connection, interval: float, check: Callable[[], None]) -> str:
         """Pings and renews on one connection. Returns the cause of a loss, or "" if the server fails."""
         heard, pending = _lease_clock(), False
         try:
@@ -1510,15 +1843,17 @@ class _Request:
                 if leave:
                     return ""
                 now, renew = _lease_clock(), self._renewed + interval
+                if self._renewed < self._confirm_at:
+                    renew = min(renew, self._confirm_at)
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
                 due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
                 if now < due:
-                    _poll([conn], min(due - now, self._lease_left()))
+                    _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
                     return ""
                 else:
-                    conn.send(renewal if now >= renew else "PING\n")
+                    conn.send(self._renewal(conn) if now >= renew else "PING\n")
                     pending = True
         except OSError:
             self._drop(conn)
@@ -1548,6 +1883,10 @@ class _Request:
                 self.use_ticket("UNRESERVE", patience)
             return
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
+        if self._first.status is not None:
+            target += f"\nexit {self._first.status}"
+        elif self.terms.once and not self._first.fence:  # the work has never begun, so another host must do it
+            target += "\nexit none"
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
         conn.close()
@@ -1556,15 +1895,41 @@ class _Request:
             self.cause = conn.cause or "unknown"
             self.lost.set()
 
-    def anchor(self) -> _Connection | None:
+    def bequeath(self) -> list[int]:
+        """Returns the descriptors with which a new child keeps the hold."""
+        with self.bequeathing:
+            if self not in _requests:
+                return []
+            tie = self.tie.share(self._conn)
+            if time.monotonic() < self._next_anchor:
+                return [tie]
+            try:
+                anchor = self._get_anchor()
+                if anchor:
+                    return [tie, anchor.socket.fileno()]
+            except Error as e:
+                _log.warning("lockerd: child processes may not keep the lock %s: %s", self.granted[0], e)
+            self._next_anchor = time.monotonic() + _PATIENCE
+            return [tie]
+
+    def descriptor(self) -> int:
+        """Like bequeath, for a child that gets only one descriptor."""
+        with self.bequeathing:
+            if self not in _requests:
+                raise Error(f"the lock {self._call.name} is not held")
+            anchor = None if self.lender else self._get_anchor()
+            if not anchor:
+                return self.tie.share(self._conn)
+            self.tie.cut()
+            return anchor.socket.fileno()
+
+    def _get_anchor(self) -> _Connection | None:
         """Returns a connection that keeps the hold while any process has it open, or None if this host has no node."""
-        with self._anchoring:
-            if self._anchor and not self._anchor.is_alive():
-                self._anchor.close()
-                self._anchor = None
-            if not self._anchor and self in _requests:
-                self._anchor = self._ask_anchor()
-            return self._anchor
+        if self._anchor and not self._anchor.is_alive():
+            self._anchor.close()
+            self._anchor = None
+        self._anchor = self._anchor or self._ask_anchor()
+        return self._anchor
 
     def _ask_anchor(self) -> _Connection | None:
         """A node of another host refuses ANCHOR, but names the ports of this host's node."""
@@ -1586,25 +1951,25 @@ class _Request:
 
 @atexit.register
 def _finish_releases() -> None:
-    """On a host without a node, the end of the process would not make up for a missing UNLOCK."""
+    """On a host without a node, the end of the process frees a lock only after a while, or never."""
     for _ in _until(lambda: all(map(_Request.is_settled, _requests.copy())), time.monotonic() + _SHORT_PATIENCE):
         time.sleep(0.01)
 
 
 # ---- _children.py: Child processes, which keep the locks of a killed parent.
 
+_MAX_PASSED = 100  # holds for one worker; each has two descriptors, and a fork server takes about 250
+
 _inherited: list[_Request] = []  # the requests of the parent process, whose anchors must stay open
 
 
+def _held_requests() -> list[_Request]:
+    return [request for request in _requests.copy() if request.keeps_others_out()]
+
+
 def _before_fork() -> None:
-    for request in _requests.copy():
-        if request.holds() and request.is_wanted() and time.monotonic() >= request.next_anchor:
-            try:
-                if request.anchor():
-                    continue
-            except Error as e:
-                _log.warning("lockerd: forked children will not keep the lock %s: %s", request.granted[0], e)
-            request.next_anchor = time.monotonic() + _PATIENCE
+    for request in _held_requests():
+        request.bequeath()
 
 
 def _after_fork_in_child() -> None:
@@ -1614,7 +1979,43 @@ def _after_fork_in_child() -> None:
         _connections.pop().socket.close()
 
 
+class _Bequest:
+    """Passes the descriptors of all holds to a worker of "spawn" or "forkserver".
+
+    These methods do not fork the holder, and have no hook. But they pickle the configuration of the
+    current process for each worker, and this object is part of it. The worker gets a plain list, so it
+    need not import this module.
+    """
+
+    def __reduce__(self) -> tuple[object, ...]:
+        worker = multiprocessing.context.get_spawning_popen()
+        requests = _held_requests() if worker else []
+        if len(requests) > _MAX_PASSED:
+            _log.warning(
+                "lockerd: a new worker will keep only %d of %d locks if this process is killed", _MAX_PASSED, len(requests)
+            )
+        for request in requests[_MAX_PASSED:]:
+            request.tie.cut()
+        passed = []
+        for request in requests[:_MAX_PASSED]:
+            with request.bequeathing:  # another thread may release the lock before the worker starts
+                for descriptor in map(os.dup, request.bequeath()):
+                    weakref.finalize(worker, os.close, descriptor)
+                    passed.append(multiprocessing.reduction.DupFd(descriptor))
+        return list, (passed,)
+
+
+def _watch_workers() -> None:
+    """Each acquire repeats this, because a worker replaces its configuration after its imports."""
+    config = getattr(multiprocessing.current_process(), "_config", None)
+    if config is None:
+        _log.warning("lockerd: in this Python, only forked workers keep the lock of a killed holder; run it under lockersh")
+    elif os.name == "posix":
+        config[__name__] = _Bequest()
+
+
 def _watch_children() -> None:
+    _watch_workers()
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
 
@@ -1883,12 +2284,15 @@ class _Use:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
-        self.call = _Call(lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid)
+        self.call = _Call(
+            lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid, lock._reentrant
+        )
         self.serial = next(_serials)
         self.block: _Block | None = None
         self.request: _Request | None = None
         self.fence = 0  # set when acquire succeeds
         self.ended = False
+        self.status: int | None = None  # the exit status of the work
         self._turns, self._blocks_thread = lock._turns, blocks_thread
         self._sleepers: list[Callable[[], object]] = []
 
@@ -1941,11 +2345,12 @@ class _Use:
     def acquiring(self) -> Iterator[float]:
         self._arrive()
         if not (self.lock._reentrant and self._reenter()):
-            inside = self._outer_holds()
+            inside = self._enclosing_holds()
             yield from _until(lambda: self.ended or self._turns.first() is self, self.call.deadline)
             if not self.ended:
                 if self._turns.first() is not self:
                     self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
+                _watch_workers()
                 request = self.request = _Request(self, inside)
                 _thread.start_new_thread(request.run, ())  # unlike Thread.start, this is atomic
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
@@ -2041,7 +2446,7 @@ class _Use:
             return True
         return outer.terms.mode == terms.mode != "exclusive"
 
-    def _outer_holds(self) -> list[_Request]:
+    def _enclosing_holds(self) -> list[_Request]:
         """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
         name, inside = self.lock.name, []
         first = self._turns.first()
@@ -2051,6 +2456,8 @@ class _Use:
             return []
         enough = any if self.choice.kind == "all" else all
         for outer, request in self._holds():
+            if request.lender:  # the cluster judges the hold of lockersh
+                continue
             in_the_way = not self._shares_with(request) and enough([n in request.granted for n in self.choice.names])
             if self._stalls(outer):
                 if in_the_way:
@@ -2123,7 +2530,7 @@ class _Turns:
         granted = [use for use in granted if use.caller is caller] or granted
         return granted[-1].request if granted else None
 
-    def leave(self) -> _Block | None:
+    def leave(self, status: int) -> _Block | None:
         """Returns the block that __exit__ ends: the one that _Exit has marked, the caller's last, or the holder's."""
         caller, blocks = _caller(), self.open_blocks()
         marked = [b for b in blocks if b.leaving and b.caller is caller]
@@ -2132,8 +2539,11 @@ class _Turns:
         found = marked or [b for b in blocks if b.caller is caller] or [b for b in blocks if b.use and b.use.fence]
         if not found:
             return None
-        found[-1].leave()
-        return found[-1]
+        block = found[-1]
+        block.leave()
+        if block.use and not block.use.ended:
+            block.use.status = status
+        return block
 
     def to_release(self) -> _Use | None:
         """Returns the use that release() ends: the caller's own, or else that of another thread."""
@@ -2159,6 +2569,14 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Self = TypeVar("_Self", bound="Lock")
 
 
+class Reservation(NamedTuple):
+    """The result of Lock.reserve. The fields have the same meaning as in Lock."""
+
+    granted: tuple[str, ...]
+    slots: tuple[int, ...]
+    fence: int
+
+
 class Lock:
     """A lock of a lockerd cluster, for "with", for "async with", or as a decorator.
 
@@ -2180,7 +2598,10 @@ class Lock:
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
-    reentrant: if the thread or task already holds the lock, use that hold.
+    hold_limit: the hold is lost so many seconds after its grant.
+    once: raise Skipped if another run with once began at most so many seconds ago, or begins during the wait.
+    once_retry: with once, only a run that has succeeded counts.
+    reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
     servers: addresses to use instead of IPCLOCKER_HOST and client.toml.
     """
 
@@ -2202,6 +2623,9 @@ class Lock:
         replace: float | None = None,
         reason: str = "",
         ticket: str | None = None,
+        hold_limit: float | None = None,
+        once: float | None = None,
+        once_retry: bool = False,
     ) -> None:
         _check_timeout(timeout)
         amounts: tuple[_Amount, ...] = ()
@@ -2210,6 +2634,8 @@ class Lock:
             name = _with_pools(name, amounts)
         if shared and slots is not None:
             raise ValueError("shared and slots exclude each other")
+        if once and reentrant:
+            raise ValueError("once and reentrant exclude each other")
         if lease is not None and not _MIN_LEASE <= lease <= 1e9:
             raise ValueError(f"the lease must be None or from {_MIN_LEASE} to 1e9 seconds, not {lease!r}")
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
@@ -2219,7 +2645,7 @@ class Lock:
             raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
         self._terms = _Terms(
             mode,
-            float(lease or 0),
+            _duration("the lease", lease),
             _whole("priority", priority, -10000, 10000),
             user,
             take=0 if take is None else _whole("take", take, 1, _MAX_TAKE),
@@ -2228,6 +2654,9 @@ class Lock:
             reason=_encode(re.sub("[\x00-\x1f\x7f]", " ", reason))[:_MAX_REASON].decode("utf-8", "ignore"),
             ticket="" if ticket is None else _ticket(ticket),
             amounts=amounts,
+            limit=_duration("hold_limit", hold_limit),
+            once=_duration("once", once),
+            retry=bool(once_retry),
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
@@ -2284,7 +2713,7 @@ class Lock:
         return request.lost if request else self._turns.last_lost
 
     def acquire(self, *, timeout: float | None = None) -> int:
-        """Takes the lock, and returns the fence. Raises Busy, Deadlock, Unavailable or Error.
+        """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.
 
         A timeout replaces the Lock's own. After any exception, the request is withdrawn.
         """
@@ -2309,47 +2738,50 @@ class Lock:
                 await use.run_async(use.withdrawing(e))
             raise
 
-    def release(self) -> None:
+    def release(self, *, status: int | None = None) -> None:
         """Releases the lock, if this process took it. Raises Lost if the hold had ended before.
 
+        status is the exit status of the work, for the history and once_retry. A with statement reports its own.
         If the Lock is not held, but another thread waits in acquire(), that call fails.
         After Unavailable or an interruption, the release goes on in the background.
         """
-        if use := self._turns.to_release():
+        use = self._to_release(status)
+        if use:
             use.ended = True
             use.run(use.releasing())
 
-    async def release_async(self) -> None:
+    async def release_async(self, *, status: int | None = None) -> None:
         """Like release, for asyncio. If the task is cancelled, the release goes on."""
-        if use := self._turns.to_release():
+        use = self._to_release(status)
+        if use:
             use.ended = True
             await use.run_async(use.releasing())
 
-    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> None:
+    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> Reservation:
         """Waits like acquire, and takes the lock without a process, until unreserve or for limit seconds.
 
         keep must store the ticket that it gets, or pass it on. Only then does the reservation become
         independent of this process. After any exception, the reservation is ended.
         """
-        if self._terms.ticket or self._terms.lease:
-            raise ValueError("a reservation can have neither a ticket nor a lease")
-        if limit is not None and not 0 < limit <= 1e9:
-            raise ValueError(f"the limit must be None, or above 0 and at most 1e9 seconds, not {limit!r}")
+        if self._terms.ticket or self._terms.lease or self._terms.once:
+            raise ValueError("a reservation can have neither a ticket nor a lease, and cannot run once")
+        limit = _duration("the limit", limit) or self._terms.limit
         taker = copy.copy(self)
-        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=float(limit or 0), lease=_RESERVE_LEASE)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE)
         taker._on_lost, taker._reentrant = None, False
         with taker:
             request = cast(_Request, taker._turns.grant())
             keep(request.ticket())
             _Background(lambda: request.use_ticket("RESERVE", _PATIENCE)).result()
             request.reserved = True
+            return Reservation(taker.granted, taker.slots, request.fence)
 
     def unreserve(self) -> None:
         """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
         request = _Request(_Use(self, None, blocks_thread=True), [])
-        _Background(lambda: request.use_ticket("UNRESERVE", _PATIENCE)).result()
+        _Background(request.unreserve).result()
 
     def extend(self, limit: float) -> None:
         """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
@@ -2363,10 +2795,7 @@ class Lock:
         request = self._turns.grant()
         if not request or not request.holds():
             raise Error(f"the lock {self.name} is not held")
-        anchor = _Background(request.anchor).result()
-        if not anchor:
-            raise Error(f"child processes cannot keep the lock {self.name}: no node watches this host; run an agent here")
-        return anchor.socket.fileno()
+        return _Background(request.descriptor).result()
 
     def __enter__(self: _Self) -> _Self:
         block = _TrackedExit.new_block(self, _calling_frame())
@@ -2379,7 +2808,7 @@ class Lock:
             raise
 
     def __exit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
-        block = self._turns.leave()
+        block = self._turns.leave(_exit_status(value))
         try:
             self.release()
         except Error:
@@ -2403,7 +2832,7 @@ class Lock:
             raise
 
     async def __aexit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
-        block = self._turns.leave()
+        block = self._turns.leave(_exit_status(value))
         try:
             if kind is not GeneratorExit:
                 await self.release_async()
@@ -2436,18 +2865,34 @@ class Lock:
         wrapper = generator if inspect.isgeneratorfunction(function) else plain
         return cast(_Function, functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper))
 
+    def _to_release(self, status: int | None) -> _Use | None:
+        use = self._turns.to_release()
+        if use and status is not None:
+            use.status = _exit_status(SystemExit(status))
+        return use
+
     def _wish(self) -> Choice:
         return self._choice or any_of(self.name)
+
+
+def _exit_status(exception: object) -> int:
+    """Returns the status of a program that ends with this exception, or without one."""
+    if exception is None or isinstance(exception, GeneratorExit):  # the consumer of a generator needs no more
+        return 0
+    if isinstance(exception, SystemExit):
+        code = 0 if exception.code is None else exception.code
+        return int(code) if isinstance(code, int) and 0 <= code <= 255 else 1
+    return 130 if isinstance(exception, KeyboardInterrupt) else 1
 
 
 # ---- __init__.py: A client of lockerd for Python 3.8 and newer. It needs only the standard library.
 
 # The client has four layers. Each imports only from itself and from those below it:
 #
-#   _lock, _uses, _blocks, _barrier          what the program wants; runs in the program's threads
-#   _children, _request, _terms              one thread for each request, which makes the cluster agree with that
-#   _search, _connection                     finding a server, and the wire protocol
-#   _config, _toml, _host, _times, _errors   the configuration
+#   _lock, _uses, _blocks, _barrier             what the program wants; runs in the program's threads
+#   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
+#   _search, _connection                        finding a server, and the wire protocol
+#   _config, _toml, _host, _times, _errors      the configuration
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is
@@ -2465,6 +2910,8 @@ __all__ = [
     "Lock",
     "Lost",
     "Replaced",
+    "Reservation",
+    "Skipped",
     "Stale",
     "Unavailable",
     "Waited",

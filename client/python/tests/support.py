@@ -107,13 +107,13 @@ class Case(unittest.TestCase):
 class Relay:
     """Another address of the node. While it hangs, it delivers nothing, not even the end of a connection."""
 
-    def __init__(self, hang_at=None, delay=lambda: 0):
+    def __init__(self, hang_at=None, delay=lambda: 0, path=None):
         self.running = threading.Event()
         self.running.set()
         self.accepted = self.finished = 0
         self._hang_at, self._delay = hang_at, delay
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._listener = socket.create_server(path, family=socket.AF_UNIX) if path else socket.create_server(("127.0.0.1", 0))
+        self.address = path or f"127.0.0.1:{self._listener.getsockname()[1]}"
         in_thread(self._accept)
 
     def close(self):

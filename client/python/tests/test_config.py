@@ -46,6 +46,13 @@ class Config(unittest.TestCase):
         self.assertEqual(self.servers(), ["/socket"])
         self.assertEqual(self.servers("option:1"), [("option", 1)])
 
+    def test_user_from_a_directory_has_a_name_and_a_home(self) -> None:
+        self.own.write_text('servers = "own:1"')
+        entry = mock.Mock(pw_name="ann lee", pw_dir=os.environ["HOME"])
+        os.environ["HOME"] = "/"
+        with mock.patch("pwd.getpwuid", return_value=entry):  # the C library asks NSS
+            self.assertEqual((self.servers(), private("_user_name")()), ([("own", 1)], "ann_lee"))
+
     def test_deep_keys_are_refused(self) -> None:
         self.own.write_text("[lockersh" + ".a" * 9000 + "]")
         self.assertRaisesRegex(ValueError, "line 1: keys are nested", self.servers)

@@ -1,6 +1,8 @@
 import asyncio
 import contextlib
+import os
 import pickle
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -51,6 +53,21 @@ class Options(Case):
             self.assertRaises(Busy, Lock(self.name, 0).acquire)
         self.assertRaises(Stale, lock.acquire)
         self.await_table()
+
+    def test_reservation_of_any_board_works_with_the_same_names(self) -> None:
+        a, b, c = (self.name + letter for letter in "abc")
+        for take, boards in ((None, (b,)), (2, (b, c))):
+            tickets = []
+            with Lock(a):
+                self.assertEqual(Lock(any_of(a, b, c), take=take).reserve(tickets.append).granted, boards)
+            for others in (any_of(a, a + "2"), all_of(a, b)):
+                self.assertRaises(Stale, Lock(others, ticket=tickets[0]).acquire)
+                self.assertRaises(Stale, Lock(others, ticket=tickets[0]).unreserve)
+            with Lock(any_of(a, b, c), take=take, ticket=tickets[0]) as lock:
+                self.assertEqual(lock.granted, boards)
+            lock.extend(600)
+            lock.unreserve()
+            self.assertEqual(self.table(), [])
 
     def test_any_of_and_all_of(self):
         a, b = self.name + "a", self.name + "b"
@@ -324,6 +341,24 @@ class Processes(Case):
             import subprocess
             with lockerd.Lock(name) as lock:
                 subprocess.run("echo working; read x", shell=True, pass_fds=[lock.fileno()])""")
+
+    def test_unforked_workers_keep_the_lock_of_a_killed_holder(self) -> None:
+        for method in ("spawn", "forkserver"):
+            with self.subTest(method):
+                holder = self.program(f"""
+                    with lockerd.Lock(name):
+                        import multiprocessing
+                        work = "import os, time; print(os.getpid(), flush=True); time.sleep({PATIENCE})"
+                        with multiprocessing.get_context({method!r}).Pool(1) as pool:
+                            pool.apply(exec, [work])""")
+                worker = int(holder.stdout.readline())
+                holder.kill()
+                holder.wait()
+                try:
+                    self.assertRaises(Busy, Lock(self.name, 1.5).acquire)
+                finally:
+                    os.kill(worker, signal.SIGKILL)
+                self.await_table()
 
     def test_child_can_take_the_lock_after_the_parent(self):
         program = self.program("""

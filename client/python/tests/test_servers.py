@@ -1,8 +1,10 @@
 """Servers that hang at a chosen point of the conversation."""
 
+import contextlib
 import random
 import socket
 import socketserver
+import tempfile
 import time
 from unittest import mock
 
@@ -93,9 +95,10 @@ class Servers(Case):
 
         class CutOff(socketserver.StreamRequestHandler):
             def handle(self):
-                for line in self.rfile:
-                    if answer := answers.get(line.decode().strip()):
-                        self.wfile.write(f"{answer}\n".encode())
+                with contextlib.suppress(ConnectionResetError):
+                    for line in self.rfile:
+                        if answer := answers.get(line.decode().strip()):
+                            self.wfile.write(f"{answer}\n".encode())
 
         with socketserver.ThreadingTCPServer(("127.0.0.1", 0), CutOff) as server:
             in_thread(lambda: server.serve_forever(0.02))
@@ -151,6 +154,22 @@ class Servers(Case):
             return time.sleep(10 * PATIENCE) if host == b"slow.invalid" else real(host, *args, **kwargs)
 
         with mock.patch("socket.getaddrinfo", lookup), Lock(self.name, PATIENCE, servers=["slow.invalid", NODE]):
+            self.assertEqual(self.table(), ["hold"])
+
+    def test_address_families_alternate(self) -> None:
+        found = [(socket.AF_INET6, 0, 0, "", (f"2001:db8::{n}", 1, 0, 0)) for n in (1, 2, 3)]
+        name = private("_Name")(("locks.invalid", 1))
+        with mock.patch("socket.getaddrinfo", return_value=[*found, (socket.AF_INET, 0, 0, "", ("192.0.2.1", 1))]):
+            name.refresh()
+            name.lookup.result()
+        self.assertEqual([host for host, _ in name.addresses], ["2001:db8::1", "192.0.2.1", "2001:db8::2", "2001:db8::3"])
+
+    @tuned(_HOME_PAUSE=0.2)
+    def test_holder_moves_to_the_socket_of_its_host_when_that_appears(self) -> None:
+        server = self.relay()
+        with tempfile.TemporaryDirectory(dir="/tmp") as folder, Lock(self.name, servers=[f"{folder}/s", server.address]):
+            self.relay(path=f"{folder}/s")
+            wait_for(lambda: server.finished == server.accepted)
             self.assertEqual(self.table(), ["hold"])
 
     def test_server_of_ipc_locker_is_refused(self):

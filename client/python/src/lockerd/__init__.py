@@ -9,10 +9,10 @@ IPCLOCKER_HOST or client.toml. See docs/clients.md.
 
 # The client has four layers. Each imports only from itself and from those below it:
 #
-#   _lock, _uses, _blocks, _barrier          what the program wants; runs in the program's threads
-#   _children, _request, _terms              one thread for each request, which makes the cluster agree with that
-#   _search, _connection                     finding a server, and the wire protocol
-#   _config, _toml, _host, _times, _errors   the configuration
+#   _lock, _uses, _blocks, _barrier             what the program wants; runs in the program's threads
+#   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
+#   _search, _connection                        finding a server, and the wire protocol
+#   _config, _toml, _host, _times, _errors      the configuration
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is
@@ -22,8 +22,8 @@ IPCLOCKER_HOST or client.toml. See docs/clients.md.
 
 from ._barrier import Waited, wait
 from ._children import _watch_children
-from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, Stale, Unavailable
-from ._lock import Lock
+from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, Skipped, Stale, Unavailable
+from ._lock import Lock, Reservation
 from ._terms import Choice, all_of, any_of
 
 __all__ = [
@@ -35,6 +35,8 @@ __all__ = [
     "Lock",
     "Lost",
     "Replaced",
+    "Reservation",
+    "Skipped",
     "Stale",
     "Unavailable",
     "Waited",

@@ -2,28 +2,54 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import itertools
+import json
 import os
 import re
 import selectors
 import socket
+import struct
 import threading
 import time
-from typing import Any, cast
+from typing import Any, NamedTuple, Sequence, cast
 
 from ._config import _Address, _Cluster, _subject
-from ._errors import Cancelled, Error, Replaced, Stale
+from ._errors import Cancelled, Error, Replaced, Skipped, Stale
 from ._times import _TICK, _lease_clock
 
-_MAX_LINE = 1 << 16
+_MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
 _MAX_NAMES = 64
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
-_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "stale")
+_FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
 _connections: set[_Connection] = set()  # the connections that the child of a fork closes
 
 
 class _Refusal(OSError):
     """A server answers, but this client cannot use it until somebody changes the set-up."""
+
+
+class _Hold(NamedTuple):
+    """A line of the answer to HOLDS."""
+
+    fence: int
+    owner: str
+    modes: dict[str, str]  # by lock
+    numbers: dict[str, list[int]]  # likewise
+
+
+def _parse_hold(text: str) -> _Hold:
+    try:
+        hold = json.loads(text)
+        locks, numbers = hold["locks"], hold.get("numbers", [])
+        modes = hold.get("modes") or [hold["mode"]] * len(locks)
+        takes = hold.get("takes") or [len(numbers) // len(locks)] * len(locks)
+        rest = iter(numbers)
+        parts = {name: list(itertools.islice(rest, takes[i])) for i, name in enumerate(locks)}
+        return _Hold(int(hold["fence"]), hold["owner"], dict(zip(locks, modes)), parts)
+    except (ArithmeticError, LookupError, RecursionError, TypeError, ValueError):
+        raise OSError("the server sent an invalid description of a hold") from None
 
 
 class _Reply:
@@ -40,10 +66,13 @@ class _Reply:
         self.numbers: list[list[int]] = []  # likewise
         self.behind = False  # owner is a waiter
         self.cancelled_by = ""
+        self.holds: dict[int, _Hold] = {}  # by fence
 
     def refusal(self, name: str) -> Error:
         if self.cancelled_by:
             return Cancelled(f"the request for {name} was cancelled by {self.cancelled_by}")
+        if self.error == "skipped":
+            return Skipped(f"the work under {name} is skipped: {self.text.partition(' ')[2]}")
         kind = {"replaced": Replaced, "stale": Stale}.get(self.error, Error)
         return kind(f"the server refuses the lock {name}: {self.text}")
 
@@ -66,22 +95,50 @@ class _Connection:
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._status = _Reply()
         self._connected = self._secured = self._is_lockerd = self._greeted = False
+        self._tied = False
+        self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
         self.socket = _connect(address)
         _connections.add(self)
 
     def close(self) -> None:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
+        if self._tied:
+            self.reset_at_close()
         self.socket.close()  # this sends no close_notify, which would end an anchor for all processes
         if locked:
             self._closing.release()
         _connections.discard(self)
 
-    def interrupt(self) -> None:
-        """Wakes the thread that polls this connection."""
+    def tie(self) -> str:
+        """Returns the setting "tied". From now on, close() resets the connection."""
+        self._tied = True
+        return f"tied {_show(self.socket.getsockname()[:2])} {_show(self.socket.getpeername()[:2])}\n"
+
+    def reset_at_close(self) -> None:
+        """Makes the last close a reset, in any process."""
+        with contextlib.suppress(OSError):  # the connection has ended
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    def outlast_exec(self) -> None:
+        """A process goes on after an exec, so its tied connection must stay open."""
+        if self._tied:
+            self.socket.set_inheritable(True)
+
+    def duplicate(self) -> int | None:
+        with self._closing:
+            return os.dup(self.socket.fileno()) if self.socket.fileno() >= 0 else None
+
+    def ask_holds(self, fences: Sequence[int]) -> str:
+        """Returns the verbs whose reply has the holds with these fences. The pong marks the end of the list."""
+        self._sought = fences
+        return "HOLDS\nPING\n"
+
+    def shutdown(self, how: int) -> None:
+        """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
         with self._closing:
             try:
-                socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+                socket.socket.shutdown(self.socket, how)
             except OSError as e:
                 if e.errno is None:  # it comes from a signal handler
                     raise
@@ -137,6 +194,12 @@ class _Connection:
                 raise (_Refusal if status.error in _FINAL_ERRORS else OSError)(status.text)
         elif not self._greeted:
             pass
+        elif word == "hold" and self._sought:
+            hold = _parse_hold(text)
+            if hold.fence in self._sought:
+                status.holds[hold.fence] = hold
+        elif word == "pong" and self._sought:
+            return status
         elif word in ("pong", "anchored", "deadlock", "process"):
             return _Reply(word, _printable(text))
         elif word == "print_waiting":

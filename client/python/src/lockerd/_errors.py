@@ -31,6 +31,10 @@ class Replaced(Error):
     """A newer request with newest or replace has come."""
 
 
+class Skipped(Error):
+    """With once: another run does the work."""
+
+
 class Stale(Error):
     """The reservation of the ticket has ended, or is for another lock."""
 

@@ -7,7 +7,7 @@ import functools
 import os
 import re
 import threading
-from typing import TYPE_CHECKING, Any, Callable, Sequence, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence, TypeVar, cast
 
 from ._blocks import _Block, _calling_frame, _TrackedExit
 from ._config import _find_cluster
@@ -16,11 +16,19 @@ from ._errors import Error
 from ._request import _Request
 from ._search import _Background
 from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _Terms, _ticket, _whole, _with_pools, any_of
-from ._times import _MIN_LEASE, _PATIENCE, _RESERVE_LEASE, _check_timeout
+from ._times import _MIN_LEASE, _PATIENCE, _RESERVE_LEASE, _check_timeout, _duration
 from ._uses import _Turns, _Use
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Self = TypeVar("_Self", bound="Lock")
+
+
+class Reservation(NamedTuple):
+    """The result of Lock.reserve. The fields have the same meaning as in Lock."""
+
+    granted: tuple[str, ...]
+    slots: tuple[int, ...]
+    fence: int
 
 
 class Lock:
@@ -44,7 +52,10 @@ class Lock:
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
-    reentrant: if the thread or task already holds the lock, use that hold.
+    hold_limit: the hold is lost so many seconds after its grant.
+    once: raise Skipped if another run with once began at most so many seconds ago, or begins during the wait.
+    once_retry: with once, only a run that has succeeded counts.
+    reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
     servers: addresses to use instead of IPCLOCKER_HOST and client.toml.
     """
 
@@ -66,6 +77,9 @@ class Lock:
         replace: float | None = None,
         reason: str = "",
         ticket: str | None = None,
+        hold_limit: float | None = None,
+        once: float | None = None,
+        once_retry: bool = False,
     ) -> None:
         _check_timeout(timeout)
         amounts: tuple[_Amount, ...] = ()
@@ -74,6 +88,8 @@ class Lock:
             name = _with_pools(name, amounts)
         if shared and slots is not None:
             raise ValueError("shared and slots exclude each other")
+        if once and reentrant:
+            raise ValueError("once and reentrant exclude each other")
         if lease is not None and not _MIN_LEASE <= lease <= 1e9:
             raise ValueError(f"the lease must be None or from {_MIN_LEASE} to 1e9 seconds, not {lease!r}")
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
@@ -83,7 +99,7 @@ class Lock:
             raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
         self._terms = _Terms(
             mode,
-            float(lease or 0),
+            _duration("the lease", lease),
             _whole("priority", priority, -10000, 10000),
             user,
             take=0 if take is None else _whole("take", take, 1, _MAX_TAKE),
@@ -92,6 +108,9 @@ class Lock:
             reason=_encode(re.sub("[\x00-\x1f\x7f]", " ", reason))[:_MAX_REASON].decode("utf-8", "ignore"),
             ticket="" if ticket is None else _ticket(ticket),
             amounts=amounts,
+            limit=_duration("hold_limit", hold_limit),
+            once=_duration("once", once),
+            retry=bool(once_retry),
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
@@ -148,7 +167,7 @@ class Lock:
         return request.lost if request else self._turns.last_lost
 
     def acquire(self, *, timeout: float | None = None) -> int:
-        """Takes the lock, and returns the fence. Raises Busy, Deadlock, Unavailable or Error.
+        """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.
 
         A timeout replaces the Lock's own. After any exception, the request is withdrawn.
         """
@@ -173,47 +192,50 @@ class Lock:
                 await use.run_async(use.withdrawing(e))
             raise
 
-    def release(self) -> None:
+    def release(self, *, status: int | None = None) -> None:
         """Releases the lock, if this process took it. Raises Lost if the hold had ended before.
 
+        status is the exit status of the work, for the history and once_retry. A with statement reports its own.
         If the Lock is not held, but another thread waits in acquire(), that call fails.
         After Unavailable or an interruption, the release goes on in the background.
         """
-        if use := self._turns.to_release():
+        use = self._to_release(status)
+        if use:
             use.ended = True
             use.run(use.releasing())
 
-    async def release_async(self) -> None:
+    async def release_async(self, *, status: int | None = None) -> None:
         """Like release, for asyncio. If the task is cancelled, the release goes on."""
-        if use := self._turns.to_release():
+        use = self._to_release(status)
+        if use:
             use.ended = True
             await use.run_async(use.releasing())
 
-    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> None:
+    def reserve(self, keep: Callable[[str], object], limit: float | None = None) -> Reservation:
         """Waits like acquire, and takes the lock without a process, until unreserve or for limit seconds.
 
         keep must store the ticket that it gets, or pass it on. Only then does the reservation become
         independent of this process. After any exception, the reservation is ended.
         """
-        if self._terms.ticket or self._terms.lease:
-            raise ValueError("a reservation can have neither a ticket nor a lease")
-        if limit is not None and not 0 < limit <= 1e9:
-            raise ValueError(f"the limit must be None, or above 0 and at most 1e9 seconds, not {limit!r}")
+        if self._terms.ticket or self._terms.lease or self._terms.once:
+            raise ValueError("a reservation can have neither a ticket nor a lease, and cannot run once")
+        limit = _duration("the limit", limit) or self._terms.limit
         taker = copy.copy(self)
-        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=float(limit or 0), lease=_RESERVE_LEASE)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE)
         taker._on_lost, taker._reentrant = None, False
         with taker:
             request = cast(_Request, taker._turns.grant())
             keep(request.ticket())
             _Background(lambda: request.use_ticket("RESERVE", _PATIENCE)).result()
             request.reserved = True
+            return Reservation(taker.granted, taker.slots, request.fence)
 
     def unreserve(self) -> None:
         """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
         request = _Request(_Use(self, None, blocks_thread=True), [])
-        _Background(lambda: request.use_ticket("UNRESERVE", _PATIENCE)).result()
+        _Background(request.unreserve).result()
 
     def extend(self, limit: float) -> None:
         """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
@@ -227,10 +249,7 @@ class Lock:
         request = self._turns.grant()
         if not request or not request.holds():
             raise Error(f"the lock {self.name} is not held")
-        anchor = _Background(request.anchor).result()
-        if not anchor:
-            raise Error(f"child processes cannot keep the lock {self.name}: no node watches this host; run an agent here")
-        return anchor.socket.fileno()
+        return _Background(request.descriptor).result()
 
     def __enter__(self: _Self) -> _Self:
         block = _TrackedExit.new_block(self, _calling_frame())
@@ -243,7 +262,7 @@ class Lock:
             raise
 
     def __exit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
-        block = self._turns.leave()
+        block = self._turns.leave(_exit_status(value))
         try:
             self.release()
         except Error:
@@ -267,7 +286,7 @@ class Lock:
             raise
 
     async def __aexit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None:
-        block = self._turns.leave()
+        block = self._turns.leave(_exit_status(value))
         try:
             if kind is not GeneratorExit:
                 await self.release_async()
@@ -300,5 +319,21 @@ class Lock:
         wrapper = generator if inspect.isgeneratorfunction(function) else plain
         return cast(_Function, functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper))
 
+    def _to_release(self, status: int | None) -> _Use | None:
+        use = self._turns.to_release()
+        if use and status is not None:
+            use.status = _exit_status(SystemExit(status))
+        return use
+
     def _wish(self) -> Choice:
         return self._choice or any_of(self.name)
+
+
+def _exit_status(exception: object) -> int:
+    """Returns the status of a program that ends with this exception, or without one."""
+    if exception is None or isinstance(exception, GeneratorExit):  # the consumer of a generator needs no more
+        return 0
+    if isinstance(exception, SystemExit):
+        code = 0 if exception.code is None else exception.code
+        return int(code) if isinstance(code, int) and 0 <= code <= 255 else 1
+    return 130 if isinstance(exception, KeyboardInterrupt) else 1

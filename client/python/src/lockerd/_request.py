@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import math
 import operator
 import os
 import random
+import socket
 import threading
 import time
 from typing import Callable, Protocol
 
-from ._connection import _FINAL_ERRORS, _Connection, _connections, _poll, _Refusal, _Reply, _word
+from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._host import _hostname, _process, _user_name
+from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Name, _note_failure, _Search, _Servers, _Unwanted
-from ._terms import _Call
+from ._terms import _MAX_INSIDE, _Call
+from ._tie import _Tie
 from ._times import (
     _ANSWER_TIME,
+    _CONFIRM_TIME,
+    _LENDER_POLL,
     _PATIENCE,
     _PING_INTERVAL,
     _PROBE_TIME,
@@ -36,6 +42,8 @@ class _Interest(Protocol):
     """A use of a Lock, as its request sees it."""
 
     call: _Call
+    fence: int  # 0 until the program has got the lock
+    status: int | None
 
     @property
     def lock(self) -> object: ...
@@ -64,9 +72,16 @@ class _Request:
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
         self.running = False
-        self.next_anchor = 0.0  # after a failure, forks go without an anchor until this time
+        self.lender: _Outer | None = None  # the request uses this hold, and has none of its own
+        self.tie = _Tie()
+        self.bequeathing = threading.RLock()  # keeps the descriptors for children open
         self.servers = _Servers(self.cluster, self.terms.lease)
-        self._call, self._inside = use.call, inside
+        self._first, self._call, self._inside = use, use.call, inside
+        self._names = use.call.choice.names  # without those that a ticket or a divided hold lacks
+        self._outers: list[_Outer] = []
+        self._divided = 0  # the fence of the outer hold whose slots the request takes
+        self._warned = False
+        self._expires = self._confirm_at = math.inf  # for hold_limit and once, by _lease_clock
         self._settings = self._process = ""
         self._turn = 0
         self._in_cluster = False  # whether the cluster may have a hold or a waiter
@@ -74,7 +89,7 @@ class _Request:
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
         self._anchor: _Connection | None = None
-        self._anchoring = threading.RLock()
+        self._next_anchor = 0.0  # after a failure, children go without an anchor until this time
 
     def covers(self, name: str, mode: str, take: int) -> bool:
         """Reports whether the hold includes a share of one of its locks."""
@@ -93,14 +108,18 @@ class _Request:
 
     def is_settled(self) -> bool:
         """Reports whether a use that has ended has nothing to wait for."""
-        return not self.running or self.is_wanted()
+        return not self.running or self.lender is not None or self.is_wanted()
 
     def holds(self) -> bool:
         return bool(self.fence) and not self.cause and self._call.pid == os.getpid() and self._lease_left() > 0
 
+    def keeps_others_out(self) -> bool:
+        """Unlike holds, this is also true while a replaced holder ends its work."""
+        return bool(self.fence) and self._in_cluster and self.is_wanted()
+
     def interrupt(self) -> None:
         if conn := self._conn:
-            conn.interrupt()
+            conn.shutdown(socket.SHUT_RD)
 
     def run(self) -> None:
         self.running = True  # before the first check of is_wanted: see is_settled
@@ -108,7 +127,7 @@ class _Request:
         try:
             self._obtain()
             self._wake()
-            self._lose(self._keep())
+            self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
             pass
         except Exception as e:
@@ -119,11 +138,16 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
-        self._switch(None)
+        if not self.fence:
+            self._switch(None)
         if self._in_cluster and not self.reserved:
-            self.give_back(math.inf)
+            self.give_back(math.inf)  # the tie stays until then, because the program may end first
+            if self._conn:
+                self._conn.shutdown(socket.SHUT_RDWR)  # children may still have it open
+        self._switch(None)
         _requests.discard(self)
-        with self._anchoring:
+        with self.bequeathing:
+            self.tie.close()
             if self._anchor:
                 self._anchor.close()
         self.running = False
@@ -148,29 +172,104 @@ class _Request:
     def ticket(self) -> str:
         return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
 
-    def use_ticket(self, verb: str, patience: float, limit: float = 0) -> None:
+    def use_ticket(self, verb: str, patience: float, limit: float = 0, check: Callable[[], None] = lambda: None) -> _Reply:
         """Sends RESERVE, UNRESERVE, or EXTEND with a limit."""
 
         def text(conn: _Connection) -> str:
             conn.require("amounts" if limit else "pools")
-            names = " ".join(self.granted or self._call.choice.names)
+            names = " ".join(self.granted or self._names)
             return f"user {self._user(_hostname())}\nlocks {names}\ntimeout {limit}\nticket {self.ticket()}\n{verb}\n"
 
-        search = _Search(self.servers, text, final=_FINAL_ERRORS, is_lock=True)
+        search = _Search(self.servers, text, check, _FINAL_ERRORS, is_lock=True)
         conn, reply = search.run(patience)
         conn.close()
         ended_by_us = verb == "UNRESERVE" and reply.error == "stale" and search.sent > 1
         if reply.error and not ended_by_us:
             raise reply.refusal(self._call.name)
+        return reply
+
+    def unreserve(self) -> None:
+        self._narrow_to_ticket(_PATIENCE, lambda: None)
+        self.use_ticket("UNRESERVE", _PATIENCE)
+
+    def _narrow_to_ticket(self, patience: float, check: Callable[[], None]) -> None:
+        """Finds out which names of any_of are reserved. The cluster refuses a ticket that lacks a named lock."""
+        if self._call.choice.kind == "any" and len(self._names) > 1:
+            reply = self.use_ticket("RESERVE", patience, check=check)
+            reserved = tuple(name for name in self._names if name in reply.names)
+            if len(reserved) >= self.terms.names(self._call.choice, bool(reply.slots)):
+                self._names = reserved
+                if not reply.slots and not reply.numbers:  # take has counted names
+                    self.terms = self.terms._replace(take=0)
 
     def _obtain(self) -> None:
-        call, name = self._call, self._call.name
-        host = _hostname()
-        self._settings = f"user {self._user(host)}\nlocks {' '.join(call.choice.names)}\n"
+        call, host = self._call, _hostname()
+        user = f"user {self._user(host)}\n"
         self._process = f"pid {call.pid}\nhostname {host}\n{_process()}"
-        patience = _SHORT_PATIENCE if call.timeout == 0 else _PATIENCE
+        self._outers = _lockersh_holds()
+        if self.terms.secret:  # a reservation outlives its program
+            self.tie.cut()
+        patience = _SHORT_PATIENCE if call.timeout == 0 and not self.terms.once else _PATIENCE
         # Even the shortest timeout gets a free lock.
         deadline = math.inf if call.timeout == 0 else max(call.deadline, time.monotonic() + _TICK)
+        if self.terms.ticket:
+            self._narrow_to_ticket(min(patience, deadline - time.monotonic()), self._check)
+        elif call.reentrant and self._outers:
+            self._borrow(patience, deadline)
+        self._settings = f"{user}locks {' '.join(self._names)}\n"
+        if not self.lender:
+            self._take(patience, deadline)
+
+    def _borrow(self, patience: float, deadline: float) -> None:
+        """Uses an outer hold that covers the request. As in lockersh, requests with take divide its slots."""
+        holds, features = self._look_up(self._outers, patience, deadline)
+        loan = _find_loan(self._call, self._outers, holds)
+        if not loan:
+            return
+        terms, pooled = self.terms, any(loan.numbers.values())
+        if pooled and (terms.take or terms.amounts) and terms.mode != "shared":
+            if "guests" in features and not any(outer.saved for outer in self._outers):
+                self._divided, self._names = loan.outer.fence, loan.candidates
+                self.terms = terms._replace(lease=0, limit=0, newest=False)
+                return
+            _log.warning("lockerd: other calls may get the same slots of %s: the outer hold cannot be divided", self._call.name)
+        if pooled and terms.share(loan.candidates[0])[1] and not terms.amounts:
+            self.slots = loan.numbers
+        elif pooled:
+            self.numbers = loan.numbers
+        self.lender, self.terms = loan.outer, terms._replace(lease=0, limit=0)
+        self.granted, self.fence = list(loan.numbers), loan.outer.common
+
+    def _look_up(self, outers: list[_Outer], patience: float, deadline: float) -> tuple[dict[int, _Hold], list[str]]:
+        """Returns those outer holds that still exist, and the server's features. It tries the cheap list of this host first."""
+        host, fences = _hostname(), [outer.fence for outer in outers]
+
+        def text(scope: str, conn: _Connection) -> str:
+            return f"user {self._user(host)}\n{scope}{conn.ask_holds(fences)}"
+
+        for scope in (f"on_host {host}\n", ""):
+            conn, reply = _Search(self.servers, functools.partial(text, scope), self._check, ()).run(patience, deadline)
+            conn.close()
+            if len(reply.holds) == len(fences):
+                break
+        return reply.holds, conn.features
+
+    def _watch_lender(self, lender: _Outer) -> str:
+        """Returns when the outer hold has ended. lockersh ends its job at a loss, but a daemon outlives the job."""
+        question = f"user {lender.owner}\nlocks {self.granted[0]}\nSTATUS\n"
+        pause = math.inf if lender.saved else _LENDER_POLL
+        while True:
+            for seconds in _until(lambda: not self.is_wanted(), time.monotonic() + pause):
+                time.sleep(min(seconds, _TICK))
+            conn, reply = _Search(self.servers, lambda _: question, self._check, _FINAL_ERRORS).run(math.inf)
+            conn.close()
+            if reply.fence != lender.fence:  # the owner may have several holds
+                holds, _ = self._look_up([lender], math.inf, math.inf)
+                if not holds:
+                    return "unknown"
+
+    def _take(self, patience: float, deadline: float) -> None:
+        call, name = self._call, self._call.name
         reply: _Reply | None
         while True:
             try:
@@ -204,6 +303,11 @@ class _Request:
             raise Unavailable(f"the grant of {name} took most of its lease; use a longer lease")
         self.slots = dict(zip(reply.names, reply.slots))
         self.numbers = dict(zip(reply.names, reply.numbers))
+        if self.terms.limit and not self.terms.secret:
+            self._expires = (_lease_clock() if conn.waits_for else conn.asked) + self.terms.limit
+        if self.terms.once:
+            self._confirm_at = _lease_clock() + _CONFIRM_TIME
+        conn.outlast_exec()
         self.servers.held = reply.names[0]
         self.granted, self.fence = reply.names, reply.fence
 
@@ -213,23 +317,16 @@ class _Request:
 
     def _lock_text(self, conn: _Connection) -> str:
         call, terms = self._call, self.terms
-        text = f"choice {call.choice.kind}\nmode {terms.mode}\nblock {call.timeout != 0:d}\ntimeout {terms.limit}\nautounlock 1\n"
-        if pools := terms.pools():
-            conn.require("pools")
-            text += pools
-        for amount in terms.amounts:
-            conn.require("amounts")
-            text += f"amount {amount.pool} {amount.take} {amount.slots}\n"
-        if terms.newest:
+        text = f"choice {call.choice.kind}\nblock {call.timeout != 0:d}\nautounlock 1\n{terms.settings(conn)}"
+        if terms.newest or terms.once:
             text += f"age {_lease_clock() - call.began:.3f}\n"
-        if terms.lease:
-            text += f"lease {math.ceil(terms.lease * 1000) / 1000:.3f}\n"
-        if terms.priority:
-            if "priority" not in conn.features:
-                raise _Refusal("it is too old for priorities; upgrade it")
-            text += f"priority {terms.priority}\n"
-        if self._inside:
-            text += f"deadlock warn\ninside {' '.join(f'{r.fence}:{r.id}' for r in self._inside)}\n"
+        if self._divided:
+            conn.require("guests")
+            text += f"divide {self._divided}\n"
+        inside = [f"{o.fence}:{o.request}" for o in self._outers] + [f"{r.fence}:{r.id}" for r in reversed(self._inside)]
+        if inside:
+            text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
+        text += self.tie.setting(conn)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
@@ -249,7 +346,7 @@ class _Request:
                 self._check()
                 while reply := conn.read():
                     if reply.kind == "deadlock":
-                        raise Deadlock(f"deadlock: {reply.text}; take the locks with all_of, or always in the same order")
+                        self._on_cycle(reply.text)
                     if reply.kind == "status":
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
@@ -286,6 +383,17 @@ class _Request:
             if probe:
                 probe.close()
 
+    def _on_cycle(self, cycle: str) -> None:
+        """A wait with a timeout goes on, because a job may queue its own next run and then end."""
+        advice = "take the locks with all_of, or always in the same order"
+        if self._outers:
+            advice = "this program runs under lockersh: use that hold with reentrant=True, or take all locks in one step"
+        if self._call.deadline == math.inf:
+            raise Deadlock(f"deadlock: {cycle}; {advice}")
+        if not self._warned:
+            self._warned = True
+            _log.warning("lockerd: deadlock until the timeout: %s; %s", cycle, advice)
+
     def _suspect(self, conn: _Connection) -> None:
         """Notes a late answer. The timeout grows, so that the clients of a slow cluster do not add to its load."""
         _note_failure(conn.address)
@@ -301,19 +409,25 @@ class _Request:
         """Returns how long the hold is reliable. The last quarter of a lease is for the program to stop its work."""
         return self._renewed + self.terms.lease * 0.75 - _lease_clock() if self.terms.lease else math.inf
 
+    def _renewal(self, conn: _Connection) -> str:
+        tied = self.tie.setting(conn)
+        conn.outlast_exec()
+        return f"{self._settings}{self._process}autounlock 1\n{tied}fence {self.fence}\nRENEW\n"
+
     def _keep(self) -> str:
         """Stays connected to the cluster until the hold is lost, and returns the cause."""
-        renewal = f"{self._settings}fence {self.fence}\nRENEW\n"
         interval = self.terms.lease / 4 or math.inf
 
         def check() -> None:
             self._check()
             if self._lease_left() <= 0:
                 raise Lost
+            if _lease_clock() >= self._expires:  # a holder that is cut off gets no notice
+                self._report("limit")
 
         try:
-            while not (cause := self._conn and self._watch(self._conn, renewal, interval, check)):
-                search = _Search(self.servers, lambda _: renewal, check)
+            while not (cause := self._conn and self._watch(self._conn, interval, check)):
+                search = _Search(self.servers, self._renewal, check)
                 conn, reply = search.run(math.inf)
                 self._switch(conn)
                 if not reply.locked or reply.fence != self.fence:
@@ -327,7 +441,7 @@ class _Request:
             return "lease"
         return cause
 
-    def _watch(self, conn: _Connection, renewal: str, interval: float, check: Callable[[], None]) -> str:
+    def _watch(self, conn: _Connection, interval: float, check: Callable[[], None]) -> str:
         """Pings and renews on one connection. Returns the cause of a loss, or "" if the server fails."""
         heard, pending = _lease_clock(), False
         try:
@@ -349,15 +463,17 @@ class _Request:
                 if leave:
                     return ""
                 now, renew = _lease_clock(), self._renewed + interval
+                if self._renewed < self._confirm_at:
+                    renew = min(renew, self._confirm_at)
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
                 due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
                 if now < due:
-                    _poll([conn], min(due - now, self._lease_left()))
+                    _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
                     return ""
                 else:
-                    conn.send(renewal if now >= renew else "PING\n")
+                    conn.send(self._renewal(conn) if now >= renew else "PING\n")
                     pending = True
         except OSError:
             self._drop(conn)
@@ -387,6 +503,10 @@ class _Request:
                 self.use_ticket("UNRESERVE", patience)
             return
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
+        if self._first.status is not None:
+            target += f"\nexit {self._first.status}"
+        elif self.terms.once and not self._first.fence:  # the work has never begun, so another host must do it
+            target += "\nexit none"
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
         conn.close()
@@ -395,15 +515,41 @@ class _Request:
             self.cause = conn.cause or "unknown"
             self.lost.set()
 
-    def anchor(self) -> _Connection | None:
+    def bequeath(self) -> list[int]:
+        """Returns the descriptors with which a new child keeps the hold."""
+        with self.bequeathing:
+            if self not in _requests:
+                return []
+            tie = self.tie.share(self._conn)
+            if time.monotonic() < self._next_anchor:
+                return [tie]
+            try:
+                anchor = self._get_anchor()
+                if anchor:
+                    return [tie, anchor.socket.fileno()]
+            except Error as e:
+                _log.warning("lockerd: child processes may not keep the lock %s: %s", self.granted[0], e)
+            self._next_anchor = time.monotonic() + _PATIENCE
+            return [tie]
+
+    def descriptor(self) -> int:
+        """Like bequeath, for a child that gets only one descriptor."""
+        with self.bequeathing:
+            if self not in _requests:
+                raise Error(f"the lock {self._call.name} is not held")
+            anchor = None if self.lender else self._get_anchor()
+            if not anchor:
+                return self.tie.share(self._conn)
+            self.tie.cut()
+            return anchor.socket.fileno()
+
+    def _get_anchor(self) -> _Connection | None:
         """Returns a connection that keeps the hold while any process has it open, or None if this host has no node."""
-        with self._anchoring:
-            if self._anchor and not self._anchor.is_alive():
-                self._anchor.close()
-                self._anchor = None
-            if not self._anchor and self in _requests:
-                self._anchor = self._ask_anchor()
-            return self._anchor
+        if self._anchor and not self._anchor.is_alive():
+            self._anchor.close()
+            self._anchor = None
+        self._anchor = self._anchor or self._ask_anchor()
+        return self._anchor
 
     def _ask_anchor(self) -> _Connection | None:
         """A node of another host refuses ANCHOR, but names the ports of this host's node."""
@@ -425,6 +571,6 @@ class _Request:
 
 @atexit.register
 def _finish_releases() -> None:
-    """On a host without a node, the end of the process would not make up for a missing UNLOCK."""
+    """On a host without a node, the end of the process frees a lock only after a while, or never."""
     for _ in _until(lambda: all(map(_Request.is_settled, _requests.copy())), time.monotonic() + _SHORT_PATIENCE):
         time.sleep(0.01)

@@ -86,13 +86,17 @@ class _Name:
         try:
             found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
-            self.addresses = [(socket.getnameinfo(cast(Any, info[4]), numeric)[0], port) for info in found]
+            families: dict[int, list[_Address]] = {}
+            for family, _, _, _, address in found:
+                families.setdefault(family, []).append((socket.getnameinfo(cast(Any, address), numeric)[0], port))
+            # The families alternate, so that a broken one costs a single step (RFC 8305).
+            self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
         except OSError as e:
             self.problem = f"{host}: {e}"
 
 
 class _Home:
-    """The node of this host, if the list of servers begins with localhost.
+    """The node of this host, if the list of servers begins with localhost or a UNIX socket.
 
     The servers are not sized for a connection from every job. So a request is patient with its home, and
     returns when that node works again.
@@ -100,7 +104,7 @@ class _Home:
 
     def __init__(self, names: list[_Name], lease: float = 0) -> None:
         self._patience = min(_HOME_PATIENCE, lease / 8 or math.inf)
-        self._names = [name for name in names[:1] if name.server[0] == "localhost"]
+        self._names = [name for name in names[:1] if isinstance(name.server, str) or name.server[0] == "localhost"]
         self._pause = random.uniform(0.25, 1) * _HOME_PAUSE
         self._due = math.inf
         self._check: _Background[bool] | None = None

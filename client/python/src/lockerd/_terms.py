@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple, Sequence
 
 from ._config import _Cluster
-from ._connection import _MAX_NAMES, _word
+from ._connection import _MAX_NAMES, _Connection, _word
 
 _MAX_INSIDE = 16
 _MAX_TAKE = 4096
@@ -73,6 +73,8 @@ class _Terms(NamedTuple):
     ticket: str = ""
     secret: str = ""  # of a new reservation
     limit: float = 0
+    once: float = 0
+    retry: bool = False
     amounts: tuple[_Amount, ...] = ()
 
     def check(self, choice: Choice) -> None:
@@ -82,6 +84,12 @@ class _Terms(NamedTuple):
             raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")
         if self.replace and (taken or self.mode != "exclusive" or self.names(choice, pooled=False) < len(choice.names)):
             raise ValueError("a request to replace a job must take all its locks in exclusive mode")
+        if self.once and (taken or self.mode != "exclusive" or len(choice.names) > 1):
+            raise ValueError("a request to run once needs exactly one lock, in exclusive mode")
+        if self.once and (self.replace or self.ticket):
+            raise ValueError("a request that replaces a job, or has a ticket, cannot run once")
+        if self.retry and not self.once:
+            raise ValueError("once_retry is allowed only in a request to run once")
         if self.ticket and (self.newest or self.mode == "shared"):
             raise ValueError("a request with a ticket cannot be shared, or drop older ones")
 
@@ -91,6 +99,30 @@ class _Terms(NamedTuple):
             if amount.pool == name:
                 return "slots", amount.take
         return ("slots", self.take or 1) if self.take or self.mode.startswith("slots") else (self.mode, 0)
+
+    def slot_count(self, name: str) -> int:
+        """Returns how many slots a pool has according to the request, or 0."""
+        counts = {amount.pool: amount.slots for amount in self.amounts}
+        return counts.get(name, int(self.mode.partition(" ")[2] or 0))
+
+    def settings(self, conn: _Connection) -> str:
+        """Returns the lines for a LOCK. Raises _Refusal if the server would skip one."""
+        text, pools = f"mode {self.mode}\ntimeout {self.limit}\n", self.pools()
+        if pools:
+            conn.require("pools")
+            text += pools
+        for amount in self.amounts:
+            conn.require("amounts")
+            text += f"amount {amount.pool} {amount.take} {amount.slots}\n"
+        if self.once:
+            conn.require("runs")
+            text += f"once {self.once}\nretry {self.retry:d}\n"
+        if self.lease:
+            text += f"lease {self.lease}\n"
+        if self.priority:
+            conn.require("priority")
+            text += f"priority {self.priority}\n"
+        return text
 
     def pools(self) -> str:
         """Returns the settings that need the feature "pools"."""
@@ -121,6 +153,7 @@ class _Call(NamedTuple):
     deadline: float  # by time.monotonic
     began: float  # by _lease_clock
     pid: int
+    reentrant: bool
 
 
 def _ticket(text: str) -> str:

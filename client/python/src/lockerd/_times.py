@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Callable, Iterator
 
@@ -17,7 +18,9 @@ _PATIENCE = 30  # how long to retry without a usable server; the cluster keeps a
 _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
+_LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
 _TICK = 1  # the longest sleep of any thread
+_CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
@@ -36,3 +39,10 @@ def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
 def _check_timeout(timeout: float | None) -> None:
     if timeout is not None and not timeout >= 0:
         raise ValueError(f"the timeout must be None or at least 0, not {timeout!r}")
+
+
+def _duration(what: str, seconds: float | None) -> float:
+    """Returns 0 for None. It rounds up to milliseconds, so that a tiny time does not become "none"."""
+    if seconds is not None and (isinstance(seconds, bool) or not 0 < seconds <= 1e9):
+        raise ValueError(f"{what} must be None, or above 0 and at most 1e9 seconds, not {seconds!r}")
+    return math.ceil((seconds or 0) * 1000) / 1000

@@ -14,6 +14,7 @@ import weakref
 from typing import TYPE_CHECKING, Callable, Iterator, NoReturn
 
 from ._blocks import _Block, _caller, _local
+from ._children import _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
@@ -39,12 +40,15 @@ class _Use:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
-        self.call = _Call(lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid)
+        self.call = _Call(
+            lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid, lock._reentrant
+        )
         self.serial = next(_serials)
         self.block: _Block | None = None
         self.request: _Request | None = None
         self.fence = 0  # set when acquire succeeds
         self.ended = False
+        self.status: int | None = None  # the exit status of the work
         self._turns, self._blocks_thread = lock._turns, blocks_thread
         self._sleepers: list[Callable[[], object]] = []
 
@@ -97,11 +101,12 @@ class _Use:
     def acquiring(self) -> Iterator[float]:
         self._arrive()
         if not (self.lock._reentrant and self._reenter()):
-            inside = self._outer_holds()
+            inside = self._enclosing_holds()
             yield from _until(lambda: self.ended or self._turns.first() is self, self.call.deadline)
             if not self.ended:
                 if self._turns.first() is not self:
                     self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
+                _watch_workers()
                 request = self.request = _Request(self, inside)
                 _thread.start_new_thread(request.run, ())  # unlike Thread.start, this is atomic
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
@@ -197,7 +202,7 @@ class _Use:
             return True
         return outer.terms.mode == terms.mode != "exclusive"
 
-    def _outer_holds(self) -> list[_Request]:
+    def _enclosing_holds(self) -> list[_Request]:
         """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
         name, inside = self.lock.name, []
         first = self._turns.first()
@@ -207,6 +212,8 @@ class _Use:
             return []
         enough = any if self.choice.kind == "all" else all
         for outer, request in self._holds():
+            if request.lender:  # the cluster judges the hold of lockersh
+                continue
             in_the_way = not self._shares_with(request) and enough([n in request.granted for n in self.choice.names])
             if self._stalls(outer):
                 if in_the_way:
@@ -279,7 +286,7 @@ class _Turns:
         granted = [use for use in granted if use.caller is caller] or granted
         return granted[-1].request if granted else None
 
-    def leave(self) -> _Block | None:
+    def leave(self, status: int) -> _Block | None:
         """Returns the block that __exit__ ends: the one that _Exit has marked, the caller's last, or the holder's."""
         caller, blocks = _caller(), self.open_blocks()
         marked = [b for b in blocks if b.leaving and b.caller is caller]
@@ -288,8 +295,11 @@ class _Turns:
         found = marked or [b for b in blocks if b.caller is caller] or [b for b in blocks if b.use and b.use.fence]
         if not found:
             return None
-        found[-1].leave()
-        return found[-1]
+        block = found[-1]
+        block.leave()
+        if block.use and not block.use.ended:
+            block.use.status = status
+        return block
 
     def to_release(self) -> _Use | None:
         """Returns the use that release() ends: the caller's own, or else that of another thread."""

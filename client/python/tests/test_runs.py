@@ -1,0 +1,67 @@
+"""Exit statuses, once, and the hold limit."""
+
+import asyncio
+import contextlib
+import json
+
+from support import PATIENCE, Case, ask, in_thread, tuned
+
+from lockerd import Lock, Lost, Skipped, Unavailable, any_of
+
+
+class Runs(Case):
+    def statuses(self, name: str) -> list:
+        return [run.get("status") for run in json.loads(dict(ask(f"locks {name}\nWHY"))["why"])["runs"]]
+
+    def test_block_reports_how_it_has_ended(self) -> None:
+        cases = [(OSError(), 1), (KeyboardInterrupt(), 130), (SystemExit(), 0), (SystemExit(3), 3), (SystemExit("no"), 1)]
+        for i, (error, status) in enumerate(cases):
+            with contextlib.suppress(type(error)), Lock(f"{self.name}.{i}", once=600) as lock:
+                raise error
+            self.assertEqual(self.statuses(lock.name), [status], repr(error))
+
+    def test_once_skips_while_the_run_lasts_and_after_it(self) -> None:
+        with Lock(self.name, once=600):
+            self.assertRaises(Skipped, in_thread(Lock(self.name, once=600).acquire).result, PATIENCE)
+        self.assertRaises(Skipped, Lock(self.name, once=600).acquire)
+        self.assertEqual((self.statuses(self.name), self.table()), ([0], []))
+
+    def test_once_retry_counts_only_a_success(self) -> None:
+        lock = Lock(self.name, once=600, once_retry=True)
+
+        @lock
+        async def fail() -> None:
+            raise KeyError
+
+        self.assertRaises(KeyError, asyncio.run, fail())
+        for status in (None, -9, 0):
+            lock.acquire()
+            lock.release(status=status)
+        self.assertRaises(Skipped, lock.acquire)
+
+    @tuned(_SHORT_PATIENCE=0.1)
+    def test_grant_that_never_arrived_is_not_a_run(self) -> None:
+        relay = self.relay(hang_at=b"locked 1")
+        while relay.running.is_set():
+            self.assertRaises(Unavailable, Lock(self.name, 0.1, once=600, servers=relay.address).acquire)
+        relay.running.set()
+        self.await_table()
+        with Lock(self.name, once=600) as lock:
+            self.assertTrue(lock.held)
+
+    def test_holder_that_is_cut_off_learns_of_its_limit(self) -> None:
+        relay = self.relay()
+        with self.assertRaisesRegex(Lost, "limit"), Lock(self.name, hold_limit=1, servers=relay.address) as lock:
+            relay.running.clear()
+            self.assertTrue(lock.lost.wait(PATIENCE))
+            self.await_table()
+            relay.running.set()
+
+    def test_wrong_options_are_refused(self) -> None:
+        for option in ("once", "hold_limit"):
+            for value in (0, -1, True, float("nan"), float("inf")):
+                self.assertRaisesRegex(ValueError, option, Lock, self.name, **{option: value})
+        for option in ("shared", "slots", "take", "replace", "reentrant"):
+            self.assertRaisesRegex(ValueError, "once", Lock, self.name, once=1, **{option: 1})
+        self.assertRaisesRegex(ValueError, "once", Lock, any_of("a", "b"), once=1)
+        self.assertRaisesRegex(ValueError, "once", Lock, self.name, once_retry=True)
