@@ -60,9 +60,9 @@ func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) 
 	if err != nil {
 		return api.Locks{}, err
 	}
-	var t fsm.Table
-	srv.replica.View(func(m *fsm.Machine) { t = view.AroundHost(m, r.now, host) })
-	return view.OnHost(t, host), nil
+	var l api.Locks
+	srv.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.now, host) })
+	return l, nil
 }
 
 // view calls f with a table that contains everything that was committed before the call.

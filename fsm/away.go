@@ -61,8 +61,8 @@ func (m *Machine) passOver(claims ...*claim) {
 func (c *claim) setAside() {
 	for i := range c.seats() {
 		s := &c.seats()[i]
-		s.lock.queue.remove(s)
-		s.lock.aside.push(s)
+		s.lock.queue.leave(s)
+		s.lock.aside.join(s)
 	}
 	c.aside = true
 }
@@ -71,14 +71,12 @@ func (c *claim) setAside() {
 // pass them sorted by ticket, because requeue makes their events in the order of the arguments.
 func (m *Machine) requeue(claims ...*claim) {
 	m.partsDirty = true
-	near := make(map[*lock]*seat) // per lock: the seat put back last, where the next search starts
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		m.want(&c.wait.Request)
 		for i := range c.seats() {
 			s := &c.seats()[i]
-			s.lock.aside.remove(s)
-			s.lock.queue.insert(s, near[s.lock])
-			near[s.lock] = s
+			s.lock.aside.leave(s)
+			s.lock.queue.join(s)
 		}
 		c.aside = false
 	}

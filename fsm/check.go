@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -41,7 +42,7 @@ func (m *Machine) check(indexes bool) error {
 	if err := m.checkIndexes(); err != nil {
 		return err
 	}
-	return m.checkOrigins()
+	return cmp.Or(m.checkOrigins(), m.checkNesting())
 }
 
 func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, indexes bool) error) error {
@@ -150,7 +151,7 @@ func (m *Machine) checkClaim(c *claim, indexes bool) error {
 // random. A lock without claims is never reached, so checkLocks also compares the count with
 // len(m.locks).
 func (m *Machine) checkLocks() error {
-	if *m.noCrowd != (crowd{}) {
+	if !m.noCrowd.unused() {
 		return errors.New("I8: a lock has changed the crowd that locks share")
 	}
 	locks, seats, wanted := 0, 0, 0
@@ -217,13 +218,13 @@ func (l *lock) check(format uint64) error {
 	if err := l.checkPool(format); err != nil {
 		return err
 	}
-	return l.checkIndex()
+	return cmp.Or(l.checkIndex(), l.queue.check(l.name), l.aside.check(l.name))
 }
 
 // checkSeat verifies the seat s, which follows prev in row r. For the head of the row, prev is nil.
 func (l *lock) checkSeat(r *row, prev, s *seat) error {
 	mode, firstMode := s.share().Mode, r.head.share().Mode
-	laterHolder, laterWaiter := prev != nil && r == &l.holders, prev != nil && r == &l.queue
+	laterHolder, laterWaiter := prev != nil && r == &l.holders, prev != nil && r != &l.holders
 	switch {
 	case s.prev != prev || s.lock != l || l.row(s.claim) != r:
 		return fmt.Errorf("I6: the seats of %s are inconsistent", brief(l.name))

@@ -1,6 +1,9 @@
 package fsm
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // claimant is an owner with a request id. Two claimants compete for a lock, even if they have the same owner.
 type claimant struct {
@@ -91,47 +94,70 @@ func (m *Machine) addHold(h *Hold) *claim {
 	m.index(c)
 	m.addGuest(c)
 	m.addSeats(c, h.Locks)
+	m.countNesting(m.nesting, c, 1)
 	return c
 }
 
 func (m *Machine) addWait(w *Wait) *claim {
-	c := &claim{wait: w, timer: noTimer}
+	c := &claim{wait: w, timer: noTimer, aside: w.Request.parent() != 0}
 	m.waits.add(uint64(w.Ticket), w, c)
 	m.index(c)
-	m.addGuest(c)
 	m.addSeats(c, w.Request.Locks)
+	m.addGuest(c)
+	m.countNesting(m.nesting, c, 1)
+	m.byTicket.count(rank{ticket: w.Ticket}, &c.seats()[0], 1)
 	return c
 }
 
 func (m *Machine) replaceHold(c *claim, h *Hold) {
-	m.unindex(c)
-	if was := c.hold.Contact; was != h.Contact {
-		for _, s := range c.seats() {
-			s.lock.countContact(was, -1)
-			s.lock.countContact(h.Contact, 1)
+	old := c.hold
+	count := func(n int) {
+		if old.ID != h.ID {
+			m.countNesting(m.nesting, c, n)
+		}
+		for i := 0; old.Contact != h.Contact && i < len(c.seats()); i++ {
+			s := &c.seats()[i]
+			s.lock.countContact(s, n)
+			s.lock.pool.countLoad(s, n)
 		}
 	}
+	count(-1)
+	m.unindex(c)
 	c.hold = h
 	m.holds.set(c.pos, h)
 	m.index(c)
+	count(1)
 }
 
 func (m *Machine) replaceWait(c *claim, w *Wait) {
+	old := c.wait
+	count := func(n int) {
+		if !slices.Equal(old.Request.Inside, w.Request.Inside) {
+			m.countNesting(m.nesting, c, n)
+		}
+		for i := 0; old.Returned != w.Returned && i < len(c.seats()); i++ {
+			c.seats()[i].lock.line(c).returns.count(c.wait.Returned, n)
+		}
+	}
+	count(-1)
 	m.unindex(c)
 	c.wait = w
 	m.waits.set(c.pos, w)
 	m.index(c)
+	count(1)
 }
 
 // remove takes a claim out of the table, and calls markDirty for its locks, since their waiters may
 // be granted now. The caller must call grantWaiters.
 func (m *Machine) remove(c *claim) {
+	m.countNesting(m.nesting, c, -1)
 	m.removeGuest(c)
 	m.unindex(c)
 	if c.hold != nil {
 		m.holds.remove(uint64(c.hold.Fence), c)
 	} else {
 		m.waits.remove(uint64(c.wait.Ticket), c)
+		m.byTicket.count(rank{ticket: c.wait.Ticket}, nil, -1)
 		delete(m.cycles, c.wait.Ticket)
 	}
 	for i := range c.seats() {

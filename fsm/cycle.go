@@ -86,6 +86,9 @@ func (m *Machine) findDeadlocks() Result {
 
 // survey returns one cycle of each deadlock, sorted by byWaiter. Cycles that share a claim are one deadlock.
 func (m *Machine) survey() (list []*Cycle) {
+	if len(m.cycles) == 0 && !m.nesting.mayHaveCycle() {
+		return nil
+	}
 	steps, complete := m.explore(m.suspects(), maxSurvey)
 	for _, knot := range knots(steps) {
 		nested := slices.DeleteFunc(knot, func(s *step) bool {

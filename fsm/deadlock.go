@@ -104,6 +104,9 @@ func (m *Machine) closedCycle(c *claim) Cycle {
 }
 
 func (m *Machine) cycleOf(c *claim) Cycle {
+	if !m.mayDeadlock(c) {
+		return Cycle{}
+	}
 	steps, _ := m.explore([]*claim{c}, maxSearch)
 	return steps[0].cycle()
 }

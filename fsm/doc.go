@@ -87,6 +87,7 @@
 // A request with Newest ends the waiters of its locks that have Newest too, and inherits their time
 // of arrival. With Replace, it also gives notice to a holder that has Replace. The table remembers the
 // newest such request of 4,096 locks. A request whose Age shows that it is older is answered Replaced.
+// If a request has Amounts and also takes whole locks, only the whole locks count for Newest.
 //
 // # Reservations
 //
@@ -189,6 +190,8 @@
 // and its node withdraws it if it is silent too. A request that finds an empty queue may be the first
 // to return after an outage. So the holder gets a head start of 3/10 of its time, from 3 to 6 s. A hold
 // is late for the roll call and one head start, and fresh for at least half of its time.
+// From format 7 on, a call also serves the holds that become late soon after it: within a tenth of their
+// time, and at most for as long as they stay late.
 //
 // From format 7 on, only a request that was in contact itself can show that a holder is silent. If all
 // waiters have returned from an outage since the last renewal, the hold's time starts again at the first
@@ -387,7 +390,8 @@
 //	I24  The records of hosts are sorted and unique. A table with a format below 6 has none.
 //	I25  Stored counts are sorted and unique. From format 6 on, a hold has a number for each
 //	     slot, and otherwise only for a whole pool. Every waiter would fit if its locks were free.
-//	I26  A lock has at most one waiter with Newest. The newest requests are sorted and unique.
+//	I26  A lock has at most one waiter for whose Newest it counts. The newest requests are sorted
+//	     and unique.
 //	I27  A guest has the locks and slots of its parent, or a part of them. A reservation and a
 //	     lingering hold have no holder, and are ending only while guests have their ticket. Such
 //	     guests of an ending parent are ending too, if they have a Notice.
@@ -401,24 +405,26 @@
 // # Cost
 //
 // Acquire, Release, Withdraw and Renew cost at most O(log n) for each lock that they name (at most
-// [MaxLocks]), in a table of n holds. The length of the queues matters only to requests that pass
-// waiters (see Pools). A command that ends
-// several claims, or sets them aside, costs that much for each. Putting waiters back may scan their
-// queues.
+// [MaxLocks]), in a table of n claims. A command that ends several claims, sets them aside or puts them
+// back costs that much for each. In a pool with free slots, a command may also visit the 256 waiters that
+// can be passed. TestWorkDoesNotGrowWithQueues in package view counts the steps of every command.
 //
 // Holds and waits are never changed once they are in the table. Snapshots share the pages of their
 // lists with the table, so it costs almost nothing to take a [Snapshot]. After that, the first
 // change to each page copies one page of pointers.
 //
 // Some commands cost more. A RevokeToken with a new id copies the list of revoked tokens, which has
-// at most 512 KiB. Pause and Unpause copy the list of pauses, and look at every waiter. A waiter
-// with a priority walks past the waiters that it overtakes. A run with Once scans its lock's queue
-// when a Renew shows that its command runs, and again when the run ends. The search for a deadlock
-// takes at most 8,192 steps, and a FindDeadlocks 65,536.
-// The first late hold of a lock scans the queue. A request that begins a
-// head start, or ends a forfeit hold, may scan the holders.
-// So does the end of a reservation. A grant of slots scans at most one bit for each held slot. SetSlots
-// and a request with Newest scan their queues, and copy a list with one pointer for each lock in it.
+// at most 512 KiB. Pause and Unpause copy the list of pauses. For a host they visit all origins, and the
+// Unpause of a prefix visits all names. A run with Once visits its lock's waiters with Once when a Renew
+// shows that its command runs, and again when the run ends.
+//
+// The table searches for a deadlock only if the locks themselves are nested in a cycle. To tell, it visits
+// the locks that waiters connect. A search takes at most 8,192 steps, and a FindDeadlocks 65,536.
+//
+// The first late hold of a lock scans the queue. A request that begins a head start may scan the holders.
+// So does the end of a reservation. A grant of parts visits the first waiter of each divided hold. A grant
+// of slots scans at most one bit for each held slot. SetSlots scans the queue only if a waiter may no longer
+// fit. It copies a list with one pointer for each stored count, and a request with Newest a similar one.
 //
 // The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
 // sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that

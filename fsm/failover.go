@@ -149,11 +149,26 @@ func (m *Machine) markLate(c *claim) {
 	for i := range c.seats() {
 		if l := c.seats()[i].lock; l.contacts[ContactLate] == 0 {
 			for s := l.queue.head; s != nil; s = s.next {
-				m.events = append(m.events, m.waitEvent(EventRollCall, s.claim.wait))
+				m.call(s.claim, c.hold)
 			}
 		}
 	}
 	m.setContact(c, ContactLate, c.hold.lateTime())
+}
+
+// call asks a waiter for a sign of life, unless it has just been asked because of another hold. That call
+// must be so recent that the holder of h had already missed a renewal.
+func (m *Machine) call(c *claim, h *Hold) {
+	if m.format >= FormatOutages {
+		now := m.now + m.clock.missed
+		if c.wait.Called != 0 && now-c.wait.Called <= min(h.Failover/10, h.lateTime()) {
+			return
+		}
+		w := *c.wait
+		w.Called = now
+		m.replaceWait(c, &w)
+	}
+	m.events = append(m.events, m.waitEvent(EventRollCall, c.wait))
 }
 
 // want begins the head start of the silent holders of a request's locks. Call it before the request
@@ -202,12 +217,8 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 		if l == nil {
 			continue
 		}
-		for s := l.holders.head; !l.admits(m.demand(a, name)); {
-			c := s.claim
-			s = s.next.skipGuests()
-			if c.hold.Contact == ContactForfeit {
-				m.endHold(c, CauseFailover, "")
-			}
+		for !l.admits(m.demand(a, name)) {
+			m.endHold(l.forfeit.holders.first().claim, CauseFailover, "")
 		}
 	}
 }

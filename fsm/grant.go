@@ -74,9 +74,14 @@ func (h *Hold) granted(owner string, checks []Check) Result {
 // queue can be granted the lock, but see mayPass. All queues have the same order, so waiters that need several locks
 // (Choice All) cannot deadlock.
 func (m *Machine) ready(c *claim) []string {
+	return m.readyIf(c, func(s *seat) bool { return !c.aside && m.mayPass(s.lock, &c.wait.Request, c.wait.rank()) })
+}
+
+// readyIf is ready for a caller that knows which seats may pass the waiters ahead of them.
+func (m *Machine) readyIf(c *claim, passes func(*seat) bool) []string {
 	return m.chooseLocks(&c.wait.Request, ContactForfeit, func(i int) (*lock, bool) {
 		s := &c.seats()[i]
-		return s.lock, s.lock.queue.head == s || !c.aside && m.mayPass(s.lock, &c.wait.Request, c.wait.rank())
+		return s.lock, s.lock.queue.head == s || passes(s)
 	})
 }
 

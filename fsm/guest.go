@@ -187,8 +187,8 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 		if l == nil || l.admits(m.demand(a, name)) {
 			continue
 		}
-		for s := l.holders.head; s != nil; s = s.next {
-			if s.claim.hold.Contact == ContactForfeit && len(m.ticketGuests(s.claim)) > 0 {
+		for s := l.forfeit.parents.first(); s != nil; s = l.forfeit.parents.after(s.claim.hold.rank()) {
+			if len(m.ticketGuests(s.claim)) > 0 {
 				return s.claim
 			}
 		}
@@ -196,44 +196,25 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 	return nil
 }
 
-// skipGuests returns the first seat from s on whose hold is not a guest, or nil.
-func (s *seat) skipGuests() *seat {
-	for s != nil && s.claim.hold.Under() != 0 {
-		s = s.next
-	}
-	return s
-}
-
-// heldWithout reports whether the lock has a holder whose Contact is below from. Guests count through
-// their parents.
-func (l *lock) heldWithout(from Contact) bool {
-	s := l.holders.head
-	for s != nil && s.claim.hold.Contact >= from {
-		s = s.next.skipGuests()
-	}
-	return s != nil
-}
-
 // addGuest enters a new claim in Machine.guests or Machine.parts, if it has a parent.
 func (m *Machine) addGuest(c *claim) {
 	if c.hold != nil && c.hold.Under() != 0 {
 		m.guests[c.hold.Under()] = append(m.guests[c.hold.Under()], c)
 	} else if c.wait != nil && c.wait.Request.parent() != 0 {
-		i, _ := slices.BinarySearchFunc(m.parts, c, byRank)
-		m.parts, c.aside = slices.Insert(m.parts, i, c), true
+		m.countPart(c, 1)
 	}
 }
 
 func (m *Machine) removeGuest(c *claim) {
-	same := func(other *claim) bool { return other == c }
 	if c.hold != nil && c.hold.Under() != 0 {
 		f := c.hold.Under()
-		m.guests[f] = slices.DeleteFunc(m.guests[f], same)
+		i, _ := slices.BinarySearchFunc(m.guests[f], c, byAge)
+		m.guests[f] = slices.Delete(m.guests[f], i, i+1)
 		if len(m.guests[f]) == 0 {
 			delete(m.guests, f)
 		}
 	} else if c.wait != nil && c.wait.Request.parent() != 0 {
-		m.parts = slices.DeleteFunc(m.parts, same)
+		m.countPart(c, -1)
 	}
 }
 

@@ -11,15 +11,25 @@ type lock struct {
 // crowd has the parts of a lock that stay empty with one fresh holder and no waiter. Most locks are
 // like that, and share Machine.noCrowd. A lock with a waiter has a crowd of its own.
 type crowd struct {
-	queue row        // waiters that are not set aside, by rank
-	aside row        // waiters that are set aside (see Machine.belongsAside), in no order
+	queue line       // waiters that are not set aside
+	aside line       // waiters that are set aside: see Machine.belongsAside
 	index *seatIndex // nil until the lock has more than fewSeats seats
 	pool  *pool      // nil unless a seat is in slots mode
 
 	contacts [contacts]int32 // the number of holders with each Contact, except ContactFresh
+	guests   [contacts]int32 // the number of guests with each Contact
+	forfeit  *forfeits       // nil until a holder is forfeit
+
+	newest *claim    // the waiter that a request with Newest would drop
+	once   *rankTree // the waiters with Once; nil until there is one
 
 	dirty bool // the lock is in Machine.dirty
 	own   bool // false in Machine.noCrowd
+}
+
+func (c *crowd) unused() bool {
+	return c.queue.row == row{} && c.aside.row == row{} && c.index == nil && c.pool == nil && c.contacts == [contacts]int32{} &&
+		c.guests == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own
 }
 
 func (l *lock) ownCrowd() *crowd {
@@ -29,9 +39,49 @@ func (l *lock) ownCrowd() *crowd {
 	return l.crowd
 }
 
-func (l *lock) countContact(c Contact, n int32) {
-	if c != ContactFresh {
-		l.ownCrowd().contacts[c] += n
+// forfeits has the forfeit holders of a lock, by fence.
+type forfeits struct {
+	holders rankTree // without guests
+	parents rankTree // the holders that admit guests
+}
+
+// countContact adds a holder to the indexes by Contact if n is 1, and removes it if n is -1.
+func (l *lock) countContact(s *seat, n int) {
+	h := s.claim.hold
+	if h.Contact != ContactFresh {
+		l.ownCrowd().contacts[h.Contact] += int32(n)
+	}
+	if h.Under() != 0 {
+		l.ownCrowd().guests[h.Contact] += int32(n)
+	}
+	if h.Contact != ContactForfeit {
+		return
+	}
+	if l.forfeit == nil {
+		l.forfeit = new(forfeits)
+	}
+	if h.Under() == 0 {
+		l.forfeit.holders.count(h.rank(), s, n)
+	}
+	if h.Details().Guests {
+		l.forfeit.parents.count(h.rank(), s, n)
+	}
+}
+
+// countTerms is like countContact, for the waiters that later requests and runs can end.
+func (l *lock) countTerms(s *seat, n int) {
+	w := s.claim.wait
+	if w.Request.newestOf(l.name) {
+		l.newest = nil
+		if n > 0 {
+			l.newest = s.claim
+		}
+	}
+	if w.Request.Once != 0 {
+		if l.once == nil {
+			l.once = new(rankTree)
+		}
+		l.once.count(w.rank(), s, n)
 	}
 }
 
@@ -60,23 +110,8 @@ func (r *row) push(s *seat) {
 	r.n++
 }
 
-// insert puts the waiter's seat s in its place by rank. If near is nil, the search starts at the
-// tail. Otherwise near must be a seat of this row that belongs before s, and the search starts
-// after near.
-func (r *row) insert(s, near *seat) {
-	if r.tail == nil || byRank(r.tail.claim, s.claim) < 0 {
-		r.push(s)
-		return
-	}
-	next := r.tail
-	if near != nil {
-		for next = near.next; byRank(next.claim, s.claim) < 0; {
-			next = next.next
-		}
-	}
-	for next.prev != nil && byRank(s.claim, next.prev.claim) < 0 {
-		next = next.prev
-	}
+// insert puts s before next.
+func (r *row) insert(s, next *seat) {
 	s.prev, s.next = next.prev, next
 	if next.prev == nil {
 		r.head = s
@@ -105,31 +140,33 @@ func (r *row) remove(s *seat) {
 // row returns the row for a claim's seat: holders for a hold, aside for a waiter that is set aside,
 // or else queue.
 func (l *lock) row(c *claim) *row {
-	switch {
-	case c.wait == nil:
+	if c.wait == nil {
 		return &l.holders
-	case c.aside:
+	}
+	return &l.line(c).row
+}
+
+func (l *lock) line(waiter *claim) *line {
+	if waiter.aside {
 		return &l.aside
 	}
 	return &l.queue
 }
 
 // rows returns all three rows of the lock.
-func (l *lock) rows() [3]*row { return [...]*row{&l.holders, &l.queue, &l.aside} }
+func (l *lock) rows() [3]*row { return [...]*row{&l.holders, &l.queue.row, &l.aside.row} }
 
 // waiting is the number of waiters, in the queue and aside.
 func (l *lock) waiting() int { return l.queue.n + l.aside.n }
 
 func (l *lock) addSeat(s *seat) {
-	if h := s.claim.hold; h != nil {
-		l.countContact(h.Contact, 1)
+	if s.claim.hold != nil {
+		l.holders.push(s)
+		l.countContact(s, 1)
 	} else {
 		l.ownCrowd()
-	}
-	if r := l.row(s.claim); r == &l.queue {
-		r.insert(s, nil)
-	} else {
-		r.push(s)
+		l.line(s.claim).join(s)
+		l.countTerms(s, 1)
 	}
 	l.countSlots(s, 1)
 	switch {
@@ -141,10 +178,13 @@ func (l *lock) addSeat(s *seat) {
 }
 
 func (l *lock) removeSeat(s *seat) {
-	if h := s.claim.hold; h != nil {
-		l.countContact(h.Contact, -1)
+	if s.claim.hold != nil {
+		l.holders.remove(s)
+		l.countContact(s, -1)
+	} else {
+		l.line(s.claim).leave(s)
+		l.countTerms(s, -1)
 	}
-	l.row(s.claim).remove(s)
 	l.countSlots(s, -1)
 	if l.index != nil {
 		l.index.remove(s)
@@ -162,17 +202,18 @@ func (l *lock) admitsWithout(from Contact, d demand) bool {
 	for _, n := range l.contacts[from:] {
 		holders -= int(n)
 	}
-	if holders == 0 || holders < l.holders.n && !l.heldWithout(from) {
+	for _, n := range l.guests[:from] { // guests count through their parents
+		holders -= int(n)
+	}
+	if holders == 0 {
 		return true
 	}
 	held := l.holders.head.share().Mode
 	switch mode := d.mode; {
 	case held != mode || mode == Exclusive:
 		return false
-	case mode == Slots && holders == l.holders.n:
-		return d.fits(l.pool.used, l.pool.smallest())
 	case mode == Slots:
-		return d.fits(l.slotsWithout(from))
+		return d.fits(l.pool.without(from))
 	}
 	return true
 }

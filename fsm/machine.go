@@ -49,6 +49,7 @@ type Wait struct {
 	Missed  Millis // the time that the table had not counted before Since: see Clock
 
 	Returned Millis `json:",omitempty"` // when the client was last back from an outage; 0 = never
+	Called   Millis `json:",omitempty"` // the time of its latest [EventRollCall], with the gaps of the Clock; 0 below [FormatOutages]
 }
 
 // Waited returns how long the client has been asking.
@@ -100,10 +101,12 @@ type Machine struct {
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
 	cycles    map[Ticket]*Cycle  // known deadlocks, by the waiter that has been told
+	nesting   nesting
+	byTicket  rankTree // a seat of each waiter
 
-	guests     map[Fence][]*claim // the holds under each parent, by fence
-	parts      []*claim           // the waiters for parts of holds, by rank
-	partsDirty bool               // grantParts may find work
+	guests     map[Fence][]*claim      // the holds under each parent, by fence
+	parts      map[partQueue]*rankTree // the waiters for parts of holds, by rank
+	partsDirty bool                    // grantParts may find work
 
 	// Recover sets these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
@@ -129,6 +132,8 @@ func New() *Machine {
 		guests: make(map[Fence][]*claim),
 		cycles: make(map[Ticket]*Cycle),
 
+		parts:     make(map[partQueue]*rankTree),
+		nesting:   newNesting(),
 		noCrowd:   new(crowd),
 		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},

@@ -24,9 +24,23 @@ func (list arrivals) search(lock string) (int, bool) {
 	return slices.BinarySearchFunc(list, lock, func(v *arrival, lock string) int { return cmp.Compare(v.lock, lock) })
 }
 
+// newestOf reports whether the request has Newest, and competes with other such requests for one of its
+// locks. If it has Amounts and also takes whole locks, these name the job, and the pools only supply it.
+func (a *Acquire) newestOf(lock string) bool {
+	if a.Terms == nil || !a.Terms.Newest {
+		return false
+	}
+	return a.ShareOf(lock).Mode != Slots || !slices.ContainsFunc(a.Amounts, func(v Amount) bool { return v.Take == 0 })
+}
+
+// newestLocks returns the locks for which newestOf is true.
+func (a *Acquire) newestLocks() []string {
+	return slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return !a.newestOf(name) })
+}
+
 // successor returns the owner of a request with Newest that was first made later than a.
 func (m *Machine) successor(a *Acquire) (owner string, found bool) {
-	for _, name := range a.Locks {
+	for _, name := range a.newestLocks() {
 		if i, ok := m.arrivals.search(name); ok {
 			// The extra millisecond allows for rounded timestamps.
 			if v := m.arrivals[i]; v.who != (claimant{a.Owner, a.ID}) && v.asked.Until(m.ago(0))+1 < a.Age {
@@ -42,12 +56,11 @@ func (m *Machine) successor(a *Acquire) (owner string, found bool) {
 func (m *Machine) replaceOlder(next *Wait) {
 	a := &next.Request
 	m.noteArrival(a)
-	for _, name := range a.Locks {
-		for _, w := range slices.Collect(m.Queue(name)) {
-			if w.Request.Wants().Newest {
-				next.Since, next.Missed = min(next.Since, w.Since), min(next.Missed, w.Missed)
-				m.dismiss(w, CauseReplaced, a.Owner)
-			}
+	for _, name := range a.newestLocks() {
+		if l := m.locks[name]; l != nil && l.newest != nil {
+			w := l.newest.wait
+			next.Since, next.Missed = min(next.Since, w.Since), min(next.Missed, w.Missed)
+			m.dismiss(w, CauseReplaced, a.Owner)
 		}
 		if l := m.locks[name]; a.Terms.Replace && l != nil && l.holders.head != nil {
 			// A hold loses its Notice when it is suspended. A request that runs inside the hold would end itself.
@@ -62,7 +75,7 @@ func (m *Machine) replaceOlder(next *Wait) {
 
 func (m *Machine) noteArrival(a *Acquire) {
 	list := slices.Clone(m.arrivals)
-	for _, name := range a.Locks {
+	for _, name := range a.newestLocks() {
 		v := &arrival{name, claimant{a.Owner, a.ID}, m.ago(a.Age)}
 		if i, ok := list.search(name); ok {
 			list[i] = v
@@ -85,7 +98,7 @@ func (m *Machine) checkNewest() error {
 		if !c.wait.Request.Wants().Newest {
 			continue
 		}
-		for _, name := range c.locks() {
+		for _, name := range c.wait.Request.newestLocks() {
 			if seen[name] {
 				return fmt.Errorf("I26: two waiters for %s are the newest", brief(name))
 			}

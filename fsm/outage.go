@@ -57,13 +57,12 @@ func (m *Machine) noteMissedFailovers(claims ...*claim) {
 // waiter, or if one has been in contact since the last renewal.
 func (c *claim) firstReturn() (first Millis) {
 	for _, held := range c.seats() {
-		for s := held.lock.queue.head; s != nil; s = s.next {
-			switch at := s.claim.wait.Returned; {
-			case at <= c.hold.Renewed:
-				return 0
-			case first == 0 || at < first:
-				first = at
-			}
+		switch at := held.lock.queue.firstReturn(); {
+		case held.lock.queue.n == 0:
+		case at <= c.hold.Renewed:
+			return 0
+		case first == 0 || at < first:
+			first = at
 		}
 	}
 	return first

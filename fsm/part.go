@@ -96,12 +96,6 @@ func (m *Machine) freePart(a *Acquire, name string) (numbers []uint32, ok bool) 
 	return numbers, len(numbers) == take
 }
 
-// partQueue names the waiters for parts of one lock of one parent.
-type partQueue struct {
-	parent Fence
-	lock   string
-}
-
 // readyPart returns the locks that a waiter can be granted now. Call it in the order of ranks, with the
 // same map: a waiter that gets nothing blocks its queues.
 func (m *Machine) readyPart(w *Wait, blocked map[partQueue]bool) []string {
@@ -148,11 +142,18 @@ func (m *Machine) acquirePart(ask Ask, a Acquire) Result {
 	}
 	w := &Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: m.ago(0)}
 	blocked, place := make(map[partQueue]bool), 1
-	for _, c := range m.parts {
-		if c.wait.Request.parent() == a.parent() && c.wait.rank().before(w.rank()) {
-			m.readyPart(c.wait, blocked)
-			place++
+	if all := m.parts[partQueue{parent: a.parent()}]; all != nil {
+		place += all.ahead(w.rank())
+	}
+	var queues []partQueue
+	for _, name := range m.Hold(a.parent()).Locks {
+		queues = append(queues, partQueue{a.parent(), name})
+	}
+	for c := range m.partWaiters(queues, blocked) {
+		if w.rank().before(c.wait.rank()) {
+			break
 		}
+		m.readyPart(c.wait, blocked)
 	}
 	locks, owner := m.readyPart(w, blocked), m.Hold(a.parent()).Owner
 	switch {
@@ -181,7 +182,7 @@ func (m *Machine) grantParts() {
 		return
 	}
 	blocked := make(map[partQueue]bool)
-	for _, c := range slices.Clone(m.parts) {
+	for c := range m.partWaiters(m.partQueues(), blocked) {
 		w := c.wait
 		if parent := m.Hold(w.Request.parent()); parent == nil || parent.Ending != nil || parent.hasSuspension() {
 			m.endWait(c, EventWithdrawn, CauseUnreserved)
@@ -205,7 +206,7 @@ func (m *Machine) checkDivision() error {
 		}
 	}
 	blocked := make(map[partQueue]bool)
-	for _, c := range m.parts {
+	for c := range m.partWaiters(m.partQueues(), nil) {
 		a := &c.wait.Request
 		if parent := m.Hold(a.parent()); parent == nil || parent.Ending != nil || !a.divides() || !subset(a.Locks, parent.Locks) {
 			return fmt.Errorf("I30: ticket %d waits for a part of no hold", c.wait.Ticket)

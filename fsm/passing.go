@@ -26,12 +26,42 @@ func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
 
 // findPasser makes grantWaiters try the first waiter behind the head of l's queue that can be granted.
 func (m *Machine) findPasser(l *lock) {
-	for s := l.queue.head.next; s != nil && m.mayPass(l, &s.claim.wait.Request, s.claim.wait.rank()); s = s.next {
-		if m.ready(s.claim) != nil {
+	if m.format < FormatAmounts || l.pool == nil {
+		return
+	}
+	ends := make(map[*lock]*seat) // so that each queue is summed up only once
+	passes := func(s *seat) bool {
+		end, known := ends[s.lock]
+		if !known {
+			end = m.firstWithoutRoom(s.lock)
+			ends[s.lock] = end
+		}
+		return end == nil || byRank(s.claim, end.claim) < 0
+	}
+	for s := l.queue.head.next; s != nil && passes(s); s = s.next {
+		if m.readyIf(s.claim, passes) != nil {
 			m.dirty.push(candidate{rank: s.claim.wait.rank(), lock: l, passes: true})
 			return
 		}
 	}
+}
+
+// firstWithoutRoom returns the first seat of a queue for which mayPass is false, or nil. It is false for
+// all later seats too.
+func (m *Machine) firstWithoutRoom(l *lock) *seat {
+	s := l.queue.head
+	if l.pool == nil || !l.admits(m.demand(&s.claim.wait.Request, l.name)) {
+		return s
+	}
+	used, smallest := l.pool.used, l.pool.smallest()
+	for passed := 0; s != nil && passed <= maxPassed; s, passed = s.next, passed+1 {
+		d := m.demand(&s.claim.wait.Request, l.name)
+		if d.mode != Slots || !d.fits(used, smallest) {
+			break
+		}
+		used, smallest = used+d.take, smaller(smallest, d.count)
+	}
+	return s
 }
 
 // mayBePassing reports whether a waiter's seat could be granted while an earlier waiter stays in the queue.

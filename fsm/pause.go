@@ -190,7 +190,7 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: %d prefixes are paused already; resume some first", maxPrefixes))
 	}
 	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
-	m.passOver(m.waiters(func(c *claim) bool { return !c.aside && m.drained(c.wait.Request.Process) })...)
+	m.passOver(m.waitersUnder(m.pauses[i:i+1], func(c *claim) bool { return !c.aside && m.drained(c.wait.Request.Process) })...)
 	m.grantWaiters()
 	return Result{}
 }
@@ -200,11 +200,40 @@ func (m *Machine) unpause(c Unpause) Result {
 	if !found {
 		return Result{Code: NotHeld}
 	}
+	ended := m.pauses[i : i+1]
 	m.pauses = slices.Concat(m.pauses[:i], m.pauses[i+1:])
-	m.requeue(m.waiters(func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
-	m.markQueuesDirty()
+	m.requeue(m.waitersUnder(ended, func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
+	for _, l := range m.queuesUnder(c) {
+		m.markDirty(l)
+	}
 	m.grantWaiters()
 	return Result{}
+}
+
+// waitersUnder is like waiters, but looks only at the hosts that one pause drains.
+func (m *Machine) waitersUnder(one Pauses, pick func(*claim) bool) []*claim {
+	if one[0].Scope != ScopeHost {
+		return nil
+	}
+	list := m.claimsFrom(m.FindOrigins(func(o Origin) bool { return one.drains(o.Host) }))
+	return slices.DeleteFunc(list, func(c *claim) bool { return c.wait == nil || !pick(c) })
+}
+
+// queuesUnder returns the locks whose queues a pause of names has stopped, sorted.
+func (m *Machine) queuesUnder(c Unpause) (list []*lock) {
+	if l := m.locks[c.Name]; c.Scope == ScopeLock && l != nil {
+		return []*lock{l}
+	}
+	if c.Scope != ScopePrefix {
+		return nil
+	}
+	for name, l := range m.locks {
+		if l.queue.n > 0 && strings.HasPrefix(name, c.Name) {
+			list = append(list, l)
+		}
+	}
+	slices.SortFunc(list, func(a, b *lock) int { return strings.Compare(a.name, b.name) })
+	return list
 }
 
 // waiters returns the waiters that pick chooses, sorted by ticket.

@@ -175,7 +175,7 @@ func (m *Machine) setSlots(c SetSlots) Result {
 	m.notes = append(m.notes, note)
 	m.pools = slices.Concat(m.pools[:i], entry, rest)
 	var owners names
-	for _, w := range slices.Collect(m.Queue(c.Lock)) {
+	for _, w := range m.endangered(c) {
 		if reason := m.unfit(&w.Request); reason != "" {
 			m.dismiss(w, CauseUnfit, reason)
 			owners.add(w.Request.Owner)
@@ -186,6 +186,19 @@ func (m *Machine) setSlots(c SetSlots) Result {
 	}
 	m.grantWaiters()
 	return Result{Broken: owners.list}
+}
+
+// endangered returns at least the waiters that a new count leaves unfit.
+func (m *Machine) endangered(c SetSlots) []*Wait {
+	l := m.locks[c.Lock]
+	if l == nil {
+		return nil
+	}
+	mayHaveParts := l.aside.n > 0 && len(m.parts) > 0
+	if !mayHaveParts && (l.pool == nil || l.pool.widest <= c.Count) {
+		return nil
+	}
+	return slices.Collect(m.Queue(c.Lock))
 }
 
 // freeNumbers returns the lowest n free slot numbers of each lock.

@@ -13,25 +13,26 @@ type pool struct {
 	seats  int    // of holders and waiters
 	joint  int    // the seats of waiters that need several locks
 	agreed uint32 // below FormatPools: the count, which all seats share
+	widest uint32 // no waiter takes more slots; it never falls, so it may differ between replicas
 
 	// These fields describe the holders, without guests.
-	used   uint32
-	taken  slotSet
-	counts []countTally // by count, lowest first
+	used  uint32
+	taken slotSet
+	loads [contacts]load // by Contact
 }
 
-// countTally says how many holders have given one count.
-type countTally struct {
-	count   uint32
-	holders int
+// load sums up some holders of a pool.
+type load struct {
+	used   uint32
+	counts bag[uint32]
 }
+
+func (a load) equal(b load) bool { return a.used == b.used && a.counts.equal(b.counts) }
 
 // smallest returns the smallest count that a holder has given, or 0.
 func (p *pool) smallest() uint32 {
-	if len(p.counts) == 0 {
-		return 0
-	}
-	return p.counts[0].count
+	_, smallest := p.without(contacts)
+	return smallest
 }
 
 // countSlots adds a seat to the lock's pool if n is 1, and removes it if n is -1.
@@ -48,6 +49,9 @@ func (l *lock) countSlots(s *seat, n int) {
 	if p.seats += n; p.seats == 0 {
 		l.pool = nil
 	}
+	if h == nil {
+		p.widest = max(p.widest, share.Take)
+	}
 	if h == nil && s.claim.wait.Request.names() > 1 {
 		p.joint += n
 	}
@@ -58,24 +62,23 @@ func (l *lock) countSlots(s *seat, n int) {
 	for _, number := range h.SlotsOf(slices.Index(h.Locks, l.name)) {
 		p.taken.put(number, n > 0)
 	}
-	if count == 0 {
-		return
-	}
-	i, found := slices.BinarySearchFunc(p.counts, count, func(t countTally, count uint32) int { return cmp.Compare(t.count, count) })
-	if !found {
-		p.counts = slices.Insert(p.counts, i, countTally{count: count})
-	}
-	if p.counts[i].holders += n; p.counts[i].holders == 0 {
-		p.counts = slices.Delete(p.counts, i, i+1)
+	p.countLoad(s, n)
+}
+
+// countLoad adds a holder to pool.loads if n is 1, and removes it if n is -1. p may be nil if the holder has no slots.
+func (p *pool) countLoad(s *seat, n int) {
+	if h, share := s.claim.hold, s.share(); share.Mode == Slots && h.Under() == 0 {
+		v := &p.loads[h.Contact]
+		v.used = uint32(int(v.used) + n*int(share.Take))
+		v.counts.count(share.Count, n)
 	}
 }
 
-// slotsWithout returns pool.used and pool.smallest for the holders whose Contact is below from.
-func (l *lock) slotsWithout(from Contact) (used, smallest uint32) {
-	for s := l.holders.head; s != nil; s = s.next {
-		if h := s.claim.hold; h.Contact < from && h.Under() == 0 {
-			share := s.share()
-			used, smallest = used+share.Take, smaller(smallest, share.Count)
+// without returns pool.used and pool.smallest for the holders whose Contact is below from.
+func (p *pool) without(from Contact) (used, smallest uint32) {
+	for i := range from {
+		if v := &p.loads[i]; v.used > 0 {
+			used, smallest = used+v.used, smaller(smallest, v.counts.smallest())
 		}
 	}
 	return used, smallest
@@ -141,7 +144,8 @@ func (l *lock) checkPool(format uint64) error {
 		return fmt.Errorf("I1: %s has %d holders for %d slots", brief(l.name), want.used, want.agreed)
 	case format >= FormatPools && numbers != int(want.used):
 		return fmt.Errorf("I1: the %d held slots of %s have %d different numbers", want.used, brief(l.name), numbers)
-	case got.seats != want.seats || got.joint != want.joint || got.used != want.used || !slices.Equal(got.counts, want.counts) || !slices.Equal(got.taken.words, want.taken.words):
+	case got.seats != want.seats || got.joint != want.joint || got.used != want.used || got.widest < want.widest ||
+		!slices.EqualFunc(got.loads[:], want.loads[:], load.equal) || !slices.Equal(got.taken.words, want.taken.words):
 		return fmt.Errorf("I8: the slots of %s are miscounted", brief(l.name))
 	}
 	return nil

@@ -16,6 +16,9 @@ func (w *Wait) rank() rank {
 	return rank{int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
 }
 
+// rank sorts holds by fence in a rankTree.
+func (h *Hold) rank() rank { return rank{ticket: Ticket(h.Fence)} }
+
 // maxTime caps the time in a rank, so that the sums cannot overflow an int64. It is millions of
 // years.
 const maxTime = Millis(1 << 60)
@@ -24,7 +27,9 @@ func (a rank) compare(b rank) int {
 	return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.ticket, b.ticket))
 }
 
-func (a rank) before(b rank) bool { return a.compare(b) < 0 }
+func (a rank) before(b rank) bool {
+	return a.since < b.since || a.since == b.since && a.ticket < b.ticket
+}
 
 // byRank orders waiters as the queues do.
 func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
@@ -32,14 +37,10 @@ func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
 func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 
 // place returns the position of a waiter's seat among the waiters of its lock, counted from 1. Waiters
-// that are set aside (see claim.aside) all count as being ahead of s. The loop walks the seats behind s,
-// not those ahead, because a new waiter without a priority has few or no seats behind it.
+// that are set aside (see claim.aside) all count as being ahead of s.
 func (s *seat) place() int {
-	n := s.lock.waiting()
-	if !s.claim.aside {
-		for behind := s.next; behind != nil; behind = behind.next {
-			n--
-		}
+	if s.claim.aside || s.next == nil {
+		return s.lock.waiting()
 	}
-	return n
+	return s.lock.aside.n + s.lock.queue.tree.ahead(s.claim.wait.rank()) + 1
 }

@@ -13,7 +13,7 @@ import (
 // mapRanges are the functions that may range over a map. They sort what they collect, or only
 // check it. The functions unsorted and Unrenewed are exceptions: their callers sort the result if the
 // order matters.
-var mapRanges = map[string]bool{"Origins": true, "FindOrigins": true, "checkOrigins": true, "claims": true, "sortedCycles": true, "suspects": true, "checkIndexes": true, "unsorted": true, "Unrenewed": true}
+var mapRanges = map[string]bool{"Origins": true, "FindOrigins": true, "checkOrigins": true, "claims": true, "sortedCycles": true, "suspects": true, "checkIndexes": true, "unsorted": true, "Unrenewed": true, "partQueues": true, "queuesUnder": true}
 
 // TestPackageIsDeterministic searches the source for things that would make replicas differ,
 // such as clocks, goroutines, floats and the order of maps.

@@ -196,7 +196,7 @@ func (r *reader) waits(m *Machine) {
 			w.Missed = r.millis()
 		}
 		if m.format >= FormatOutages {
-			w.Returned = r.millis()
+			w.Returned, w.Called = r.millis(), r.millis()
 			r.tags(w.Request.tagged)
 		}
 		if r.err == nil && w.Ticket <= last {

@@ -299,7 +299,12 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 
 // skipWaiters ends the waiters of a lock that ranFor now skips. The caller must call grantWaiters.
 func (m *Machine) skipWaiters(name string) {
-	for _, w := range slices.Collect(m.Queue(name)) {
+	l := m.locks[name]
+	if l == nil || l.once == nil {
+		return
+	}
+	for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
+		w := s.claim.wait
 		if owner, skip := m.ranFor(&w.Request, w.Asked); skip {
 			m.endWait(m.waits.byKey[uint64(w.Ticket)], EventWithdrawn, CauseSkipped)
 			m.events[len(m.events)-1].By = owner

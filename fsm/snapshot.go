@@ -152,7 +152,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, sessions by incarnation, each with its answers by seq
 //	uvarint count, holds by fence
 //	uvarint count, waits by ticket; from format 5 on, each ends with its Extras and Asked,
-//	    from format 6 on with Missed, and from format 7 on with Returned and tagged fields
+//	    from format 6 on with Missed, and from format 7 on with Returned, Called and tagged fields
 //	the Clock, uvarint count, known deadlocks by ticket; only from format 6 on
 //	uvarint Node.Returned of each session; only from format 7 on
 //	uvarint count, turns by time; from format 7 on, each ends with tagged fields
@@ -283,7 +283,7 @@ func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
 		b = appendUvarints(b, w.Missed)
 	}
 	if s.format >= FormatOutages {
-		b = appendTags(appendUvarints(b, w.Returned), tagsOf(&w.Request))
+		b = appendTags(appendUvarints(b, w.Returned, w.Called), tagsOf(&w.Request))
 	}
 	return b
 }

@@ -22,6 +22,12 @@ type Table struct {
 // Age returns how long ago one of the table's times was, with elections and outages.
 func (t Table) Age(then Millis) Millis { return t.Clock.Between(then, t.Now) }
 
+// Sort puts Holds and Waits into their order.
+func (t Table) Sort() {
+	slices.SortFunc(t.Holds, holdsByName)
+	slices.SortFunc(t.Waits, waitsByRank)
+}
+
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
 // the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now Millis) Table {
@@ -51,8 +57,7 @@ func (m *Machine) Around(origins []Origin, now Millis) Table {
 			}
 		}
 	}
-	slices.SortFunc(t.Holds, holdsByName)
-	slices.SortFunc(t.Waits, waitsByRank)
+	t.Sort()
 	t.Holds, t.Waits = slices.Compact(t.Holds), slices.Compact(t.Waits)
 	for _, w := range t.Waits {
 		if m.PassedOver(w) {

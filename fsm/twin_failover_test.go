@@ -66,6 +66,12 @@ func (t *twin) markLate(h *Hold) {
 		called := slices.ContainsFunc(t.holds, func(o Hold) bool { return o.Contact == ContactLate && slices.Contains(o.Locks, name) })
 		for _, w := range t.queue() {
 			if !called && !t.away(w) && slices.Contains(w.Request.Locks, name) {
+				if w.Called != 0 && t.now+t.missed-w.Called <= min(h.Failover/10, 2000+twinHeadStart(*h)) {
+					continue
+				}
+				if t.format >= FormatOutages {
+					t.waits[slices.IndexFunc(t.waits, func(o Wait) bool { return o.Ticket == w.Ticket })].Called = t.now + t.missed
+				}
 				t.event(EventRollCall, waitEvent(w))
 			}
 		}

@@ -213,17 +213,28 @@ func (t *twin) replace(w *Wait) (owner string, late bool) {
 	if !a.Wants().Newest {
 		return "", false
 	}
-	for _, name := range a.Locks {
-		if i := slices.IndexFunc(t.newest, func(o Wait) bool { return slices.Contains(o.Request.Locks, name) }); i >= 0 {
+	contested := func(a Acquire) (whole []string) {
+		for i, v := range a.Amounts {
+			if v.Take == 0 {
+				whole = append(whole, a.Locks[i])
+			}
+		}
+		if whole == nil {
+			return a.Locks
+		}
+		return whole
+	}
+	for _, name := range contested(a) {
+		if i := slices.IndexFunc(t.newest, func(o Wait) bool { return slices.Contains(contested(o.Request), name) }); i >= 0 {
 			if o := t.newest[i]; (o.Request.Owner != a.Owner || o.Request.ID != a.ID) && elapsed(o.Asked, Moment{t.now, t.unix})+1 < a.Age {
 				return o.Request.Owner, true
 			}
 		}
 	}
 	t.newest = slices.Insert(t.newest, 0, *w)
-	for _, name := range a.Locks {
+	for _, name := range contested(a) {
 		for _, o := range t.queue() {
-			if o.Request.Wants().Newest && slices.Contains(o.Request.Locks, name) {
+			if o.Request.Wants().Newest && slices.Contains(contested(o.Request), name) {
 				if o.Since+o.Missed < w.Since+w.Missed {
 					w.Since, w.Missed = o.Since, o.Missed
 				}

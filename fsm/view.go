@@ -121,15 +121,10 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 		if l == nil {
 			return
 		}
-		var aside []*claim
-		for s := l.aside.head; s != nil; s = s.next {
-			aside = append(aside, s.claim)
-		}
-		slices.SortFunc(aside, byRank)
-		for s := l.queue.head; s != nil || len(aside) > 0; {
+		for s, aside := l.queue.head, l.aside.head; s != nil || aside != nil; {
 			var w *Wait
-			if s == nil || len(aside) > 0 && byRank(aside[0], s.claim) < 0 {
-				w, aside = aside[0].wait, aside[1:]
+			if s == nil || aside != nil && byRank(aside.claim, s.claim) < 0 {
+				w, aside = aside.claim.wait, aside.next
 			} else {
 				w, s = s.claim.wait, s.next
 			}
@@ -138,6 +133,15 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 			}
 		}
 	}
+}
+
+// Place returns the position of a waiter in the [Machine.Queue] of one of its locks, counted from 1.
+func (m *Machine) Place(w *Wait, name string) int {
+	l := m.locks[name]
+	if l == nil {
+		return 0
+	}
+	return l.queue.tree.ahead(w.rank()) + l.aside.tree.ahead(w.rank()) + 1
 }
 
 // PassedOver reports whether grants skip a waiter, because its node is disconnected or its host
@@ -170,12 +174,12 @@ func (m *Machine) Waits(n Incarnation) bool {
 	return s != nil && len(s.waits) > 0
 }
 
-// OldestWait returns the waiter that has waited longest, or nil. It looks at every waiter.
+// OldestWait returns the waiter that has waited longest, or nil.
 func (m *Machine) OldestWait() *Wait {
 	if len(m.waits.claims) == 0 {
 		return nil
 	}
-	return slices.MinFunc(m.waits.claims, byAge).wait
+	return m.byTicket.first().claim.wait
 }
 
 // Counts are the sizes of the table.

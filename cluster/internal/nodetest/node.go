@@ -195,9 +195,9 @@ func (n *Node) Table(context.Context, bool) (fsm.Table, error) {
 // LocksOn lists the holds and waiters of a host.
 func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
 	n.Mu.Lock()
-	t := view.AroundHost(n.m, 0, host)
+	l := view.OfHost(n.m, 0, host)
 	n.Mu.Unlock()
-	return view.OnHost(t, host), n.Failure()
+	return l, n.Failure()
 }
 
 // Why gives every holder the same command line.

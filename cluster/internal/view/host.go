@@ -5,9 +5,24 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// AroundHost copies the part of the table that [OnHost] needs.
-func AroundHost(m *fsm.Machine, now fsm.Millis, host string) fsm.Table {
-	return m.Around(m.FindOrigins(func(o fsm.Origin) bool { return fsm.MeansHost(host, o.Host) }), max(now, m.Now()))
+// OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
+func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
+	t := fsm.Table{Now: max(now, m.Now()), Away: map[fsm.Ticket]bool{}, Hosts: m.Hosts(), Clock: m.Clock(), Deadlocks: m.Deadlocks()}
+	t.Holds, t.Waits = m.From(m.FindOrigins(func(o fsm.Origin) bool { return fsm.MeansHost(host, o.Host) }))
+	t.Sort()
+	v := &View{table: t, cycles: cyclesOf(t), pools: map[string]api.Pool{}, waiters: countWaiters(t.Holds, m)}
+	var l api.Locks
+	for i, h := range t.Holds {
+		used, count := m.Slots(h.Locks[0])
+		v.pools[h.Locks[0]] = api.Pool{Used: used, Count: count}
+		l.Holds = append(l.Holds, v.Hold(i))
+	}
+	for i, w := range t.Waits {
+		t.Away[w.Ticket] = m.PassedOver(w)
+		v.places = append(v.places, placeOf(w, func(name string) int { return m.Place(w, name) }))
+		l.Waiters = append(l.Waiters, v.Waiter(i))
+	}
+	return l
 }
 
 // OnHost describes the holds and waiters of one host. A suspended hold is on no host.

@@ -124,45 +124,17 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 }
 
-// Of returns a View of a table. It counts the waiters of all holds in one pass over the queues.
-// A hold of several locks takes extra work: the pass visits that hold for each waiter that wants one
-// of its locks.
+// Of returns a View of a table.
 func Of(t fsm.Table) *View {
-	v := &View{table: t, waiters: make([]int, len(t.Holds)), places: make([]int, len(t.Waits)), cycles: cyclesOf(t)}
-	v.pools = heldPools(t)
-	queued := make(map[string]int)
-	several := make(map[string][]int) // for each lock, the holds that have this lock and others
-	for i, h := range t.Holds {
-		if len(h.Locks) > 1 {
-			for _, name := range h.Locks {
-				several[name] = append(several[name], i)
-			}
-		}
-	}
-	counted := make([]int, len(t.Holds)) // for each hold of several locks: 1 + index of the last waiter counted
+	v := &View{table: t, places: make([]int, len(t.Waits)), cycles: cyclesOf(t), pools: heldPools(t)}
+	queued := make(tableQueues)
 	for i, w := range t.Waits {
-		places := make([]int, 0, len(w.Request.Locks))
 		for _, name := range w.Request.Locks {
-			queued[name]++
-			places = append(places, queued[name])
-			for _, h := range several[name] {
-				if counted[h] != i+1 {
-					counted[h] = i + 1
-					v.waiters[h]++
-				}
-			}
+			queued[name] = append(queued[name], w)
 		}
-		if w.Request.Choice == fsm.All {
-			v.places[i] = slices.Max(places)
-		} else {
-			v.places[i] = slices.Min(places)
-		}
+		v.places[i] = placeOf(w, queued.QueueLen)
 	}
-	for i, h := range t.Holds {
-		if len(h.Locks) == 1 {
-			v.waiters[i] = queued[h.Locks[0]]
-		}
-	}
+	v.waiters = countWaiters(t.Holds, queued)
 	return v
 }
 

@@ -50,7 +50,12 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
 			l.table.Away[w.Ticket] = m.PassedOver(w)
 		}
+		listed := len(l.places) == 2*maxListed || asker == "" && len(l.places) == maxListed
+		if listed && (l.cycle != nil || len(cycles) == 0) {
+			break
+		}
 	}
+	l.queue = m.QueueLen(name)
 	return l
 }
 

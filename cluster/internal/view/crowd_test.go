@@ -1,0 +1,249 @@
+package view
+
+import (
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// crowd is a table with long queues of every kind. The host "mine" and the node "mine" have a few claims
+// in the middle of these queues.
+type crowd struct {
+	*fsm.Machine
+	tb     testing.TB
+	seq    uint64
+	node   fsm.Incarnation
+	boards []string
+
+	own, dir, board, licence, part fsm.Fence // holds: own has no waiters
+	pass                           fsm.Pass  // of the reservation of "rack"
+	waiter                         *fsm.Wait // nested, for "licence"
+}
+
+var mine = fsm.Process{Host: "mine", PID: 1}
+
+const failover = 60_000
+
+func emptyCrowd(tb testing.TB, boards int) *crowd {
+	c := &crowd{Machine: fsm.New(), tb: tb}
+	c.do(fsm.UseFormat{Format: fsm.LatestFormat})
+	c.node = c.do(fsm.NodeJoin{Name: "mine", Nonce: [16]byte{1}}).Node
+	for i := range boards {
+		c.boards = append(c.boards, fmt.Sprint("board", i))
+	}
+	return c
+}
+
+func newCrowd(tb testing.TB, n, boards int) *crowd {
+	c := emptyCrowd(tb, boards)
+	c.do(fsm.SetSlots{Lock: "licence", Count: 2})
+	c.do(fsm.SetSlots{Lock: "rack", Count: 1})
+	c.own, c.dir = c.ask(want("own"), onMine).Fence, c.ask(want("dir"), onMine).Fence
+	c.licence = c.ask(want("licence"), slot, onMine).Fence
+	c.ask(want("licence"), slot)
+	for range boards {
+		c.board = c.ask(want(c.boards...), failsOver).Fence
+	}
+	c.pass.Seal = fsm.Seal{1}
+	c.pass.Fence = c.ask(want("rack"), c.guest).Fence
+	c.part = c.ask(want("rack"), c.guest, slot).Fence
+	for i := range n {
+		if i == n/2 {
+			c.ask(want(c.boards...), onMine)
+			c.ask(want("rack"), c.guest, slot, onMine)
+			c.ask(want("licence"), slot, inside(c.dir), onMine)
+			_, c.waiter = c.Claim(fsm.Ask{Node: c.node, Seq: c.seq})
+		}
+		c.ask(want("dir"))
+		c.ask(want("rack"))
+		c.ask(want("rack"), c.guest, slot)
+		c.ask(want(c.boards...))
+		c.ask(want("licence"), slot, inside(c.ask(want(fmt.Sprint("job", i))).Fence))
+	}
+	return c
+}
+
+// twoPools has n holders of two pools, of which the younger half falls silent, and n waiters for both.
+func twoPools(tb testing.TB, n int) *crowd {
+	c := emptyCrowd(tb, 0)
+	c.Apply(fsm.Entry{Now: 1})
+	for i := range 2 * n {
+		a := want("cpu", "memory", fmt.Sprint("job", i))
+		a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1, Count: uint32(n)}, {Take: 1, Count: uint32(n)}, {}}
+		if i >= n {
+			c.Apply(fsm.Entry{Now: 2})
+			a.Returned = true
+		} else if i >= n/2 {
+			a.Failover = failover
+		}
+		c.ask(a)
+	}
+	return c
+}
+
+// passable has n/2 waiters that have room in two pools, but wait for a third lock.
+func passable(tb testing.TB, n int) *crowd {
+	c := emptyCrowd(tb, 0)
+	for range n / 2 {
+		a := want("cpu", "memory", "dir")
+		a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1, Count: 1000}, {Take: 1, Count: 1000}, {}}
+		c.ask(a)
+	}
+	return c
+}
+
+func want(locks ...string) fsm.Acquire {
+	return fsm.Acquire{Locks: locks, Block: true, Autounlock: true, Process: fsm.Process{Host: "other", PID: 1}, Extras: fsm.Extras{Terms: new(fsm.Terms)}}
+}
+
+type term = func(*fsm.Acquire)
+
+func slot(a *fsm.Acquire)             { a.Terms.Take = 1 }
+func urgent(a *fsm.Acquire)           { a.Priority = 10 }
+func onMine(a *fsm.Acquire)           { a.Process, a.Owner, a.Notice = mine, "me", 1000 }
+func failsOver(a *fsm.Acquire)        { a.Failover = failover }
+func (c *crowd) guest(a *fsm.Acquire) { a.Terms.Pass = c.pass }
+func inside(f fsm.Fence) term         { return func(a *fsm.Acquire) { a.Inside = []fsm.Outer{{Fence: f}} } }
+
+func (c *crowd) ask(a fsm.Acquire, terms ...term) fsm.Result {
+	c.seq++
+	a.Owner = fmt.Sprint("u", c.seq)
+	for _, add := range terms {
+		add(&a)
+	}
+	if *a.Terms == (fsm.Terms{}) {
+		a.Terms = nil
+	}
+	if a.Process != mine {
+		return c.do(a)
+	}
+	if len(a.Inside) > 0 {
+		a.Owner = "nested"
+	}
+	return c.fromNode(a)
+}
+
+func (c *crowd) do(cmd fsm.Command) fsm.Result { return c.propose(fsm.Proposal{Command: cmd}) }
+
+func (c *crowd) fromNode(cmd fsm.Command) fsm.Result {
+	c.seq++
+	return c.propose(fsm.Proposal{Ask: fsm.Ask{Node: c.node, Seq: c.seq}, Floor: c.seq, Command: cmd})
+}
+
+func (c *crowd) propose(p fsm.Proposal) fsm.Result {
+	r := c.Apply(fsm.Entry{Proposals: []fsm.Proposal{p}}).Results[0]
+	if r.Code != fsm.Done && r.Code != fsm.Granted && r.Code != fsm.Queued {
+		c.tb.Fatalf("%#v: %v %s", p.Command, r.Code, r.Reason)
+	}
+	return r
+}
+
+// runUntil lets the time pass, and returns the number of events of one kind.
+func (c *crowd) runUntil(end fsm.Millis, kind fsm.EventKind) (n int) {
+	for at, ok := c.NextDeadline(); ok && at <= end; at, ok = c.NextDeadline() {
+		for _, e := range c.Apply(fsm.Entry{Now: at}).Events {
+			if e.Kind == kind {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (c *crowd) reconnect() {
+	c.do(fsm.NodesAway{Nodes: []fsm.Incarnation{c.node}})
+	c.do(fsm.NodesBack{Nodes: []fsm.Incarnation{c.node}})
+}
+
+func (c *crowd) list() { Locks(c.Snapshot().Table(c.Now()), "") }
+
+func (c *crowd) failOver() {
+	silent := c.Counts().Holds / 2
+	granted := c.runUntil(3*failover, fsm.EventGranted)
+	if granted != silent {
+		c.tb.Fatalf("%d of %d holds have failed over", granted, silent)
+	}
+}
+
+func TestHostIsListedAsInTheWholeTable(t *testing.T) {
+	for _, c := range []*crowd{newCrowd(t, 80, 3), twoPools(t, 40)} {
+		c.do(fsm.NodesAway{Nodes: []fsm.Incarnation{c.node}})
+		c.ask(want("memory", "licence"), urgent)
+		c.ask(want("cpu", "job1"))
+		table := c.Snapshot().Table(c.Now())
+		for _, host := range []string{"mine", "other"} {
+			got, want := OfHost(c.Machine, 0, host), OnHost(table, host)
+			if !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: got %+v, want %+v", host, got, want)
+			}
+			for _, h := range got.Holds {
+				waiters := map[*fsm.Wait]bool{}
+				for _, name := range h.Locks {
+					for w := range c.Queue(name) {
+						waiters[w] = true
+					}
+				}
+				if h.Waiters != len(waiters) {
+					t.Errorf("%v: got %d waiters, want %d", h.Locks, h.Waiters, len(waiters))
+				}
+			}
+		}
+	}
+}
+
+// BenchmarkQueues uses 10,000 waiters in each queue, and 64 boards. A request includes its withdrawal.
+func BenchmarkQueues(b *testing.B) {
+	c := newCrowd(b, 10_000, 64)
+	run := func(name string, do func()) {
+		b.Run(name, func(b *testing.B) {
+			c.tb = b
+			b.ReportAllocs()
+			for b.Loop() {
+				do()
+			}
+		})
+	}
+	request := func(name string, locks []string, terms ...term) {
+		run(name, func() {
+			c.ask(want(locks...), terms...)
+			c.do(fsm.Release{Owner: fmt.Sprint("u", c.seq), Locks: locks[:1]})
+		})
+	}
+	request("pool/plain", []string{"licence"}, slot)
+	request("pool/nested", []string{"licence"}, slot, inside(c.own))
+	request("pool/nested-in-wanted", []string{"licence"}, slot, inside(c.board))
+	request("boards/plain", c.boards)
+	request("boards/priority", c.boards, urgent)
+	run("host/reconnect", c.reconnect)
+	run("host/list", func() { OfHost(c.Machine, 0, "mine") })
+	run("roll-call", func() {
+		calls := c.runUntil(c.Now()+failover-1000, fsm.EventRollCall)
+		if calls != c.QueueLen(c.boards[0]) {
+			c.tb.Fatalf("%d calls for %d waiters", calls, c.QueueLen(c.boards[0]))
+		}
+		for _, h := range c.Unrenewed() {
+			c.do(fsm.Renew{Owner: h.Owner, Fence: h.Fence})
+		}
+	})
+}
+
+func BenchmarkTwoPools(b *testing.B) {
+	for _, n := range []int{1000, 10_000} {
+		b.Run(fmt.Sprint("list/", n), func(b *testing.B) {
+			c := twoPools(b, n)
+			for b.Loop() {
+				c.list()
+			}
+		})
+		b.Run(fmt.Sprint("failover/", n), func(b *testing.B) {
+			for range b.N {
+				b.StopTimer()
+				c := twoPools(b, n)
+				b.StartTimer()
+				c.failOver()
+			}
+		})
+	}
+}

@@ -1,0 +1,201 @@
+package view
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
+)
+
+// The steps of a piece of work may grow by these factors when the queues get ten times as long.
+const (
+	flat   = 2
+	linear = 15
+)
+
+// work is measured on one of the tables. Its name lists the commands and views that it covers.
+type work struct {
+	name, table string
+	growth      int
+	do          func(c *crowd)
+}
+
+var tables = map[string]func(testing.TB, int) *crowd{
+	"crowd": func(tb testing.TB, n int) *crowd { return newCrowd(tb, n, 3) }, "pools": twoPools, "passable": passable,
+}
+
+func pauseOf(scope fsm.Scope, name string) func(*crowd) {
+	return func(c *crowd) {
+		c.do(fsm.Pause{Scope: scope, Name: name, By: "root"})
+		c.do(fsm.Reclaim{Scope: scope, Name: name})
+		c.do(fsm.Unpause{Scope: scope, Name: name})
+	}
+}
+
+var works = []work{
+	{"Acquire", "crowd", flat, func(c *crowd) { c.ask(want("free")); c.ask(want("licence"), slot) }},
+	{"Acquire with a priority", "crowd", flat, func(c *crowd) { c.ask(want(c.boards...), urgent) }},
+	{"Acquire inside a wanted hold", "crowd", flat, func(c *crowd) { c.ask(want("licence"), slot, inside(c.board)) }},
+	{"Acquire nested with a priority", "crowd", flat, func(c *crowd) { c.ask(want(c.boards...), urgent, inside(c.dir)) }},
+	{"Acquire again", "crowd", flat, func(c *crowd) { c.fromNode(c.waiter.Request) }},
+	{"Acquire the newest", "crowd", flat, func(c *crowd) { c.ask(want("dir"), func(a *fsm.Acquire) { a.Terms.Newest = true }) }},
+	{"Acquire once", "crowd", flat, func(c *crowd) {
+		c.ask(want("dir"), urgent, func(a *fsm.Acquire) { a.Once = 1000 })
+		c.do(fsm.Release{Fence: c.dir})
+		c.do(fsm.Release{Fence: c.Counts().Fence})
+	}},
+	{"Acquire as a guest", "crowd", flat, func(c *crowd) { c.ask(want("rack"), c.guest); c.ask(want("rack"), c.guest, slot) }},
+	{"Release", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.licence}); c.do(fsm.Release{Fence: c.board}) }},
+	{"Release a part", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.part}) }},
+	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},
+	{"Cancel", "crowd", flat, func(c *crowd) {
+		c.do(fsm.Cancel{Tickets: []fsm.Ticket{c.waiter.Ticket, c.waiter.Ticket - 1}, By: "root"})
+	}},
+	{"Reserve Extend", "crowd", flat, func(c *crowd) { c.do(fsm.Reserve{Pass: c.pass}); c.do(fsm.Extend{Pass: c.pass, For: 1000}) }},
+	{"Break", "crowd", flat, func(c *crowd) { c.do(fsm.Break{Locks: []string{"licence"}, By: "root"}) }},
+	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(fsm.ProcessGone{Process: mine, Fences: []fsm.Fence{c.dir}}) }},
+	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
+	{"Renew Move KeptBy", "crowd", flat, func(c *crowd) {
+		c.do(fsm.Renew{Owner: "me", Fence: c.dir})
+		c.do(fsm.Move{Owner: "me", Fence: c.dir, Process: mine})
+		c.do(fsm.KeptBy{Owner: "me", Fence: c.dir, Text: "make"})
+	}},
+	{"Suspend Resume", "crowd", flat, func(c *crowd) {
+		for _, ended := range []bool{false, true} {
+			c.do(fsm.Suspend{Fence: c.dir, By: "root", Context: "file", ContextID: "1", Ended: ended})
+		}
+		c.do(fsm.Resume{Fence: c.dir, By: "root", ContextID: "1", Owner: "me"})
+	}},
+	{"NodesAway NodesBack NodeReturned", "crowd", flat, func(c *crowd) { c.reconnect(); c.fromNode(fsm.NodeReturned{}) }},
+	{"NodeGone NodeJoin", "crowd", flat, func(c *crowd) { c.do(fsm.NodeGone{Node: c.node}); c.do(fsm.NodeJoin{Name: "new", Nonce: [16]byte{2}}) }},
+	{"Forget", "crowd", flat, func(c *crowd) { c.do(fsm.Forget{Origins: []fsm.Origin{mine.Origin()}, Fence: c.part}) }},
+	{"Pause Reclaim Unpause a host", "crowd", flat, pauseOf(fsm.ScopeHost, "mine")},
+	{"Pause a lock", "crowd", flat, pauseOf(fsm.ScopeLock, "licence")},
+	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(fsm.SetSlots{Lock: "licence", Count: 3}) }},
+	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(fsm.FindDeadlocks{}) }},
+	{"Tick Vouch Reprieve Note NoteHosts RevokeToken RemoveServer", "crowd", flat, func(c *crowd) {
+		for _, cmd := range []fsm.Command{
+			fsm.Tick{},
+			fsm.Vouch{Fences: []fsm.Fence{c.board}},
+			fsm.Reprieve{},
+			fsm.Note{Action: "test"},
+			fsm.NoteHosts{Set: []fsm.Host{{Origin: mine.Origin()}}},
+			fsm.RevokeToken{ID: 1},
+			fsm.RemoveServer{ID: "1"},
+		} {
+			c.do(cmd)
+		}
+	}},
+	{"OrderOpen OrderReport OrderEnd", "crowd", flat, func(c *crowd) {
+		c.do(fsm.OrderOpen{Nonce: [16]byte{1}, By: "root", Action: "freeze", AllNodes: true, Timeout: 1000, Fence: c.dir})
+		c.do(fsm.OrderReport{Order: c.Counts().Order, Node: c.node, State: fsm.PartReady})
+		c.do(fsm.OrderEnd{Order: c.Counts().Order, By: "root", Reason: fsm.OrderThawed})
+	}},
+	{"the list of a host", "crowd", flat, func(c *crowd) { OfHost(c.Machine, 0, "mine"); c.OnHost("mine") }},
+	{"why", "crowd", flat, func(c *crowd) { LockOf(c.Machine, 0, "licence", "") }},
+	{"status, health and metrics", "crowd", flat, func(c *crowd) {
+		c.Status("me", c.boards)
+		c.Repeats(c.waiter.Request)
+		c.OldestWait()
+		c.Origins()
+		c.Unrenewed()
+		c.Usage(0)
+		c.Schedules()
+		c.Snapshot()
+	}},
+
+	// These change or show whole queues, or search all names.
+	{"Unreserve", "crowd", linear, func(c *crowd) { c.do(fsm.Unreserve{Pass: c.pass}) }},
+	{"UseFormat", "crowd", linear, func(c *crowd) { c.do(fsm.UseFormat{Format: fsm.LatestFormat}) }},
+	{"Pause a prefix", "crowd", linear, pauseOf(fsm.ScopePrefix, "board")},
+	{"why for a user", "crowd", linear, func(c *crowd) { LockOf(c.Machine, 0, "licence", "_ann") }},
+	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, fsm.EventRollCall) }},
+	{"the list of locks and pools", "pools", linear, func(c *crowd) { c.list(); Pools(c.Snapshot().Table(0)) }},
+	{"a failover of many holders", "pools", linear, (*crowd).failOver},
+	{"passing", "passable", linear, func(c *crowd) {
+		r := c.ask(want("cpu"), func(a *fsm.Acquire) { a.Mode, a.Slots = fsm.Slots, 1000 })
+		c.do(fsm.Release{Fence: r.Fence})
+	}},
+}
+
+func TestEveryCommandIsMeasured(t *testing.T) {
+	names := " "
+	for _, w := range works {
+		names += w.name + " "
+	}
+	files, _ := filepath.Glob("../../../fsm/*.go")
+	if len(files) == 0 {
+		t.Fatal("found no source of the lock table")
+	}
+	command := regexp.MustCompile(`func \((\w+)\) isCommand`)
+	for _, file := range files {
+		for _, m := range command.FindAllStringSubmatch(readFile(t, file), -1) {
+			if !strings.Contains(names, " "+m[1]+" ") {
+				t.Errorf("add the command %s to works", m[1])
+			}
+		}
+	}
+}
+
+// A step is one execution of a block of statements. A second build of this test counts them for its
+// coverage profile, so that no loop can escape, and the load of the machine does not matter.
+func TestWorkDoesNotGrowWithQueues(t *testing.T) {
+	if args := flag.Args(); len(args) == 3 { // in the second build
+		n, _ := strconv.Atoi(args[1])
+		c := tables[args[0]](t, n)
+		for _, w := range works {
+			if w.name == args[2] {
+				w.do(c)
+			}
+		}
+		return
+	}
+	testenv.Slow(t)
+	program, profile := filepath.Join(t.TempDir(), "counting"), filepath.Join(t.TempDir(), "profile")
+	mustRun(t, "go", "test", "-c", "-vet=off", "-race=false", "-covermode=count", "-coverpkg=.,../../../fsm", "-o", program)
+	known := map[[3]string]int{}
+	steps := func(table string, n int, name string) int {
+		key := [3]string{table, fmt.Sprint(n), name}
+		if known[key] == 0 {
+			mustRun(t, program, "-test.run="+t.Name(), "-test.coverprofile="+profile, key[0], key[1], key[2])
+			for line := range strings.SplitSeq(readFile(t, profile), "\n") {
+				count, _ := strconv.Atoi(line[strings.LastIndex(line, " ")+1:]) // the heading has none
+				known[key] += count
+			}
+		}
+		return known[key]
+	}
+	const n = 50
+	for _, w := range works {
+		short, long := steps(w.table, n, w.name)-steps(w.table, n, ""), steps(w.table, 10*n, w.name)-steps(w.table, 10*n, "")
+		t.Logf("%s: %d and %d steps", w.name, short, long)
+		if short <= 0 || long > w.growth*short {
+			t.Errorf("%s takes %d steps with %d waiters, and %d with %d; want at most %d times as many", w.name, short, n, long, 10*n, w.growth)
+		}
+	}
+}
+
+func mustRun(t *testing.T, program string, args ...string) {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", program, args, err, out)
+	}
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}

@@ -1,0 +1,165 @@
+package fsm
+
+import (
+	"errors"
+	"slices"
+)
+
+// nesting is a coarse form of the graph in deadlock.go, with one node for each lock, however long its
+// queue is. Every deadlock is also a cycle here, with at least one edge of within. Jobs that nest their
+// locks in one order make no such cycle, and so need no search. Skipping that search changes no result.
+type nesting struct {
+	beside  lockGraph  // a ring through the locks of each waiter that is nested or has several locks
+	within  lockGraph  // from the locks of a hold to the first lock of each waiter inside it, or inside its guests
+	targets lockCounts // the ends of the edges of within
+}
+
+type (
+	lockCounts map[*lock]int
+	lockGraph  map[*lock]lockCounts
+)
+
+func newNesting() nesting { return nesting{lockGraph{}, lockGraph{}, lockCounts{}} }
+
+func (c lockCounts) count(l *lock, n int) {
+	c[l] += n
+	if n < 0 && c[l] == 0 {
+		delete(c, l)
+	}
+}
+
+func (g lockGraph) count(from, to *lock, n int) {
+	edges := g[from]
+	if edges == nil {
+		edges = lockCounts{}
+		g[from] = edges
+	}
+	edges.count(to, n)
+	if len(edges) == 0 {
+		delete(g, from)
+	}
+}
+
+// countNesting adds the edges of a claim to g if n is 1, and removes them if n is -1. The claim must be
+// in the table.
+func (m *Machine) countNesting(g nesting, c *claim, n int) {
+	if c.hold != nil {
+		for _, waiter := range m.inner[Outer{c.hold.Fence, c.hold.ID}] {
+			g.countWithin(m.outermost(c), waiter, n)
+		}
+		return
+	}
+	seats, inside := c.seats(), c.wait.Request.Inside
+	if len(seats) == 1 && len(inside) == 0 {
+		return
+	}
+	for i := range seats {
+		g.beside.count(seats[i].lock, seats[(i+1)%len(seats)].lock, n)
+	}
+	for i, o := range inside {
+		if h := m.outerHold(o); h != nil && !slices.Contains(inside[:i], o) {
+			g.countWithin(m.outermost(h), c, n)
+		}
+	}
+}
+
+func (g nesting) countWithin(hold, waiter *claim, n int) {
+	to := waiter.seats()[0].lock
+	g.targets.count(to, n)
+	for _, s := range hold.seats() {
+		g.within.count(s.lock, to, n)
+	}
+}
+
+func (m *Machine) outerHold(o Outer) *claim {
+	if c := m.holds.byKey[uint64(o.Fence)]; c != nil && c.hold.ID == o.ID {
+		return c
+	}
+	return nil
+}
+
+// outermost returns the hold that is no guest, among a hold and its parents. It also ends for the
+// holds of a damaged snapshot.
+func (m *Machine) outermost(c *claim) *claim {
+	for c.hold.Under() != 0 && c.hold.Under() < c.hold.Fence && m.Hold(c.hold.Under()) != nil {
+		c = m.holds.byKey[uint64(c.hold.Under())]
+	}
+	return c
+}
+
+// mayDeadlock returns false only if the waiter is in no cycle.
+func (m *Machine) mayDeadlock(c *claim) bool {
+	// A cycle returns to c through a waiter behind it, or through a waiter for one of its outer holds.
+	// A queue without edges leads only to the holders of its own lock, and no other lock leads to it.
+	followed := func(s seat) bool { return s.next != nil }
+	reachable := func(o Outer) bool {
+		h := m.outerHold(o)
+		return h != nil && slices.ContainsFunc(m.outermost(h).seats(), func(s seat) bool { return m.nesting.beside[s.lock] != nil })
+	}
+	if !slices.ContainsFunc(c.seats(), followed) && !slices.ContainsFunc(c.wait.Request.Inside, reachable) {
+		return false
+	}
+	return m.nesting.mayReturn(c.seats()[0].lock, new(maxSurvey))
+}
+
+// mayHaveCycle returns false only if the table has no deadlock.
+func (g nesting) mayHaveCycle() bool {
+	left := maxSurvey
+	for l := range g.targets {
+		found := g.mayReturn(l, &left)
+		if found {
+			return true
+		}
+	}
+	return false
+}
+
+// mayReturn reports whether a path with an edge of within leads from a lock back to it. It subtracts
+// the edges that it visits from left, and returns true if these run out. The order of the maps does not
+// affect the answer.
+func (g nesting) mayReturn(start *lock, left *int) bool {
+	type stop struct {
+		lock   *lock
+		nested bool // the path has an edge of within
+	}
+	next := append(make([]stop, 0, 8), stop{start, false})
+	seen := map[stop]bool{next[0]: true}
+	follow := func(edges lockCounts, nested bool) {
+		*left -= len(edges)
+		for l := range edges {
+			if s := (stop{l, nested}); !seen[s] {
+				seen[s], next = true, append(next, s)
+			}
+		}
+	}
+	for i := 0; i < len(next); i++ {
+		follow(g.beside[next[i].lock], next[i].nested)
+		follow(g.within[next[i].lock], true)
+		if *left < 0 || seen[stop{start, true}] {
+			return true
+		}
+	}
+	return false
+}
+
+// checkNesting builds the graph anew, and subtracts the table's.
+func (m *Machine) checkNesting() error {
+	g := newNesting()
+	for _, c := range m.waits.claims {
+		m.countNesting(g, c, 1)
+	}
+	g.beside.subtract(m.nesting.beside)
+	g.within.subtract(m.nesting.within)
+	if len(g.beside)+len(g.within) > 0 || len(g.targets) != len(m.nesting.targets) {
+		return errors.New("I8: the graph of nested locks differs from the waiters")
+	}
+	return nil
+}
+
+func (g lockGraph) subtract(other lockGraph) {
+	for from, edges := range other {
+		for to, n := range edges {
+			g.count(from, to, -n)
+		}
+	}
+}

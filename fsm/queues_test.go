@@ -1,0 +1,86 @@
+package fsm
+
+import (
+	"fmt"
+	"math/rand"
+	"testing"
+)
+
+func applyAt(m *Machine, now Millis, c Command) Outcome {
+	return m.Apply(Entry{Now: now, Proposals: []Proposal{{Command: c}}})
+}
+
+// Released servers always search, so a missed cycle would make the replicas differ.
+func TestSkippedSearchWouldFindNoDeadlock(t *testing.T) {
+	skipped, found := 0, 0
+	for seed := range int64(150) {
+		rng, m := rand.New(rand.NewSource(seed)), New()
+		m.format = uint64(FormatQueues + seed%2)
+		for range 80 {
+			apply(m, nestedCommand(rng, m))
+			for _, c := range m.waits.claims {
+				steps, _ := m.explore([]*claim{c}, maxSearch)
+				switch cycle, skips := steps[0].cycle(), !m.mayDeadlock(c) || !m.nesting.mayHaveCycle(); {
+				case skips && cycle.Text != "":
+					t.Fatalf("seed %d: missed %s", seed, cycle.Text)
+				case skips:
+					skipped++
+				case cycle.Text != "":
+					found++
+				}
+			}
+		}
+	}
+	if skipped < 100 || found < 100 {
+		t.Errorf("only %d skipped searches and %d cycles", skipped, found)
+	}
+}
+
+func TestNewestSparesWaitersThatOnlyShareAPool(t *testing.T) {
+	m := New()
+	apply(m, UseFormat{FormatAmounts}, SetSlots{Lock: "gpu", Count: 1}, Acquire{Owner: "holder", Locks: []string{"gpu"}})
+	for _, step := range []struct {
+		owner, branch, drops string
+		age                  Millis
+	}{{"a1", "a", "", 0}, {"b1", "b", "", 0}, {"c1", "c", "", 500}, {"pool1", "", "", 0}, {"a2", "a", "a1", 0}, {"pool2", "", "pool1", 0}} {
+		a := Acquire{Owner: step.owner, Locks: []string{"gpu"}, Amounts: []Amount{{Take: 1}}, Choice: All, Block: true}
+		a.Terms, a.Age = &Terms{Newest: true}, step.age
+		if step.branch != "" {
+			a.Locks, a.Amounts = append(a.Locks, step.branch), append(a.Amounts, Amount{})
+		}
+		out, dropped := applyAt(m, 1000, a), ""
+		for _, e := range out.Events {
+			if e.Cause == CauseReplaced {
+				dropped += e.Owner
+			}
+		}
+		if out.Results[0].Code != Queued || dropped != step.drops {
+			t.Errorf("%s is %v and drops %q, want queued and %q", step.owner, out.Results[0].Code, dropped, step.drops)
+		}
+		mustCheck(t, m)
+	}
+}
+
+func TestHoldersThatFallSilentTogetherShareARollCall(t *testing.T) {
+	m, boards := New(), []string{"a", "b", "c", "d"}
+	apply(m, UseFormat{FormatOutages})
+	for i, at := range []Millis{1, 1, 3000, 7000, 7000} { // the last one waits
+		applyAt(m, at, Acquire{Owner: fmt.Sprint(i), Locks: boards, Block: true, Extras: Extras{Failover: 60_000}})
+	}
+	var calls []Millis
+	for at, _ := m.NextDeadline(); at < 60_000; at, _ = m.NextDeadline() {
+		for _, e := range applyAt(m, at, Tick{}).Events {
+			if e.Kind == EventRollCall {
+				calls = append(calls, at/1000)
+			}
+		}
+		var err error
+		m, err = Restore(encode(t, m))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if fmt.Sprint(calls) != "[52 59]" {
+		t.Errorf("got roll calls after %v s, want one for the first three holders, and one for the last", calls)
+	}
+}
