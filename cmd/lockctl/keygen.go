@@ -13,6 +13,7 @@ import (
 
 func (p *program) keygenCommand() *cobra.Command {
 	var agent, client, ca, cert, name string
+	var anyUser bool
 	c := &cobra.Command{
 		Use:   "keygen",
 		Short: "Print a new cluster key, or derive the key of a lower role or a certificate",
@@ -36,9 +37,11 @@ certificate is valid as long as the nodes have the first key of the given file.`
 			var text string
 			switch given := cmd.Flags().Changed; {
 			case given("cert"):
-				text, err = exportCertificate(cert, name)
+				text, err = exportCertificate(cert, name, anyUser)
 			case given("name"):
 				return errors.New("--name is the name in a certificate: it needs --cert")
+			case anyUser:
+				return errors.New("--any-user describes a certificate: it needs --cert")
 			case given("agent"):
 				text, err = fromKeys(agent, deriving(keys.Agent))
 			case given("client"):
@@ -63,6 +66,8 @@ certificate is valid as long as the nodes have the first key of the given file.`
 	c.Flags().StringVar(&ca, "ca", "", "print the certificates with which curl checks a node, from the server key in this `file`")
 	c.Flags().StringVar(&cert, "cert", "", "print a client's certificate and private key in PEM, from the key in this `file`")
 	c.Flags().StringVar(&name, "name", userName(), "with --cert: the user's `name`, for logs and lock rules")
+	c.Flags().BoolVar(&anyUser, "any-user", false, "with --cert: let each program state its user, as with a key")
+	c.MarkFlagsMutuallyExclusive("name", "any-user")
 	c.MarkFlagsMutuallyExclusive("agent", "client", "ca", "cert")
 	return c
 }
@@ -87,10 +92,14 @@ func fromKeys(path string, f func(keys.Key) (string, error)) (string, error) {
 	return all.String(), nil
 }
 
-func exportCertificate(path, name string) (string, error) {
+func exportCertificate(path, name string, anyUser bool) (string, error) {
 	list, err := keys.ReadFile(path)
 	if err != nil {
 		return "", err
+	}
+	if anyUser {
+		text, err := keys.ExportForAnyUser(list)
+		return string(text), err
 	}
 	text, err := keys.Export(list, name)
 	return string(text), err

@@ -6,20 +6,30 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Export returns the credentials of a client in PEM, for TLS libraries that cannot issue a
 // certificate from a key. The text has a certificate with the role client from the first key, the
 // certificate's private key, and the authorities that verify the nodes of all keys.
 func Export(list []Key, name string) ([]byte, error) {
-	if len(list) == 0 {
-		return nil, errors.New("no key is given")
-	}
 	if !validName(name) {
 		return nil, fmt.Errorf("the name in a certificate needs 1 to %d bytes of printable UTF-8", maxTokenName)
+	}
+	return export(list, name)
+}
+
+// ExportForAnyUser is like [Export], but the certificate has no name. Its client states the user, as
+// a client with a key does: see userProtocol.
+func ExportForAnyUser(list []Key) ([]byte, error) { return export(list, "") }
+
+func export(list []Key, name string) ([]byte, error) {
+	if len(list) == 0 {
+		return nil, errors.New("no key is given")
 	}
 	// Programs trust every certificate in the text. So this one must be useless for a server.
 	cert, err := list[0].issueFor(Identity{Role: Client, Name: name}, x509.ExtKeyUsageClientAuth)
@@ -32,6 +42,24 @@ func Export(list []Key, name string) ([]byte, error) {
 	}
 	text := appendPEM(appendPEM(nil, "CERTIFICATE", cert.Certificate[0]), "PRIVATE KEY", private)
 	return appendNodeAuthorities(text, list)
+}
+
+// userProtocol is the prefix of the ALPN protocol name with which a client states its user, in hexadecimal.
+const userProtocol = "lockerd-user-"
+
+// withStatedUser gives the name in protocols to a peer whose certificate is from [ExportForAnyUser].
+func (p Peer) withStatedUser(protocols []string) Peer {
+	if p.Name != "" || p.Key == "" || p.Role != Client {
+		return p
+	}
+	for _, protocol := range protocols {
+		digits, found := strings.CutPrefix(protocol, userProtocol)
+		name, err := hex.DecodeString(digits)
+		if found && err == nil && validName(string(name)) {
+			p.Name = string(name)
+		}
+	}
+	return p
 }
 
 // appendNodeAuthorities appends the authorities of servers and agents. A client key has only their

@@ -170,7 +170,8 @@ func (f folder) files() (files map[string][]byte, err error) {
 			files[name] = fmt.Appendln(files[name], k.Line())
 		}
 	}
-	if files["client.pem"], err = keys.Export(f.Keys, "client"); err != nil {
+	files["client.pem"], err = keys.ExportForAnyUser(f.Keys)
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range f.dropIns() {
