@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -37,6 +40,35 @@ type Client struct {
 
 // An Option changes how a lock is taken.
 type Option struct{ apply func(*Options) error }
+
+// And takes more locks, all in one step with the lock of the call. While the call waits, it holds none.
+func And(names ...string) Option {
+	return Option{func(o *Options) error { o.addLocks(names); o.All = true; return nil }}
+}
+
+// Or names alternatives to the lock of the call, which takes the first that is free: see [Hold.Name].
+// With [Take], it takes that many of them.
+func Or(names ...string) Option {
+	return Option{func(o *Options) error { o.addLocks(names); o.alternatives = true; return nil }}
+}
+
+func (o *Options) addLocks(names []string) {
+	for _, name := range names {
+		if !slices.Contains(o.Locks, name) {
+			o.Locks = append(o.Locks, name)
+		}
+	}
+}
+
+// Priority queues the request as if it had come n minutes earlier. n is from -10,000 to 10,000.
+func Priority(n int32) Option {
+	return Option{func(o *Options) error { o.Priority = n; return nil }}
+}
+
+// HoldLimit ends the hold and its context after d. The next holder does not wait for the work to stop.
+func HoldLimit(d time.Duration) Option {
+	return Option{func(o *Options) error { o.HoldLimit = d; return positive("HoldLimit", d) }}
+}
 
 // Shared lets any number of Shared holders have the lock at the same time.
 func Shared() Option {
@@ -109,7 +141,7 @@ func positive[T uint32 | time.Duration](option string, v T) error {
 func NewClient(config Config) (*Client, error) {
 	base, err := New(Options{
 		Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial,
-		Autounlock: true, HoldLimit: NoLimit,
+		Autounlock: true, HoldLimit: NoLimit, tied: true,
 		NeedFence: true, // a server of IPC::Locker would grant a lock to all goroutines of a process
 	})
 	if err != nil {
@@ -137,14 +169,13 @@ func Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold
 // of work ends when ctx ends, the lock is lost, or the Client is closed.
 //
 // If Do does not get the lock, it returns the error of [Client.Lock]. Otherwise it returns the
-// error of work, joined with the error of [Hold.Unlock].
+// error of work, joined with the error of [Hold.Unlock]. The history counts an error or a panic as a failed run.
 func (c *Client) Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold) error, options ...Option) (err error) {
-	l, err := c.take(ctx, name, options)
+	h, err := c.take(ctx, name, options)
 	if err != nil {
 		return err
 	}
-	h := c.newHold(ctx, l)
-	go h.watch(l.Lost(), func() { h.cancel(ErrClosed) })
+	h.begin(ctx, func() { h.cancel(ErrClosed) })
 	exit := transport.Exit{Known: true, Status: 1}
 	defer func() {
 		if failed := h.release(exit); failed != nil && !errors.Is(err, failed) {
@@ -159,23 +190,22 @@ func (c *Client) Do(ctx context.Context, name string, work func(ctx context.Cont
 
 // Lock waits for the lock. ctx limits only the wait. After an error, the caller holds nothing.
 //
-// Locks are not reentrant. If ctx comes from a Hold of this Client that excludes the new request,
-// Lock returns [ErrDeadlock].
+// Lock returns [ErrDeadlock] if it would wait for a Hold of this Client from which ctx comes, or for a
+// lockersh that runs this program. See [Reentrant].
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Hold, error) {
-	l, err := c.take(ctx, name, options)
+	h, err := c.take(ctx, name, options)
 	if err != nil {
 		return nil, err
 	}
-	h := c.newHold(context.WithoutCancel(ctx), l)
-	go h.watch(l.Lost(), func() {
+	h.begin(context.WithoutCancel(ctx), func() {
 		h.cancel(ErrClosed)
 		_ = h.Unlock() // Close reports an unconfirmed release
 	})
 	return h, nil
 }
 
-// take returns a Locker that holds the lock. The hold counts in c.active.
-func (c *Client) take(ctx context.Context, name string, options []Option) (*Locker, error) {
+// take returns a Hold that has not begun. It counts in c.active.
+func (c *Client) take(ctx context.Context, name string, options []Option) (*Hold, error) {
 	o, err := c.terms(name, options)
 	if err != nil {
 		return nil, err
@@ -183,21 +213,41 @@ func (c *Client) take(ctx context.Context, name string, options []Option) (*Lock
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if outer, ok := ctx.Value(holdKey{c, name}).(*Hold); ok && !o.Try && outer.excludes(&o) {
-		return nil, fmt.Errorf("%w: the caller already holds the lock %q", ErrDeadlock, name)
-	}
 	if !c.admit() {
 		return nil, ErrClosed
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
-	l := c.base.sibling(o)
-	if err := l.Lock(ctx); err != nil {
+	holds := outer.Parse(os.Getenv(outer.Variable))
+	o.nameOuterHolds(holds, cancel)
+	h, err := c.obtain(ctx, &o, holds)
+	if err != nil {
 		c.active.done()
+	}
+	return h, err
+}
+
+// obtain borrows a hold if it may, and otherwise asks the cluster for one.
+func (c *Client) obtain(ctx context.Context, o *Options, holds []outer.Hold) (*Hold, error) {
+	if o.reentrant {
+		if h := c.borrowOwn(ctx, o); h != nil {
+			return h, nil
+		}
+		h, err := c.borrowOuter(ctx, o, holds)
+		if h != nil || err != nil {
+			return h, err
+		}
+	}
+	if err := c.checkNesting(ctx, o); err != nil {
 		return nil, err
 	}
-	return l, nil
+	l := c.base.sibling(*o)
+	err := l.Lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return c.newHold(l), nil
 }
 
 func (c *Client) terms(name string, options []Option) (Options, error) {
@@ -215,6 +265,12 @@ func (c *Client) terms(name string, options []Option) (Options, error) {
 		o.ConnectPatience = tryPatience
 	}
 	o.addPools()
+	switch {
+	case o.alternatives && o.All:
+		return o, errors.New("the option Or excludes And and TakeFrom")
+	case o.reentrant && (o.Slots > 0 || o.Take > 0 || o.Amounts != nil || o.Ticket != "" || o.Once > 0):
+		return o, errors.New("the option Reentrant excludes Slots, Take, TakeFrom, Ticket and Once")
+	}
 	err := o.validate()
 	return o, err
 }

@@ -44,6 +44,7 @@ type conn struct {
 	alarm              alarm       // wakes next for its deadline, and for overdue
 	out                []byte      // buffer for encoding requests
 	overdue            overdue
+	tie                transport.Tie // zero unless nc is a tiedConn, or a stream of one
 }
 
 // dial opens an unshared connection. To take, renew or release a hold, use connect instead: it lets
@@ -60,7 +61,7 @@ func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 }
 
 func newConn(nc net.Conn, at endpoint) *conn {
-	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
+	c := &conn{nc: nc, at: at, tie: tieOf(nc), replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
 	go c.read()
 	return c
 }
@@ -91,6 +92,9 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if err := transport.SetSilence(nc, serverProbe, transport.ClientSilence); err != nil {
 		nc.Close()
 		return nil, err
+	}
+	if o.tied {
+		nc = tiedConn{nc}
 	}
 	if o.creds != nil {
 		return o.secure(ctx, nc, at)
@@ -151,6 +155,9 @@ func (c *conn) send(b []byte) error {
 
 // request writes a request in the protocol version of the connection.
 func (c *conn) request(q *transport.Request) error {
+	if q.Verb == transport.VerbLock || q.Verb == transport.VerbRenew {
+		q.Tie = c.tie
+	}
 	if c.proto == 2 {
 		c.out = q.AppendAgain(c.out[:0])
 	} else {

@@ -13,13 +13,13 @@ import (
 // unlockTime is how long [Hold.Unlock] waits for the cluster. It allows for a restart and an election.
 const unlockTime = 10 * time.Second
 
-// A Hold is one grant of a lock. It has no time limit, and ends at the latest with this process. The
-// cluster sees the end of a process only if its host runs a node or a pidstatd: on other hosts, use
-// [Lease]. Goroutines may share a Hold.
+// A Hold is one grant of a lock. It ends at the latest with this process; on a host without a node, the
+// cluster takes 30 s more. If the host dies or is cut off, the hold stays unless it has a [Lease] or a
+// [HoldLimit]. Goroutines may share a Hold.
 type Hold struct {
 	client *Client
-	locker *Locker
-	fence  uint64
+	locker *Locker // nil if the hold is borrowed: see Reentrant
+	lender *Hold   // nil unless the hold is borrowed from another Hold
 	grant  Grant
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -36,12 +36,34 @@ type holdKey struct {
 	name   string
 }
 
-func (c *Client) newHold(parent context.Context, l *Locker) *Hold {
+func (c *Client) newHold(l *Locker) *Hold {
 	grant := l.current.Load()
-	h := &Hold{client: c, locker: l, fence: grant.Fence, grant: grant.Grant, over: make(chan struct{})}
+	h := &Hold{client: c, locker: l, grant: grant.Grant}
 	h.lost = sync.OnceValue(func() error { return fmt.Errorf("%w: %v", ErrLost, grant.loss.Load()) })
-	h.ctx, h.cancel = context.WithCancelCause(context.WithValue(parent, holdKey{c, h.Name()}, h))
 	return h
+}
+
+// begin gives the hold its context, and starts to watch it.
+func (h *Hold) begin(parent context.Context, closed func()) {
+	h.over = make(chan struct{})
+	if h.locker == nil {
+		h.ctx, h.cancel = context.WithCancelCause(parent)
+		go h.watchBorrowed(closed)
+		return
+	}
+	for _, name := range h.grant.Locks {
+		parent = context.WithValue(parent, holdKey{h.client, name}, h)
+	}
+	h.ctx, h.cancel = context.WithCancelCause(parent)
+	go h.watch(h.locker.Lost(), closed)
+}
+
+// watchBorrowed is watch for a borrowed hold. A lockersh that loses its hold ends this program itself.
+func (h *Hold) watchBorrowed(closed func()) {
+	if h.lender != nil {
+		defer context.AfterFunc(h.lender.ctx, func() { h.cancel(context.Cause(h.lender.ctx)) })()
+	}
+	h.awaitRelease(closed)
 }
 
 // watch ends the context at a loss. It calls closed if the Client is closed first. It returns when
@@ -77,12 +99,20 @@ func (h *Hold) Slots() []uint32 { return slices.Clone(h.grant.Slots) }
 // SlotsOf returns the numbers in one pool: see [TakeFrom].
 func (h *Hold) SlotsOf(pool string) []uint32 { return h.grant.SlotsOf(pool) }
 
-// Name returns the name of the lock.
-func (h *Hold) Name() string { return h.locker.opts.Locks[0] }
+// Name returns the first of the call's locks that the hold has.
+func (h *Hold) Name() string {
+	if h.locker != nil && slices.Contains(h.grant.Locks, h.locker.opts.Locks[0]) {
+		return h.locker.opts.Locks[0] // a ticket may have brought other locks
+	}
+	return h.grant.Locks[0]
+}
+
+// Names returns all locks of the hold.
+func (h *Hold) Names() []string { return slices.Clone(h.grant.Locks) }
 
 // Fence returns a number that is larger than the fence of every earlier hold. With it, the protected
 // resource can refuse the writes of an earlier holder.
-func (h *Hold) Fence() uint64 { return h.fence }
+func (h *Hold) Fence() uint64 { return h.grant.Fence }
 
 // Context returns a context that ends with the hold. After a loss, its [context.Cause] wraps [ErrLost].
 func (h *Hold) Context() context.Context { return h.ctx }
@@ -97,8 +127,11 @@ func (h *Hold) release(exit transport.Exit) error {
 		defer h.client.active.done()
 		defer close(h.over)
 		h.cancel(nil)
-		if h.locker.opts.Once == 0 {
-			exit = transport.Exit{} // the hold is not a run
+		if h.lender != nil && !h.lender.locker.Locked() {
+			h.err = fmt.Errorf("%w: the outer hold has ended", ErrLost)
+		}
+		if h.locker == nil {
+			return
 		}
 		ctx, cancel := context.WithTimeoutCause(context.Background(), unlockTime, ErrUnconfirmed)
 		defer cancel()
@@ -110,12 +143,22 @@ func (h *Hold) release(exit transport.Exit) error {
 	return h.err
 }
 
-// excludes reports whether a request with the options o has to wait for the end of h.
-func (h *Hold) excludes(o *Options) bool {
-	own := &h.locker.opts
-	_, holdsPart := own.Amounts[h.Name()]
-	_, wantsPart := o.Amounts[h.Name()]
-	holdsPart = holdsPart || own.Slots > 1 || own.Slots == 0 && h.grant.Slots != nil && h.grant.Takes == nil
-	compatible := own.Shared && o.Shared || o.Ticket != "" || holdsPart && (wantsPart || o.Slots > 1 || o.Take > 0)
+// excludes reports whether a request with the options o can get a lock of h only after the end of h.
+func (h *Hold) excludes(name string, o *Options) bool {
+	_, wantsPart := o.Amounts[name]
+	compatible := h.locker.opts.Shared && o.Shared || o.Ticket != "" || h.holdsPart(name) && (wantsPart || o.Slots > 1 || o.Take > 0)
 	return h.locker.Locked() && !compatible
+}
+
+// covers reports whether h has all that a request without slots wants of a lock.
+func (h *Hold) covers(name string, o *Options) bool {
+	guestWithSlots := h.locker.opts.Ticket != "" && len(h.SlotsOf(name)) > 0
+	return slices.Contains(h.grant.Locks, name) && !h.holdsPart(name) && !guestWithSlots && (o.Shared || !h.locker.opts.Shared)
+}
+
+// holdsPart reports whether h has only some slots of a lock.
+func (h *Hold) holdsPart(name string) bool {
+	own := &h.locker.opts
+	_, named := own.Amounts[name]
+	return named || own.Slots > 1 || own.Slots == 0 && h.grant.Slots != nil && h.grant.Takes == nil
 }

@@ -167,9 +167,24 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 		if loss := h.watchConn(ctx); loss != nil || ctx.Err() != nil {
 			return loss
 		}
-		h.conn.close()
-		h.last, h.conn = h.conn.at, nil
+		loss := h.replaceConn(ctx)
+		if loss != nil || ctx.Err() != nil {
+			return loss
+		}
 	}
+}
+
+// replaceConn leaves the hold's connection, and calls reattach. A tied connection stays open meanwhile. It
+// can still report the end of this process, and a proxy could pass its reset on as an orderly close.
+func (h *hold) replaceConn(ctx context.Context) *Loss {
+	old := h.conn
+	h.last, h.conn = old.at, nil
+	if old.tie == (transport.Tie{}) {
+		old.close()
+	} else {
+		defer old.close()
+	}
+	return h.reattach(ctx)
 }
 
 // reportRenewed passes the new end of the lease to Hooks.Renewed.
@@ -185,6 +200,7 @@ func (h *hold) reportRenewed() {
 func (h *hold) renewal() *transport.Request {
 	q := h.l.newRequest(transport.VerbRenew)
 	q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
+	q.Start, q.Boot = h.process().start, h.l.boot
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
 	q.Processes = h.l.opts.pinnedBy(q.Pin)
 	h.pinned.Store(q.Pin.Pinned)

@@ -184,6 +184,9 @@ type Options struct {
 
 	creds  *keys.Credentials // nil without a key or a certificate
 	ticket transport.Ticket  // Ticket, or the secret of a new reservation
+	tied   bool              // the hold never leaves this process: see tiedConn
+
+	alternatives, reentrant bool // see Or and Reentrant
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and

@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -126,6 +128,7 @@ func (c *Client) Reserve(ctx context.Context, name string, limit time.Duration, 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
+	o.nameOuterHolds(outer.Parse(os.Getenv(outer.Variable)), cancel)
 	return c.base.sibling(o).Reserve(ctx, keep)
 }
 

@@ -34,6 +34,7 @@ type target struct {
 	at    endpoint
 	tls   *tls.Config
 	creds *keys.Credentials
+	tied  bool
 }
 
 // sharing tracks the connections of this process to one target.
@@ -65,7 +66,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
 	}
-	t := target{at, o.TLS, o.creds}
+	t := target{at, o.TLS, o.creds, o.tied}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
 		s := sharings.at[t]

@@ -21,6 +21,7 @@ const (
 	FeatureGuests   = "guests"   // the settings guests and divide, and take with a ticket
 	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 	FeatureAmounts  = "amounts"  // the setting amount, and the verb EXTEND
+	FeatureTied     = "tied"     // the setting tied
 )
 
 // Limits of Extras.
@@ -75,6 +76,8 @@ type Extras struct {
 	Divide  uint64 // for a LOCK: the fence of a hold in Inside, of which it takes a part
 
 	Amounts []Amount // for a LOCK: at most one for each lock
+
+	Tie Tie // for a LOCK or a RENEW
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -173,6 +176,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.StandIn {
 		dst = appendBool(dst, "stand_in", true)
 	}
+	if x.Tie != (Tie{}) {
+		dst = appendLine(dst, "tied", x.Tie.Client.String(), x.Tie.Server.String())
+	}
 	dst = x.appendPools(dst)
 	switch {
 	case x.Exit.Known:
@@ -257,6 +263,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Pin = Pin{Turn: n, Pinned: isTrue(rest)}
 	case "returned":
 		x.Returned = isTrue(rest)
+	case "tied":
+		x.Tie, fault = parseTie(rest)
 	case "stand_in":
 		x.StandIn = isTrue(rest)
 	case "probe":

@@ -205,7 +205,9 @@ func (q *Request) appendProto2(dst []byte) []byte {
 		dst = q.appendLockTerms(dst)
 	case VerbAnchor, VerbMove:
 	default:
-		return dst
+		if q.Tie == (Tie{}) {
+			return dst
+		}
 	}
 	dst = appendLine(dst, "start", strconv.FormatUint(q.Start, 10))
 	if q.Boot == "" {
