@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/lockerd/lockerd/getopt"
 )
@@ -29,7 +30,9 @@ func (lockFlag) Type() string     { return "stringArray" }
 // oneName matches a text in which a colon probably does not separate two locks: build:4.17,
 // db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. It does not match a list of
 // numbers, such as 1:2:3.
-var oneName = regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|^[0-9]+(\.[0-9]+){3}:[0-9]+$|[^:]::[^:]|^[^/:]+:[/\\]`)
+var oneName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|^[0-9]+(\.[0-9]+){3}:[0-9]+$|[^:]::[^:]|^[^/:]+:[/\\]`)
+})
 
 // Set implements pflag.Value.
 func (f lockFlag) Set(value string) error {
@@ -69,5 +72,5 @@ func (s *settings) warnOfNames(r *raw) {
 func looksLikeOneName(value string) bool {
 	first, rest, _ := strings.Cut(value, ":")
 	second, _, _ := strings.Cut(rest, ":")
-	return oneName.MatchString(value) && strings.TrimRight(first, "0123456789") != strings.TrimRight(second, "0123456789")
+	return strings.Contains(value, ":") && oneName().MatchString(value) && strings.TrimRight(first, "0123456789") != strings.TrimRight(second, "0123456789")
 }

@@ -76,7 +76,7 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 	}
 	// crypto/tls calls this after VerifyConnection, so conn.peer.Key already names the server's key.
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return l.certificate(conn.peer.Key), nil
+		return l.certificate(conn.peer.Key)
 	}
 	conn.Conn = tls.Client(raw, cfg)
 	err := conn.handshake(ctx, l)
@@ -103,7 +103,7 @@ func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Co
 			return l.siteCert, nil
 		}
 		shared := slices.IndexFunc(l.keys, func(k Key) bool { return slices.Contains(offered, keyProtocol+k.ID()) })
-		return l.certs[max(shared, 0)], nil
+		return l.certs[max(shared, 0)]()
 	}
 	conn.Conn = tls.Server(raw, cfg)
 	err := conn.handshake(ctx, l)

@@ -27,9 +27,11 @@ type Credentials struct {
 
 // loaded is the content of the files at one moment.
 type loaded struct {
-	text  [4][]byte // the bytes of each file, so that Reload notices a change
-	keys  []Key
-	certs []*tls.Certificate // one for each key; empty if roots is set, or if the key comes from a token
+	text [4][]byte // the bytes of each file, so that Reload notices a change
+	keys []Key
+	// One for each key; empty if roots is set, or if the key comes from a token. A client issues its
+	// certificate at the first use, because it needs none on a UNIX socket.
+	certs []func() (*tls.Certificate, error)
 
 	// A site (an organisation) may use its own certificate authority for TLS, instead of the keys: see Files.
 	siteCert *tls.Certificate // the site's own certificate, or nil
@@ -37,7 +39,7 @@ type loaded struct {
 	validity Validity         // of siteCert; only for nodes
 }
 
-// Load reads the files, and issues a certificate for each key.
+// Load reads the files.
 func Load(f Files, id Identity) (*Credentials, error) {
 	switch {
 	case (f.Cert == "") != (f.CertKey == ""), f.Cert != "" && f.CA == "", id.Role >= Agent && f.CA != "" && f.Cert == "":
@@ -101,7 +103,10 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 	}
 	id.Role = cmp.Or(id.Role, has)
 	for _, k := range l.keys {
-		cert, err := k.issue(id)
+		cert := sync.OnceValues(func() (*tls.Certificate, error) { return k.issue(id) })
+		if id.Role >= Agent {
+			_, err = cert()
+		}
 		if err != nil {
 			return err
 		}
@@ -174,11 +179,11 @@ func (l *loaded) check(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Peer,
 
 // certificate returns the certificate issued from the key with this id, or else the site's own
 // certificate. If there is neither, it returns an empty certificate.
-func (l *loaded) certificate(id string) *tls.Certificate {
+func (l *loaded) certificate(id string) (*tls.Certificate, error) {
 	if i := indexOf(l.keys, id); l.roots == nil && i >= 0 && i < len(l.certs) {
-		return l.certs[i]
+		return l.certs[i]()
 	}
-	return cmp.Or(l.siteCert, &tls.Certificate{})
+	return cmp.Or(l.siteCert, &tls.Certificate{}), nil
 }
 
 // CloseUntrusted closes the connections whose other end is no longer trusted, for example

@@ -3,6 +3,7 @@ package services
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"io"
 	"net"
@@ -35,6 +36,9 @@ func Port(ctx context.Context, network, name string) uint16 {
 func find(text io.Reader, network, name string) uint16 {
 	lines := bufio.NewScanner(text)
 	for lines.Scan() {
+		if !bytes.Contains(lines.Bytes(), []byte(name)) { // every start of a client reads the file
+			continue
+		}
 		line, _, _ := strings.Cut(lines.Text(), "#")
 		words := strings.Fields(line)
 		if len(words) < 2 {

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 )
@@ -76,22 +77,27 @@ func reaches(host, relay string, chain []string) bool {
 
 var (
 	// The remote side of these connections ends with them, or holds the lock as a guest.
-	harmlessCommand = regexp.MustCompile(`git-(upload|receive|lfs)-|rsync\S* --server|\bscp( -\w+)* -[tf] | sftp$|\[mux\]|\blockersh\b.* --ticket`)
+	harmlessCommand = pattern(`git-(upload|receive|lfs)-|rsync\S* --server|\bscp( -\w+)* -[tf] | sftp$|\[mux\]|\blockersh\b.* --ticket`)
 	// These options of ssh run no command.
-	noCommand = regexp.MustCompile(`^-[46AaCfgnqTtvXx]*[NWOG]`)
+	noCommand = pattern(`^-[46AaCfgnqTtvXx]*[NWOG]`)
 	// These options of docker overrule DOCKER_HOST.
-	otherEngine = regexp.MustCompile(`^(-H|-c|--host|--context)`)
+	otherEngine = pattern(`^(-H|-c|--host|--context)`)
 )
+
+// pattern compiles an expression at its first use, which most jobs never reach.
+func pattern(text string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
+}
 
 func handsOff(kind Kind, args []string, hasRelay bool) bool {
 	switch {
 	case len(args) == 0: // it is ending
 		return false
 	case kind == SSH:
-		return !harmlessCommand.MatchString(strings.Join(args, " ")) &&
-			!slices.ContainsFunc(leadingOptions(args, 1, "-B -b -c -D -E -e -F -I -i -J -L -l -m -o -p -R -S -w"), noCommand.MatchString)
+		return !harmlessCommand().MatchString(strings.Join(args, " ")) &&
+			!slices.ContainsFunc(leadingOptions(args, 1, "-B -b -c -D -E -e -F -I -i -J -L -l -m -o -p -R -S -w"), noCommand().MatchString)
 	case kind == Docker && hasRelay:
-		return slices.ContainsFunc(leadingOptions(args, 0, "--config -l --log-level --tlscacert --tlscert --tlskey"), otherEngine.MatchString)
+		return slices.ContainsFunc(leadingOptions(args, 0, "--config -l --log-level --tlscacert --tlscert --tlskey"), otherEngine().MatchString)
 	}
 	return true
 }
