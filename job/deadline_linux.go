@@ -74,10 +74,12 @@ func (d *deadline) isSet() bool {
 }
 
 // passed reports whether a deadline that has been set is over.
-func (d *deadline) passed() bool {
+func (d *deadline) passed() bool { return d.left() <= 0 }
+
+func (d *deadline) left() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return readClock(unix.CLOCK_BOOTTIME) >= d.get()
+	return d.get() - readClock(unix.CLOCK_BOOTTIME)
 }
 
 // sleepCheck is how often watch reads the clock if the timer stands still while the host sleeps.

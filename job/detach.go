@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -94,6 +95,7 @@ func Send(socket *os.File, text []byte, file *os.File) error {
 	if err := unix.Shutdown(fd, unix.SHUT_WR); err != nil {
 		return err
 	}
+	_ = unix.SetNonblock(fd, false) // for the timeout below
 	timeout := unix.NsecToTimeval(ackTime.Nanoseconds())
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout); err != nil {
 		return err
@@ -117,13 +119,30 @@ func Send(socket *os.File, text []byte, file *os.File) error {
 // (SCM_RIGHTS).
 func send(socket *os.File, text []byte, file *os.File) error {
 	if file != nil && len(text) > 0 {
-		if err := unix.Sendmsg(int(socket.Fd()), text[:1], unix.UnixRights(int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
+		err := sendFile(socket, text[:1], file)
+		if err != nil {
 			return err
 		}
 		text = text[1:]
 	}
 	_, err := socket.Write(text)
 	return err
+}
+
+// sendFile avoids [os.File.Fd], after which a wait for the file would block a thread.
+func sendFile(socket *os.File, text []byte, file *os.File) (err error) {
+	to, socketErr := socket.SyscallConn()
+	sent, fileErr := file.SyscallConn()
+	if socketErr != nil || fileErr != nil {
+		return os.ErrInvalid
+	}
+	fileErr = sent.Control(func(fd uintptr) {
+		socketErr = to.Write(func(socket uintptr) bool {
+			err = unix.Sendmsg(int(socket), text, unix.UnixRights(int(fd)), nil, unix.MSG_NOSIGNAL)
+			return err != unix.EAGAIN
+		})
+	})
+	return cmp.Or(fileErr, socketErr, err)
 }
 
 // Acknowledge tells [Send] that this process has taken over what it received, and closes the

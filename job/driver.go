@@ -116,17 +116,28 @@ func (d *driver) Tree() []herd.Process { return treeOf(os.Getpid(), &d.Progress)
 
 func (d *driver) Children() (all []herd.Child) {
 	for _, pid := range children() {
-		c := herd.Child{PID: pid, Session: sessionOf(pid)}
-		if _, known := d.roles[pid]; !known {
-			d.roles[pid] = podmanRoleOf(pid)
+		all = append(all, d.child(pid))
+	}
+	return all
+}
+
+func (d *driver) Adopted() (all []herd.Child) {
+	for _, pid := range adopted(int(d.job.forker.Load())) {
+		if pid == d.Command {
+			continue
 		}
-		c.Monitor, c.Idle = d.roles[pid].monitor, d.roles[pid].idle
-		if !d.Ended && pid != d.Command { // only the census needs more
-			c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
-			c.Shepherd = c.Session == pid && isShepherd(pid)
-			c.Attached = c.Monitor && isAttached(pid)
-		}
+		c := d.child(pid)
+		c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
+		c.Shepherd = c.Session == pid && isShepherd(pid)
+		c.Attached = c.Monitor && isAttached(pid)
 		all = append(all, c)
 	}
 	return all
+}
+
+func (d *driver) child(pid int) herd.Child {
+	if _, known := d.roles[pid]; !known {
+		d.roles[pid] = podmanRoleOf(pid)
+	}
+	return herd.Child{PID: pid, Session: sessionOf(pid), Monitor: d.roles[pid].monitor, Idle: d.roles[pid].idle}
 }

@@ -84,8 +84,7 @@ func (g *Guard) Dismiss() {
 // Strike makes the guard kill the command and all its descendants at once, and waits until the
 // guard has ended.
 func (g *Guard) Strike() {
-	// Use Shutdown here, because the guard would not notice a Close. One of our goroutines is
-	// reading from the socket, and that read keeps the socket open until the guard ends.
+	// Unlike Close, Shutdown lets our reading goroutine see the end of the guard.
 	if unix.Shutdown(int(g.file.Fd()), unix.SHUT_WR) == nil {
 		<-g.gone
 	}

@@ -107,10 +107,11 @@ func Shell(words []string) []string {
 type Job struct {
 	opts    Options
 	path    string
-	pid     int      // the process at the gate, or the shepherd
-	command int      // with a shepherd, Open sets it
-	gate    *os.File // our end of the socket to the process pid
-	tty     bool     // there is a controlling terminal
+	pid     int          // the process at the gate, or the shepherd
+	command int          // with a shepherd, Open sets it
+	gate    *os.File     // our end of the socket to the process pid
+	forker  atomic.Int32 // on Linux, the thread that has started our child
+	tty     bool         // there is a controlling terminal
 
 	changes chan change   // closed when no child is left
 	resume  chan bool     // the answer to each change: true if the reaping must go on
@@ -163,9 +164,9 @@ func (j *Job) post(f func()) {
 func (j *Job) after(d time.Duration, f func()) { time.AfterFunc(d, func() { j.post(f) }) }
 
 // spareThreads is how many threads the wrapper and the shepherd each reserve before the command starts.
-// Their death would kill the job. Four threads can block for long: for the link, the tracer, messages,
-// and a wait for a child. The others serve short system calls and the network poller.
-const spareThreads = 6
+// Their death would kill the job. Two threads can block for long: for the tracer, and for messages.
+// The others serve short system calls and the network poller.
+const spareThreads = 4
 
 // change is one result of wait4(2).
 type change struct {

@@ -82,8 +82,16 @@ func newLink(socket *os.File) *link {
 }
 
 // Read implements io.Reader for l.lines.
-func (l *link) Read(p []byte) (int, error) {
-	n, fd, err := receive(int(l.socket.Fd()), p)
+func (l *link) Read(p []byte) (n int, err error) {
+	raw, err := l.socket.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	fd := -1
+	_ = raw.Read(func(socket uintptr) bool { // fails only if we have closed the socket
+		n, fd, err = receive(int(socket), p)
+		return err != unix.EAGAIN
+	})
 	if fd >= 0 {
 		l.received = fd
 	}

@@ -54,6 +54,7 @@ func AtShepherd(heir Heir) {
 	}
 	unix.CloseOnExec(sock)
 	unix.CloseOnExec(timer)
+	_ = unix.SetNonblock(sock, true) // see socketPair
 	s := &shepherd{
 		wrapper: os.Getppid(), link: newLink(os.NewFile(uintptr(sock), "wrapper")), deadline: &deadline{fd: timer},
 		signals: Notify(), heir: heir,
@@ -61,7 +62,7 @@ func AtShepherd(heir Heir) {
 	setName(procfs.ShepherdName)
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
-	threads.Reserve(spareThreads)
+	threads.Reserve(spareThreads + 1) // one will wait for children
 	if j := s.serve(); s.will != nil {
 		closeInherited()
 		heir.Inherit(j, s.will)
@@ -255,15 +256,23 @@ func (s *shepherd) follow(r report) {
 	}
 }
 
-// standInInterval is how often the shepherd checks whether its wrapper is stopped. The kernel tells
-// only the wrapper's parent.
-const standInInterval = 500 * time.Millisecond
+// The kernel tells only the wrapper's parent that the wrapper is stopped, so the shepherd has to look.
+// It does so standInLooks times in the time that is left until the deadline, within these bounds.
+const (
+	standInLooks       = 16
+	minStandInInterval = 500 * time.Millisecond
+	maxStandInInterval = 10 * time.Second
+)
 
 // standIn runs Heir.StandIn whenever the wrapper is stopped, until ctx ends.
 func (s *shepherd) standIn(ctx context.Context) {
 	await := func(stopped bool) bool {
 		for ctx.Err() == nil && isStopped(s.wrapper) != stopped {
-			time.Sleep(standInInterval)
+			pause := minStandInInterval
+			if stopped {
+				pause = min(max(pause, s.deadline.left()/standInLooks), maxStandInInterval)
+			}
+			time.Sleep(pause)
 		}
 		return ctx.Err() == nil
 	}

@@ -35,6 +35,7 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 // reapChildren delivers every result of wait4(2), until no child is left or no more are wanted.
 func (j *Job) reapChildren() {
 	defer close(j.changes)
+	j.forker.Store(int32(unix.Gettid()))
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
@@ -61,6 +62,7 @@ func socketPair() (ours *os.File, child int, err error) {
 		_ = unix.Close(pair[0])
 		return nil, -1, fmt.Errorf("cannot copy a descriptor: %w; raise the limit with ulimit -n", err)
 	}
+	_ = unix.SetNonblock(pair[0], true) // then a read waits in the runtime's poller, and needs no thread
 	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
 }
 

@@ -34,6 +34,15 @@ func children() []int {
 	return slices.DeleteFunc(pids, outsiders.has)
 }
 
+// adopted lists our children that were orphans, and perhaps others. Linux gives an orphan to the first
+// thread of a subreaper. Old kernels choose the thread forker, which has started the job.
+func adopted(forker int) []int {
+	if !procfs.ListsChildren() {
+		return children()
+	}
+	return slices.DeleteFunc(procfs.Self.ChildrenOfThreads(os.Getpid(), forker), outsiders.has)
+}
+
 // below lists the living descendants of the subreaper root, parents first. It leaves out the trees of
 // the outsiders, and of those children of root for which skip returns true.
 func below(root int, skip func(pid int) bool) []process {

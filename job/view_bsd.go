@@ -36,3 +36,5 @@ func awaitStop(herd.Process)            {}
 // Podman runs its containers in a virtual machine here.
 func podmanRoleOf(int) podmanRole { return podmanRole{} }
 func isAttached(int) bool         { return false }
+
+func adopted(int) []int { return children() }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// anchorInterval is the pause between two checks whether the node has closed the anchor.
+	// anchorInterval is the pause between two requests for a new anchor.
 	anchorInterval = time.Second
 	// After the command's end, lockersh tells the cluster which processes keep the lock. It looks
 	// first after firstNaming, and then ever more rarely, since each change costs a log entry.
@@ -268,18 +268,30 @@ func (r *lockedJob) renewAnchor(ctx context.Context) {
 		r.anchor = takeAnchor(ctx, r.lock)
 	}
 	for r.anchor != nil {
+		awaitEnd(ctx, r.anchor)
 		select {
 		case <-time.After(anchorInterval):
 		case <-ctx.Done():
 			return
-		}
-		// The node never writes to an anchor, so it becomes readable only by its end.
-		if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(r.anchor.Fd()), Events: unix.POLLIN}}, 0); n <= 0 {
-			continue
 		}
 		if anchor := takeAnchor(ctx, r.lock); anchor != nil {
 			_ = r.anchor.Close()
 			r.anchor = anchor
 		}
 	}
+}
+
+// awaitEnd waits until the node has closed an anchor, or ctx has ended. The node never writes to an
+// anchor. awaitEnd does not call read(2), since a process of the job can make the socket blocking.
+func awaitEnd(ctx context.Context, anchor *os.File) {
+	raw, err := anchor.SyscallConn()
+	if err != nil {
+		return
+	}
+	stop := context.AfterFunc(ctx, func() { _ = anchor.SetReadDeadline(time.Now()) })
+	defer stop()
+	_ = raw.Read(func(fd uintptr) bool {
+		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+		return n != 0
+	})
 }

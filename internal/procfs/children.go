@@ -1,7 +1,9 @@
 package procfs
 
 import (
+	"cmp"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,8 +43,23 @@ func ChildLister() func(Dir) ([]int, error) {
 	return func(d Dir) ([]int, error) { return byParent[d], err }
 }
 
-func (d Dir) listedChildren() (pids []int, failure error) {
-	threads, failure := d.Threads()
+// ChildrenOfThreads is [Dir.Children] for some threads. It needs [ListsChildren].
+func (d Dir) ChildrenOfThreads(ids ...int) []int {
+	var threads []Dir
+	for _, id := range slices.Compact(ids) {
+		threads = append(threads, Dir(d.Path("task/"+strconv.Itoa(id))))
+	}
+	pids, _ := childrenOf(threads)
+	return pids
+}
+
+func (d Dir) listedChildren() ([]int, error) {
+	threads, listErr := d.Threads()
+	pids, readErr := childrenOf(threads)
+	return pids, cmp.Or(readErr, listErr)
+}
+
+func childrenOf(threads []Dir) (pids []int, failure error) {
 	for _, thread := range threads {
 		text, err := thread.read("children", maxFile)
 		if err != nil && !Gone(err) {

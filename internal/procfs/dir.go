@@ -1,7 +1,6 @@
 package procfs
 
 import (
-	"io"
 	"iter"
 	"os"
 	"strconv"
@@ -26,15 +25,28 @@ func (d Dir) Path(name string) string { return string(d) + "/" + name }
 // process can pretend to have more (PR_SET_MM of prctl(2)), so we read no more than this.
 const maxFile = 6 << 20
 
-// read returns the first bytes of a file, up to the limit.
-func (d Dir) read(name string, limit int64) (string, error) {
-	f, err := os.Open(d.Path(name))
+// read returns the first bytes of a file, up to the limit. Like [Dir.Stat], it avoids package os, which
+// would triple the system calls.
+func (d Dir) read(name string, limit int) (string, error) {
+	fd, err := unix.Open(d.Path(name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", err
+		return "", &os.PathError{Op: "open", Path: d.Path(name), Err: err}
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, limit))
-	return string(text), err
+	defer unix.Close(fd)
+	var text strings.Builder
+	var page [4096]byte
+	for {
+		n, err := unix.Read(fd, page[:min(len(page), limit-text.Len())])
+		switch {
+		case err == unix.EINTR:
+		case err != nil:
+			return text.String(), &os.PathError{Op: "read", Path: d.Path(name), Err: err}
+		case n == 0:
+			return text.String(), nil
+		default:
+			text.Write(page[:n])
+		}
+	}
 }
 
 // Name returns the name of the process (proc_pid_comm(5)), or "" if it cannot be read.

@@ -91,10 +91,11 @@ func Descendants(table []Stat, roots ...int) (all []Stat) {
 
 // numberedEntries returns the names in a directory that are numbers, in ascending order.
 func numberedEntries(path string) (numbers []int, err error) {
-	dir, err := os.Open(path)
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, err
+		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
+	dir := os.NewFile(uintptr(fd), path) // unlike os.Open, this leaves the runtime's poller alone
 	defer dir.Close()
 	names, err := dir.Readdirnames(-1)
 	for _, name := range names {

@@ -46,7 +46,7 @@ func (s *step) takeCensus() {
 	}
 	before := c.detached
 	c.at, c.detached, s.Daemons = s.now+CensusInterval, make(map[int]time.Duration), nil
-	for _, child := range s.view.Children() {
+	for _, child := range s.view.Adopted() {
 		session := child.Session
 		// If the session's leader is still below the command, the job itself works in that session.
 		// The shepherd of an inner job only looks like a daemon, and so does an attached container.

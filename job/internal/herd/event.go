@@ -14,6 +14,9 @@ type View interface {
 	Late() bool
 	// Children lists the subreaper's children, with the zombies.
 	Children() []Child
+	// Adopted is a cheaper Children for the census, which runs all the time. It may leave out
+	// children that the subreaper has started itself.
+	Adopted() []Child
 	// Tree lists the subreaper's living descendants, parents first.
 	Tree() []Process
 	// State says whether a process runs. A process that cannot be read counts as Running.
@@ -31,7 +34,7 @@ type Process struct {
 // Pins reports whether the process, or one below it, would run on after the deadline.
 func (p Process) Pins() bool { return p.Hidden || p.Barred }
 
-// Child is an entry of [View.Children].
+// Child is an entry of [View.Children]. Only [View.Adopted] sets Leaderless, Shepherd and Attached.
 type Child struct {
 	PID, Session int
 	Leaderless   bool // the leader of its session has ended

@@ -236,3 +236,5 @@ func describe(a Action) string {
 	}
 	return "release"
 }
+
+func (h *host) Adopted() []Child { return h.Children() }
