@@ -14,15 +14,16 @@ import (
 
 func (n *Node) openClients() {
 	n.clients = clientport.Start(nodeForSessions{n}, n.cfg.Clients, clientport.Config{
-		MaxClients: n.cfg.MaxClients,
-		Idle:       n.cfg.ClientIdle,
-		Reachable:  n.acceptsClients,
-		Elsewhere:  n.elsewhere,
-		HTTP:       n.cfg.HTTP,
-		Access:     n.access,
-		Holders:    &n.holders,
-		Watches:    n.watches.toLeader,
-		Logger:     n.log.Named("client"),
+		MaxClients:  n.cfg.MaxClients,
+		Idle:        n.cfg.ClientIdle,
+		HangupGrace: n.cfg.HangupGrace,
+		Reachable:   n.acceptsClients,
+		Elsewhere:   n.elsewhere,
+		HTTP:        n.cfg.HTTP,
+		Access:      n.access,
+		Holders:     &n.holders,
+		Watches:     n.watches.toLeader,
+		Logger:      n.log.Named("client"),
 	})
 }
 

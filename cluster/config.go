@@ -98,6 +98,10 @@ type Config struct {
 	// sooner, but disconnects a person who types a request by hand, and is slow.
 	ClientIdle time.Duration
 
+	// HangupGrace is how long the hold of a Go or Python program lasts after the program's host has closed its
+	// connection to this node, if no node watches the process. Default 30 s. If it is negative, the hold stays.
+	HangupGrace time.Duration
+
 	// HeartbeatTimeout is how long a follower waits for a message of the leader before it starts an
 	// election. Default 1 s. The minimum is 500 ms: with less, a busy machine would cause constant
 	// elections. If only the leader's process crashes, the others notice it within milliseconds,
@@ -213,6 +217,7 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	c.BootstrapExpect = cmp.Or(c.BootstrapExpect, 1)
 	c.MaxClients = cmp.Or(c.MaxClients, 200_000)
+	c.HangupGrace = cmp.Or(c.HangupGrace, 30*time.Second)
 	c.ClientIdle = cmp.Or(c.ClientIdle, 5*time.Minute)
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
 	c.NodeGrace = cmp.Or(c.NodeGrace, transport.PlaceKept)

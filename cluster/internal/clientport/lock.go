@@ -397,7 +397,7 @@ func (s *session) holder(q *transport.Request) string {
 // grant is undone.
 func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots, takes []uint32, waited bool) bool {
 	q := &h.request
-	h.fence, h.locks = fence, locks
+	h.fence, h.locks, h.tied = fence, locks, s.isTied(q)
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
 	}

@@ -34,6 +34,10 @@ type Config struct {
 	// connection.
 	WriteTimeout time.Duration
 
+	// HangupGrace is how long a tied hold outlasts its connection: see [transport.Tie]. If it is not above 0,
+	// the server ignores ties.
+	HangupGrace time.Duration
+
 	// Reachable reports whether this node can answer requests. It returns false once the node
 	// has had no connection to a leader for a while. In that case, the server closes its TCP
 	// and UNIX listeners, so new connections are refused. This is for IPC::Locker clients, which

@@ -47,6 +47,7 @@ type Claim = interface {
 	Cancel()
 	Withdraw(ctx context.Context)
 	Forget()
+	Ask() fsm.Ask
 }
 
 // session serves one client connection, on one goroutine. If the cluster takes longer than
@@ -104,6 +105,7 @@ type sessionHold struct {
 	fence   fsm.Fence
 	locks   []string
 	warned  bool // the client has got the line "deadlock"
+	tied    bool // isTied was true for the latest LOCK or RENEW
 }
 
 // watchState says which goroutine reads the connection.
@@ -147,8 +149,17 @@ func newSession(ctx context.Context, conn net.Conn, node Node, cfg *Config) *ses
 
 // serve runs the session to its end, and closes the connection.
 func (s *session) serve() {
-	defer s.conn.Close()
-	defer s.end()
+	s.answerRequests()
+	abandoned := s.abandoned()
+	s.end()
+	s.conn.Close()
+	for _, h := range abandoned {
+		s.reportHangup(h)
+	}
+}
+
+// answerRequests returns when the session is over.
+func (s *session) answerRequests() {
 	for {
 		q, err := s.in.Next()
 		switch {

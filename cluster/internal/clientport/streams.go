@@ -15,7 +15,7 @@ func (s *session) carryStreams() bool {
 	if s.flush() != nil || !s.in.Empty() { // the client must wait for the answer before it sends frames
 		return false
 	}
-	c := streams.New(s.conn, streams.Config{
+	c := streams.New(&carrier{Conn: s.conn}, streams.Config{
 		Accept: func(st *streams.Stream) { s.admit(st) },
 		Unused: s.cfg.Idle, WriteTimeout: s.cfg.WriteTimeout, Memory: s.cfg.memory,
 	})

@@ -309,9 +309,10 @@ func (s *session) renew(q *transport.Request) bool {
 	var res fsm.Result
 	var err error
 	if h != nil && h.request.User == q.User {
+		h.tied = s.isTied(q)
 		res, err = s.node.Submit(s.ctx, c)
 	} else {
-		h = &sessionHold{request: *q, fence: fsm.Fence(q.Fence)}
+		h = &sessionHold{request: *q, fence: fsm.Fence(q.Fence), tied: s.isTied(q)}
 		h.claim, res, err = s.node.Attach(s.ctx, c, func(e fsm.Event) { s.notify(h, e) })
 	}
 	switch {

@@ -59,6 +59,7 @@ type claim = interface {
 	Cancel()
 	Withdraw(ctx context.Context)
 	Forget()
+	Ask() fsm.Ask
 }
 
 type fakeClaim struct {
@@ -76,6 +77,8 @@ func (c *fakeClaim) Cancel() {
 }
 
 func (c *fakeClaim) Withdraw(context.Context) { c.Cancel() }
+
+func (c *fakeClaim) Ask() fsm.Ask { return c.ask }
 
 func (c *fakeClaim) Forget() {
 	c.n.Mu.Lock()

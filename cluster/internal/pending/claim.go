@@ -110,6 +110,13 @@ func (p *Requests) undo(c *Claim) {
 	p.unnumbered = append(p.unnumbered, &Call{Command: fsm.Withdraw{Ask: c.ask}, Finish: func(fsm.Ask, fsm.Result) { close(undone) }})
 }
 
+// Ask returns the number of the claim's latest request.
+func (c *Claim) Ask() fsm.Ask {
+	c.pending.mu.Lock()
+	defer c.pending.mu.Unlock()
+	return c.ask
+}
+
 // Forget stops the calls of notify for this claim. Unlike Cancel, it releases nothing.
 func (c *Claim) Forget() {
 	pending := c.pending
