@@ -4,6 +4,9 @@
 // carry. Replicas that apply the same entries are equal, down to the bytes of their snapshots. Test
 // scenarios are text files (testdata).
 //
+// This package is a part of the server. To take locks in a Go program, use
+// [github.com/lockerd/lockerd/client].
+//
 // # Claims
 //
 // A client requests locks with an [Acquire]; this section uses the names of its fields. The request

@@ -1,6 +1,9 @@
 // Package job runs one command on behalf of a lock holder, and ends the command if the lock is
 // lost. The package is not tied to locks: it works for any resource that can be lost.
 //
+// This package is a part of lockersh. To take locks in a Go program, use
+// [github.com/lockerd/lockerd/client].
+//
 // The calling process ("we") is the wrapper of the command. The command must not notice the
 // wrapper. Standard streams, further inherited descriptors, environment, working directory,
 // terminal, job control, signals and exit status are the same as without it. The wrapper adds only

@@ -3,6 +3,9 @@
 // contains no locking logic. The only other package of this module that it imports is
 // internal/jsonname.
 //
+// This package is for those who write a client or a proxy. To take locks in a Go program, use
+// [github.com/lockerd/lockerd/client].
+//
 // # The line protocol
 //
 // Clients use exactly the protocol of IPC::Locker. The line "proto 2" turns on our extensions.
