@@ -2,6 +2,7 @@
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/testing.md
 # make python generates the single file of the Python client, and make ruff mypy checks that client
+# make apidiff compares the exported Go names with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
 # make versus compares the speed with that of other products: see bench/README.md
@@ -22,6 +23,8 @@ GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
+APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
+RELEASE     := caae4efe
 FUZZTIME    ?= 3s
 BROWSERTEST := cluster/internal/console/browsertest
 PREFIX      ?= /usr/local
@@ -33,7 +36,7 @@ PROFILE     := cmd/lockerd/cpu.pgo
 PGO         ?= $(PROFILE)
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test test-all lint python ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
+.PHONY: build test test-all lint apidiff python ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
 
 build: programs
 	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -61,6 +64,9 @@ lint:
 
 python:
 	python3 client/python/bundle.py
+
+apidiff:
+	@scripts/apidiff $(APIDIFF) $(RELEASE)
 
 ruff:
 	cd client/python && ruff check --no-cache && ruff format --no-cache --diff

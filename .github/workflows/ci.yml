@@ -14,6 +14,11 @@ concurrency:
 
 jobs:
   checks:
+    name: ${{ matrix.stage }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [quick, jepsen, lint, api, race, sim, browser, fuzz, packages, versus]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
@@ -28,8 +33,9 @@ jobs:
       - name: Let root use the runner's checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install ruff, which Debian 12 lacks
+        if: matrix.stage == 'lint'
         run: |
           apt-get update -qq
           apt-get install -qq -y --no-install-recommends pipx
           PIPX_BIN_DIR=/usr/local/bin pipx install 'ruff==0.16.*'
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.stage }}
