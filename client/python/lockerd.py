@@ -152,9 +152,13 @@ def _account() -> tuple[str, str]:
     return entry.pw_name, entry.pw_dir
 
 
+def _login_name() -> str:
+    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+
+
 def _user_name() -> str:
-    name = os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
-    return re.sub("[\x00-\x20\x7f]", "_", name)
+    """Returns _login_name as one word of the protocol."""
+    return re.sub("[\x00-\x20\x7f]", "_", _login_name())
 
 
 def _expand_home(path: str) -> str:
@@ -337,7 +341,7 @@ _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
 _EXPORT_ADVICE = (
-    'run "lockctl keygen --cert KEYFILE >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
+    'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
@@ -379,7 +383,9 @@ class _Tls(NamedTuple):
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
         names = [name for ca in context.get_ca_certs() for name in _subject(ca, "commonName")]
         if keys := [name.split()[-1] for name in names if name.startswith("lockerd server authority ")]:
-            context.set_alpn_protocols(["lockerd-key-" + key for key in keys])
+            user = "lockerd-user-" + os.fsencode(_login_name()).hex()  # counts only if the certificate has no name
+            protocols = [*("lockerd-key-" + key for key in keys), user]
+            context.set_alpn_protocols([protocol for protocol in protocols if len(protocol) <= 255])
         return context
 
 

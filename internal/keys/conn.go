@@ -94,9 +94,13 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 // error, raw is closed.
 func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Conn, error) {
 	l, conn := c.current.Load(), &Conn{raw: raw, creds: c}
-	cfg := config(func(chain []*x509.Certificate) error { return conn.check(l, chain, x509.ExtKeyUsageClientAuth, least) })
-	cfg.ClientAuth = tls.RequestClientCert
 	var offered []string
+	cfg := config(func(chain []*x509.Certificate) error {
+		err := conn.check(l, chain, x509.ExtKeyUsageClientAuth, least)
+		conn.peer = conn.peer.withStatedUser(offered)
+		return err
+	})
+	cfg.ClientAuth = tls.RequestClientCert
 	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		offered = hello.SupportedProtos
 		if l.roots != nil {

@@ -9,7 +9,7 @@ import socket
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Sequence, Tuple, Union
 
 from ._errors import Error
-from ._host import _expand_home
+from ._host import _expand_home, _login_name
 from ._toml import _Toml
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
 _EXPORT_ADVICE = (
-    'run "lockctl keygen --cert KEYFILE >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
+    'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
@@ -63,7 +63,9 @@ class _Tls(NamedTuple):
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
         names = [name for ca in context.get_ca_certs() for name in _subject(ca, "commonName")]
         if keys := [name.split()[-1] for name in names if name.startswith("lockerd server authority ")]:
-            context.set_alpn_protocols(["lockerd-key-" + key for key in keys])
+            user = "lockerd-user-" + os.fsencode(_login_name()).hex()  # counts only if the certificate has no name
+            protocols = [*("lockerd-key-" + key for key in keys), user]
+            context.set_alpn_protocols([protocol for protocol in protocols if len(protocol) <= 255])
         return context
 
 

@@ -22,9 +22,13 @@ def _account() -> tuple[str, str]:
     return entry.pw_name, entry.pw_dir
 
 
+def _login_name() -> str:
+    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+
+
 def _user_name() -> str:
-    name = os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
-    return re.sub("[\x00-\x20\x7f]", "_", name)
+    """Returns _login_name as one word of the protocol."""
+    return re.sub("[\x00-\x20\x7f]", "_", _login_name())
 
 
 def _expand_home(path: str) -> str:
