@@ -121,7 +121,7 @@ func (m *Machine) unreserve(u Unreserve) Result {
 		return stale
 	}
 	if c.hold.Detail.Guests {
-		return refused("the ticket belongs to a job, not to a reservation: end that job, or use lockctl break")
+		return refused("the ticket belongs to a job, not to a reservation: end that job, or use lockctl break --fence")
 	}
 	m.endHold(c, CauseUnreserved, u.By)
 	m.grantWaiters()

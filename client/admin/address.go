@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/user"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/seek"
 )
@@ -82,12 +80,4 @@ func parseAddresses(list string) (addrs []string, https bool, err error) {
 		addrs = append(addrs, net.JoinHostPort(host, port))
 	}
 	return addrs, https, nil
-}
-
-// userName returns the name for the client's certificate.
-func userName() string {
-	if u, err := user.Current(); err == nil {
-		return u.Username
-	}
-	return cmp.Or(account.Name(), "unknown")
 }

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
@@ -110,7 +111,7 @@ func New(o Options) (*Client, error) {
 	switch files := (keys.Files{Keys: o.KeyFile, Cert: o.CertFile, CertKey: o.CertKeyFile, CA: o.CAFile}); {
 	case err != nil:
 	case files != keys.Files{}:
-		c.creds, err = keys.Load(files, keys.Identity{Name: userName()})
+		c.creds, err = keys.Load(files, keys.Identity{Name: account.Name()})
 	case o.Token != "":
 		c.creds, err = token.Credentials()
 	case https:

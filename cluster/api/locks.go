@@ -29,6 +29,8 @@ type Hold struct {
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
+	ReturnIn int64 `json:"return_in_ms,omitempty"` // its program has closed its connection; the hold ends unless it returns within this time
+
 	Failover int64  `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
 	Overdue  bool   `json:"overdue,omitempty"`     // its host has been silent for longer than that
 	Pinned   bool   `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over

@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -80,7 +81,7 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 	}
 	c.Flags().Uint64Var(&b.Fence, "fence", 0, "break only the hold with this fence `number`")
 	c.Flags().StringVar(&b.host, "host", "", "break only the holds of the host with this `name`")
-	c.Flags().StringVar(&b.By, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name")
+	c.Flags().StringVar(&b.By, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name, and the history also has yours")
 	c.Flags().BoolVar(&b.now, "now", false, "free the locks at once, even if their jobs still run")
 	c.Flags().BoolVar(&b.yes, "yes", false, "do not ask before several holds are broken")
 	c.Flags().StringVar(&b.prefix, "prefix", "", "choose all locks whose names begin with this `text`")
@@ -169,7 +170,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 				switch {
 				case h.Ending == nil || h.Reserved:
 				case h.Ending.Awaits == api.AwaitsCommand && !told && asked.Sub(began) > guestPatience:
-					fmt.Fprintf(b.errs, "lockctl: waiting for the guest %s to end; if its host is dead, use --now\n", names([]string{h.Owner}))
+					fmt.Fprintf(b.errs, "lockctl: waiting for the guest %s to end; if its host is dead, use %s\n", names([]string{h.Owner}), explain.BreakNowCommand(h))
 					told = true
 				case h.Ending.Awaits == "":
 					notices[h.Fence] = notice{h.Owner, asked.Add(time.Duration(h.Ending.Left) * time.Millisecond)}

@@ -2,14 +2,12 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
-	"os/user"
 	"sync"
 	"syscall"
 	"time"
@@ -257,9 +255,7 @@ func userAtHost() string {
 	return userName() + "@" + host
 }
 
+// userName must agree with the user in the owner of a hold, or --break owner would refuse that user.
 func userName() string {
-	if u, err := user.Current(); err == nil {
-		return u.Username
-	}
-	return cmp.Or(account.Name(), "unknown")
+	return account.Name()
 }

@@ -137,10 +137,11 @@ func (p *program) unreserveCommand() *cobra.Command {
 		Use:   "unreserve [NAME...] --ticket TICKET",
 		Short: "End a reservation",
 		Long: `unreserve ends the reservation of a ticket. Commands that still run under the ticket are ended as
-after a break, and the next job waits for their end. Without the ticket, use lockctl break.`,
+after a break, and the next job waits for their end. Without the ticket, use lockctl break --fence
+with the fence that lockctl locks shows.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if value == "" {
-				return errors.New("unreserve needs --ticket; if the ticket is lost, use lockctl break")
+				return errors.New("unreserve needs --ticket; if the ticket is lost, use lockctl break --fence with the fence that lockctl locks shows")
 			}
 			text, err := ticket.Read(value)
 			if err != nil {

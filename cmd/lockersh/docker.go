@@ -221,7 +221,12 @@ func (r *lockedJob) awaitContainers(exit job.Exit, lost <-chan client.Loss) (_ j
 func (r *lockedJob) containersLine(report docker.Report) string {
 	line := fmt.Sprintf("lockersh: the lock %s lasts until the end of %s", r.names(), listNames(report.Work))
 	if report.Trouble != "" {
-		line += "; " + transport.Printable(report.Trouble) + "; repair that, or use lockctl break"
+		line += "; " + transport.Printable(report.Trouble) + "; repair that, or use " + r.breakCommand()
 	}
 	return line
+}
+
+// breakCommand returns the command that ends this job, and no other.
+func (r *lockedJob) breakCommand() string {
+	return explain.BreakCommand(r.lock.Fence(), transport.ToUTF8(r.lock.LockName()))
 }

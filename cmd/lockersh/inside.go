@@ -6,18 +6,17 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
-// holdsVariable lists the holds under which a command runs, the innermost last. Each is a word
-// FENCE:REQUEST/PID/MODE/OWNER. The words "common=FENCE" and "saved" may follow it.
-const holdsVariable = "LOCKER_HOLDS"
+// holdsVariable lists the holds under which a command runs.
+const holdsVariable = outer.Variable
 
 // outerHold is the hold of an outer lockersh, whose command has started this lockersh.
 type outerHold struct {
@@ -30,22 +29,12 @@ type outerHold struct {
 	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
 }
 
-// outerHolds reads a value of holdsVariable. It keeps only the innermost transport.MaxInside holds.
-// It skips words that it cannot parse, because a later version of lockersh may have written them.
+// outerHolds reads a value of holdsVariable.
 func outerHolds(value string) (list []outerHold) {
-	for word := range strings.SplitSeq(value, " ") {
-		if f := strings.SplitN(word, "/", 4); len(f) == 4 {
-			outer, ok := transport.ParseOuter(f[0])
-			if pid, err := strconv.Atoi(f[1]); ok && err == nil {
-				list = append(list, outerHold{outer, pid, f[2], f[3], outer.Fence, false})
-			}
-		} else if len(list) > 0 {
-			last := &list[len(list)-1]
-			last.saved = last.saved || word == "saved"
-			_, _ = fmt.Sscanf(word, "common=%d", &last.common) // any other word changes nothing
-		}
+	for _, h := range outer.Parse(value) {
+		list = append(list, outerHold{h.Outer, h.PID, h.Mode, h.Owner, h.Common, h.Saved})
 	}
-	return list[max(0, len(list)-transport.MaxInside):]
+	return list
 }
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.

@@ -202,7 +202,7 @@ func (r *lockedJob) reportRest(exit job.Exit) {
 	case exit.Left > 0:
 		fmt.Fprintf(stderr, "lockersh: cannot end %s, even with SIGKILL; the lock %s stays held meanwhile\n", rest, r.names())
 	default:
-		fmt.Fprintf(stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does lockctl break\n", r.names(), rest)
+		fmt.Fprintf(stderr, "lockersh: the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s\n", r.names(), rest, r.breakCommand())
 	}
 }
 

@@ -32,9 +32,12 @@ func Name() string {
 	return entry().Username
 }
 
-// Word returns [Name] as one word of the protocol: blanks and control characters become underscores.
-func Word() string {
-	word := []byte(Name())
+// Word returns [Name] as one word of the protocol.
+func Word() string { return AsWord(Name()) }
+
+// AsWord replaces the blanks and control characters of a user's name with underscores.
+func AsWord(name string) string {
+	word := []byte(name)
 	for i, c := range word {
 		if c <= ' ' || c == 0x7f {
 			word[i] = '_'

@@ -9,13 +9,18 @@ import (
 )
 
 // Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
-func Stuck(h api.Hold) bool { return h.Doubt != nil && h.Lease == 0 && (h.Failover == 0 || h.Pinned) }
+func Stuck(h api.Hold) bool {
+	return h.Doubt != nil && h.ReturnIn == 0 && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
+}
 
-// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt must be set.
+// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt or h.ReturnIn must be set.
 func Doubt(h api.Hold) string {
+	if h.ReturnIn > 0 {
+		return "its program has closed its connection; the lock comes free in " + Duration(h.ReturnIn)
+	}
 	if h.Doubt.State != api.HostSilent {
-		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run lockctl break --fence %d %s",
-			Name(h.Host), h.Fence, argument(h.Lock))
+		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",
+			Name(h.Host), BreakCommand(h.Fence, h.Lock))
 	}
 	text := fmt.Sprintf("host %s has been silent since %s", Name(h.Host), Time(h.Doubt.Heard))
 	if !Stuck(h) {
@@ -41,6 +46,17 @@ func Pin(by string) string {
 		return "pinned"
 	}
 	return "pinned by " + Name(by)
+}
+
+// BreakCommand returns the command that ends one hold. Without the fence, it would also end the other
+// holders of a pool, or the next job.
+func BreakCommand(fence uint64, lock string) string {
+	return fmt.Sprintf("lockctl break --fence %d %s", fence, argument(lock))
+}
+
+// BreakNowCommand is like [BreakCommand], and does not wait for the job's end.
+func BreakNowCommand(h api.Hold) string {
+	return fmt.Sprintf("lockctl break --now --fence %d %s", h.Fence, argument(h.Lock))
 }
 
 // ForgetCommand returns the command that frees the locks of a host.

@@ -61,7 +61,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		case h.Failover > 0:
 			say("  the lock fails over if its host is silent for %s", Duration(h.Failover))
 		}
-		if h.Doubt != nil {
+		if h.Doubt != nil || h.ReturnIn > 0 {
 			say("  %s", Doubt(h.Hold))
 		}
 		if h.Ending != nil {
@@ -111,7 +111,7 @@ func ending(h api.Hold) string {
 	case e.Awaits == api.AwaitsGuests:
 		return "the job is over: the hold lasts until its guests have ended"
 	case e.Awaits == api.AwaitsCommand:
-		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its host is dead, use lockctl break --now", reason)
+		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its host is dead, use %s", reason, BreakNowCommand(h))
 	}
 	return fmt.Sprintf("the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
 }

@@ -209,7 +209,7 @@ func (a *Control) mayBreakAny(c Caller, what string) error {
 // mayEnd makes the checks of a break for one hold or waiter.
 func (a *Control) mayEnd(c Caller, what, kind, owner string, locks []string) error {
 	err := a.mayBreak(c, locks)
-	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && (c.User == "" || UserOf(owner) != c.User) {
+	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.owns(owner) {
 		return a.Refuse(c, Permission, what, "this node runs with --break owner, and the %s's owner does not name the user %q: ask an operator", kind, transport.Excerpt(c.User))
 	}
 	return err

@@ -10,10 +10,10 @@ import (
 	"mime"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -232,13 +232,13 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	defer stop()
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	user, _, _ := strings.Cut(req.By, "@")
-	who = who.Claiming(user)
+	who = who.Claiming(access.UserOfActor(req.By))
 	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now}
 	res, err := p.access.Break(ctx, who, b)
 	if failDenied(w, err) {
 		return
 	}
+	p.access.NoteActor(ctx, who, "break", req.By, res.Locks)
 	p.log.Info("break", "locks", transport.ExcerptList(req.Locks), "fence", req.Fence, "now", now, "by", transport.Excerpt(req.By), "who", who.String(), "from", who.From,
 		"broken", transport.ExcerptList(res.Locks), "owners", transport.ExcerptList(res.Broken), "refused", res.Reason, "error", err)
 	switch {

@@ -38,8 +38,7 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 			waits, chosen = append(waits, wait), append(chosen, v.Waiter(i))
 		}
 	}
-	user, _, _ := strings.Cut(req.By, "@")
-	who = who.Claiming(user)
+	who = who.Claiming(access.UserOfActor(req.By))
 	err = p.access.MayCancel(who, waits)
 	if err != nil {
 		failNode(w, err)
@@ -47,6 +46,7 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 	}
 	if !req.DryRun {
 		chosen, err = p.drop(r.Context(), chosen, req.By)
+		p.access.NoteActor(r.Context(), who, "cancel", req.By, locksOf(chosen))
 		p.log.Info("cancel", "locks", transport.ExcerptList(req.Locks), "prefix", transport.Excerpt(req.Prefix), "waiters", len(chosen),
 			"by", transport.Excerpt(req.By), "who", who.String(), "from", who.From, "error", err)
 	}
@@ -55,6 +55,15 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answer(w, http.StatusOK, api.CancelAnswer{Waiters: chosen})
+}
+
+// locksOf returns each lock of the waiters once.
+func locksOf(waiters []api.Waiter) (locks []string) {
+	for _, w := range waiters {
+		locks = append(locks, transport.ListFromUTF8(w.Locks)...)
+	}
+	slices.Sort(locks)
+	return slices.Compact(locks)
 }
 
 // readCancel is like readBreak.

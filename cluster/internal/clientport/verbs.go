@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -207,6 +208,7 @@ func (s *session) breakLock(q *transport.Request) bool {
 		return s.refuse(refusedFault(res))
 	}
 	if len(res.Broken) > 0 {
+		s.cfg.Access.NoteActor(s.ctx, s.caller(q), "break", q.User, res.Locks)
 		s.log.Info("locks broken", "locks", transport.ExcerptList(q.Locks), "owners", transport.ExcerptList(res.Broken), "by", transport.Excerpt(q.User), "who", s.caller(q).String(), "client", s.conn.RemoteAddr())
 	}
 	for _, owner := range res.Broken {
@@ -284,7 +286,10 @@ func (s *session) dead(q *transport.Request) {
 	err := error(nil)
 	if q.Fault != nil {
 		err = q.Fault
-	} else if err = s.cfg.Access.MayReportDeath(s.caller(q)); err == nil {
+	} else {
+		err = s.cfg.Access.MayReportDeathOf(s.caller(q), q.DeadPID, func() (api.Locks, error) { return s.node.LocksOn(s.ctx, q.DeadHost) })
+	}
+	if err == nil {
 		err = s.node.Dead(s.ctx, fsm.Process{Host: q.DeadHost, PID: q.DeadPID})
 	}
 	if err != nil {

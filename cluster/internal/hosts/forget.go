@@ -65,11 +65,11 @@ func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, as
 		wait := !req.Now && slices.ContainsFunc(ended.Holds, func(h *fsm.Hold) bool { return h.MayWork(ended.Now) })
 		switch {
 		case ended.Format < fsm.FormatHosts:
-			return api.Refusal(fsm.ErrFormat.Error() + "; until then, use lockctl break --host")
+			return api.Refusal(fsm.ErrFormat.Error() + "; until then, end each hold with lockctl break --fence")
 		case req.DryRun:
 			return nil
 		case wait && ended.Format < fsm.FormatOutages:
-			return api.Refusal("a job with --failover may still work there, and forget can wait for it only when all nodes are upgraded: use lockctl break --host, or --now if the host is certainly down")
+			return api.Refusal("a job with --failover may still work there, and forget can wait for it only when all nodes are upgraded: end each hold with lockctl break --fence, or add --now if the host is certainly down")
 		}
 		for _, h := range over {
 			w.declareOver(h)
@@ -153,7 +153,7 @@ func chooseDown(named []*host, name string, asked time.Time) ([]*host, error) {
 	case len(boots) > 1:
 		return nil, api.Refusal(fmt.Sprintf("%d boots are called %s, and none of them is silent: choose one with --boot; lockctl hosts lists them", len(boots), name))
 	}
-	return nil, api.Refusal(fmt.Sprintf("%s still answers (%s): end its jobs there, or use lockctl break --host", name, cmp.Or(answering, named[0]).voice()))
+	return nil, api.Refusal(fmt.Sprintf("%s still answers (%s): end its jobs there, or end one hold with lockctl break --fence", name, cmp.Or(answering, named[0]).voice()))
 }
 
 // voice says which program on the host answers.

@@ -91,6 +91,9 @@ func (v *View) Hold(i int) api.Hold {
 		left := max(0, int64(h.Limit)-int64(now-h.Granted))
 		d.Left = &left
 	}
+	if by := h.ReturnBy(); by != 0 {
+		d.ReturnIn = max(1, int64(by)-int64(now))
+	}
 	if r := v.table.Hosts.Doubt(h); r != nil {
 		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard)}
 	}

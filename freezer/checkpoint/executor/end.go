@@ -119,7 +119,7 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 		switch {
 		case h.Suspended && !h.Ended:
 			if err := finishSuspension(ctx, locks, h); err != nil && ctx.Err() == nil {
-				x.log("no process can get a suspended lock, because it is unknown whether its job has ended: make sure that it has, and break the lock with lockctl break",
+				x.log("no process can get a suspended lock, because it is unknown whether its job has ended: make sure that it has, and break the lock with lockctl break --fence",
 					"locks", h.Locks, "fence", h.Fence, "file", h.Context, "error", err)
 			}
 		case h.Resumed && !h.Over:

@@ -1,0 +1,73 @@
+package access
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// UserOfActor returns USER for a name of the form USER@HOST. A user from a directory may have an @ too.
+func UserOfActor(by string) string {
+	if i := strings.LastIndexByte(by, '@'); i >= 0 {
+		return by[:i]
+	}
+	return by
+}
+
+// owns reports whether an owner names the caller's user.
+func (c Caller) owns(owner string) bool {
+	return c.User != "" && account.AsWord(UserOf(owner)) == account.AsWord(c.User)
+}
+
+// NoteActor tells the history who has acted on the locks, if the caller has given another name as by.
+func (a *Control) NoteActor(ctx context.Context, c Caller, action, by string, locks []string) {
+	if c.User == "" || c.User == by || c.User == UserOfActor(by) || c.owns(by) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteWait) // the caller may have hung up
+	defer cancel()
+	for _, lock := range locks {
+		n := fsm.Note{Action: action, By: account.AsWord(c.User) + "@" + c.IP.String(), Lock: lock, Text: "as " + by}
+		_, err := a.cluster.Submit(ctx, n.Shortened())
+		if err != nil {
+			a.log.Warn("the history may lack who has acted", "action", action, "who", c.String(), "error", err)
+			return
+		}
+	}
+}
+
+// noteWait bounds NoteActor.
+const noteWait = 5 * time.Second
+
+// MayReportDeathOf is like [Control.MayReportDeath]. But where only "owner" limits breaks, a caller may report
+// a process whose holds and waiters are all its own. onHost lists those of the process's host.
+func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks, error)) error {
+	if a.cfg.Break != "owner" || a.HasRules() || !a.limitsBreaks(c) {
+		return a.MayReportDeath(c)
+	}
+	l, err := onHost()
+	if err != nil {
+		return err
+	}
+	var owners []string
+	for _, h := range l.Holds {
+		if h.PID == pid {
+			owners = append(owners, h.Owner)
+		}
+	}
+	for _, w := range l.Waiters {
+		if w.PID == pid {
+			owners = append(owners, w.Owner)
+		}
+	}
+	if len(owners) == 0 || slices.ContainsFunc(owners, func(owner string) bool { return !c.owns(transport.FromUTF8(owner)) }) {
+		return a.MayReportDeath(c)
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+package systest
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// Ann's name is of the kind that a directory gives out.
+const twoUsers = `exec 2>&1; set -x
+ann() { USER='ann lee@corp' "$@"; }
+bob() { USER=bob "$@"; }
+refused() { "$@" 2>&1 | grep -e '--break owner'; }
+
+ann lockersh --lock db --for $$ --hold 1h
+refused bob lockctl break db
+refused bob lockctl break db --by 'ann lee@corp@desk'
+ann lockctl break db --by cleanup
+until lockctl history db | grep 'ann_lee@corp.*as cleanup'; do sleep 0.1; done
+
+sleep 600 >&- 2>&- & job=$!
+ann lockersh --lock dead --for $job --hold 1h
+kill $job; wait
+if bob lockersh --lock dead --try true; then exit 1; fi
+ann lockersh --lock dead --timeout 30 true
+`
+
+func TestUsersOfADeskEndOnlyTheirOwnHolds(t *testing.T) {
+	testenv.NeedRoot(t, "creating hosts needs root")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 1, Bare: 1, Init: true})
+	must(t, f.Bare[0].Run(farm.AsUser(limited(t, 2*time.Minute), twoUsers)))
+}
