@@ -122,7 +122,7 @@ var hostKinds = []hostKind{
 func TestWhatHappensToMyJob(t *testing.T) {
 	testenv.NeedRoot(t, "creating hosts needs root")
 	if os.Getenv(insideEnv) == "" {
-		must(t, testenv.Build(filepath.Dir(lockerd), "../internal/refuse", "./testdata/holders/goholder"))
+		must(t, buildHolders())
 	}
 	t.Parallel()
 	var cases []columnCase
@@ -204,11 +204,14 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 		wrap = []string{programs + "/refuse", c.host.refused}
 	}
 	o := farm.Options{Servers: 1, Agents: 1, InitArgs: c.host.initArgs, Wrap: func(string) []string { return wrap }}
+	if os.Getenv(jobsEnv) != "all" {
+		o.Args = shortHangups
+	}
 	if c.noNode {
 		o.Agents, o.Bare = 0, 1
 	}
 	f = newJobFarm(t, o, locks...)
-	f.install(lockctl, programs+"/goholder", "testdata/holders/holder.py", "../client/python/lockerd.py", "testdata/holders/old-client")
+	f.installHolders()
 	f.startSSH()
 	if c.host.name == engineHost {
 		f.startDocker()
