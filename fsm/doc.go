@@ -385,7 +385,7 @@
 //	     skipped is left waiting. Not too many schedules are established.
 //	I22  Only a hold with a Notice is orphaned or (but see I27) ending, and not in the
 //	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
-//	     table with a format below 6.
+//	     table with a format below 6. Only a hold with Autounlock has a ReturnBy.
 //	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
 //	     forfeit before its time is over. The queues of an unwanted hold are empty. A
 //	     Failover excludes a lease, and is allowed where I22 allows a Notice. Only a pinned hold
