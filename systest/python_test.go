@@ -61,7 +61,9 @@ func TestPythonLibrary(t *testing.T) {
 				d.env = append(d.env, "PYTHON="+os.Getenv(c.variable))
 			}
 			d.use(start(t, farm.Options{}).Nodes[0])
-			d.expect(0, `Ran [1-9]\d+ tests`, c.command)
+			for _, files := range []string{"test_[a-k]*.py", "test_l*.py", "test_[m-z]*.py"} { // each command has a time limit
+				d.expect(0, `Ran [1-9]\d+ tests`, c.command+files)
+			}
 		})
 	}
 }
@@ -94,6 +96,20 @@ func TestPythonWorkersKeepTheLockBesideAnAgent(t *testing.T) {
 	}
 }
 
+// Here only the end of the holder's connection frees the lock, and the workers have a copy of it.
+func TestPythonWorkersKeepTheLockWithoutANode(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "ssl, unittest")
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	d.expect(0, "", "lockctl keygen --cert client.key >client.pem")
+	f := d.start(farm.Options{Machines: true, Bare: 1, Args: []string{"--hangup-grace", "1s"}})
+	c := d.command(useCertificate + unittest + "-k killed_holder test_lock")
+	c.SysProcAttr = nil // the processes end with their host
+	must(t, f.Bare[0].Run(c))
+}
+
 func TestPythonWithTLS(t *testing.T) {
 	t.Parallel()
 	d := pythonDesk(t, "ssl, unittest")
@@ -112,6 +128,20 @@ func TestPythonWithTLS(t *testing.T) {
 	d.expect(1, `lockerd.Error: cannot load the certificate from .*client.key`, useCertificate+"IPCLOCKER_TLS_CERT=client.key "+lock)
 	d.expect(0, "", "lockctl keygen >other.key; lockctl keygen --cert other.key >other.pem")
 	d.expect(1, `lockerd.Error: .*CERTIFICATE_VERIFY_FAILED`, useCertificate+"IPCLOCKER_TLS_CA=other.pem "+lock)
+}
+
+func TestPythonStatesItsUser(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "ssl")
+	d.expect(0, "", `cp "$SOURCE/lockerd.py" .; lockctl init --key-file server.key lock1
+		printf '%s\n' '[[rule]]' 'prefix = "ml/"' 'take = ["user:ann role:client"]' >rules.toml`)
+	d.start(farm.Options{Args: []string{"--config", d.path("rules.toml")}})
+	const lock = `"$PYTHON" -c 'import lockerd; lockerd.Lock("ml/x", user="trainer").acquire()'`
+	const fromInit = "LOCKERD_CLIENT_CONFIG=lockerd-cluster/client/client.toml "
+	d.expect(0, "", fromInit+lock)
+	d.expect(1, "lockerd.Error: .*refused", "USER=bob "+fromInit+lock)
+	d.expect(0, "", "lockctl keygen --cert client.key --any-user >client.pem; "+useCertificate+lock)
+	d.expect(1, "lockerd.Error: .*refused", "lockctl keygen --cert client.key --name bob >client.pem; "+useCertificate+lock)
 }
 
 func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
