@@ -96,6 +96,7 @@ type attempt struct {
 	waited  bool           // Hooks.Waiting has been called
 	checked map[int32]bool // the dead processes that reportIfDead has handled, by pid
 	place   int            // our latest known place in the queue
+	heard   []HoldInfo     // the holds of the news that is arriving
 	asking  *conn          // the connection of the running call of ask
 	hold    *hold
 
@@ -139,7 +140,8 @@ func (a *attempt) end() {
 func (a *attempt) try(ctx context.Context, c *conn) error {
 	a.queued, a.asking = false, c
 	err := a.ask(ctx, c)
-	a.asking = nil
+	a.asking, a.heard = nil, nil
+	a.news.Store(nil)
 	a.retries.loseContact(c.overdue.failing)
 	if !errors.Is(err, ErrTimeout) {
 		a.inQueue.Store(false)
@@ -199,6 +201,10 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			a.noteUnanswered(c)
 			return err
 		}
+		if answered && (r.Kind == transport.ReplyHold || r.Kind == transport.ReplyAlive) {
+			a.noteNews(c, r) // the deadline stays, because it also times the return to the home node
+			continue
+		}
 		answered = true
 		// A waiter may get no reply for a long time. So from now on, the deadline only triggers a
 		// check whether the server's host still answers the kernel's keepalive probes.
@@ -222,7 +228,8 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			}
 			return a.finish(ctx, c, r.Status, asked)
 		default:
-			if a.noteProgress(r); a.queued {
+			a.noteProgress(r)
+			if a.queued && a.news.Load() == nil {
 				c.overdue.expect(time.Duration(max(a.place, 1)) * placePause)
 				c.overdue.queued = true
 			}
@@ -285,7 +292,7 @@ func (a *attempt) request() *transport.Request {
 		q.Ticket.Secret = a.secret
 	}
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
-	q.Amounts = o.amounts()
+	q.Amounts, q.News = o.amounts(), a.wantedNews()
 	if o.ages() {
 		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
 	}

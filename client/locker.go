@@ -36,6 +36,7 @@ type Locker struct {
 
 	waitedFor atomic.Pointer[string] // see WaitedFor
 	inQueue   atomic.Bool            // see InQueue
+	news      atomic.Pointer[news]   // see Obstacles
 }
 
 // commons is the part of a Locker that all Lockers of a Client share.

@@ -18,15 +18,16 @@ import (
 // leader: then another server would answer. Or the whole cluster is slow, or the lock is busy: then
 // repeating the request would only add load. A check tells them apart. It sends a read that needs
 // the leader to the same server, over a new connection, and then to the others. The client leaves
-// its server only if another one answers clearly sooner.
+// its server only if another one answers clearly sooner. A waiter makes no check while its server sends
+// news in time.
 
 const (
 	// checkLead is how much sooner the other server must answer. After an election, all servers
 	// answer at almost the same moment, and no client should move.
 	checkLead = 150 * time.Millisecond
 
-	// A waiter checks its server after placePause for each place in the queue, so that a long queue
-	// causes little load. maxCheckPause leaves it time to move before it loses its place.
+	// Without news, a waiter checks its server after placePause for each place in the queue, so that a
+	// long queue causes little load. maxCheckPause leaves it time to move before it loses its place.
 	placePause    = 500 * time.Millisecond
 	maxCheckPause = transport.PlaceKept / 2
 )
@@ -60,6 +61,13 @@ func (o *overdue) expect(pause time.Duration) {
 func (o *overdue) schedule(now time.Time) {
 	pause := min(max(o.pause, now.Sub(o.since)/4), maxCheckPause)
 	o.due, o.checked = now.Add(pause), nil
+}
+
+// postpone takes note that the server works, and needs no check before this time.
+func (o *overdue) postpone(until time.Time) {
+	if o.locker != nil {
+		o.due, o.checked, o.failing = until, nil, time.Time{}
+	}
 }
 
 func (o *overdue) stop() { o.due, o.checked = time.Time{}, nil }

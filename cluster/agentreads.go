@@ -99,6 +99,14 @@ func (a *agent) locksOn(ctx context.Context, host string) (api.Locks, error) {
 	return view.OnHost(snap.Table(now), host), nil
 }
 
+func (a *agent) obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error) {
+	found, err := decoded[[][]api.Hold](a.router.askServer(ctx, peerwire.AskObstacles, mustJSON(concerns)))
+	if err == nil && len(found) != len(concerns) {
+		return nil, peerwire.ErrGarbage
+	}
+	return found, err
+}
+
 // isUnknownQuestion reports whether a server has not answered because its release is too old. The
 // first release has its own words for that.
 func isUnknownQuestion(err error) bool {

@@ -90,6 +90,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskLocksOn: inJSON(func(ctx context.Context, host string) (api.Locks, error) {
 			return srv.locksOn(ctx, transport.FromUTF8(host))
 		}),
+		peerwire.AskObstacles: inJSON(srv.obstacles),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
 			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
 		}),

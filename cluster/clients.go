@@ -21,6 +21,7 @@ func (n *Node) openClients() {
 		Elsewhere:   n.elsewhere,
 		HTTP:        n.cfg.HTTP,
 		Access:      n.access,
+		Obstacles:   n.role.obstacles,
 		Holders:     &n.holders,
 		Watches:     n.watches.toLeader,
 		Logger:      n.log.Named("client"),

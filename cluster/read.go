@@ -65,6 +65,16 @@ func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) 
 	return l, nil
 }
 
+func (srv *server) obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error) {
+	r, err := srv.catchUp(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var found [][]api.Hold
+	srv.replica.View(func(m *fsm.Machine) { found = view.Obstacles(m, r.now, concerns) })
+	return found, nil
+}
+
 // view calls f with a table that contains everything that was committed before the call.
 func (srv *server) view(ctx context.Context, f func(*fsm.Machine)) error {
 	if _, err := srv.catchUp(ctx); err != nil {

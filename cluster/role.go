@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -52,6 +53,7 @@ type tableReader interface {
 	status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error)
 	why(ctx context.Context, lock, asker string) (api.Why, error)
+	obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error)
 	locksOn(ctx context.Context, host string) (api.Locks, error)
 	listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 

@@ -57,6 +57,7 @@ type Extras struct {
 
 	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
 	Probe     bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
+	News      News          // for a LOCK: what the server tells the client while it waits
 	Now       bool          // for a BREAK_LOCK: give no notice
 	Processes string        // for KEPT_BY, and for a RENEW that pins: one line of text
 	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
@@ -147,6 +148,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.Probe {
 		dst = appendBool(dst, "probe", true)
+	}
+	if x.News != NewsNone {
+		dst = appendLine(dst, "news", newsWords[min(x.News, NewsOwn)])
 	}
 	if x.Now {
 		dst = appendBool(dst, "now", true)
@@ -269,6 +273,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.StandIn = isTrue(rest)
 	case "probe":
 		x.Probe = isTrue(rest)
+	case "news":
+		x.News, fault = parseNews(firstWord(rest))
 	case "now":
 		x.Now = isTrue(rest)
 	case "processes":

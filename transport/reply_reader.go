@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"strconv"
+	"time"
 )
 
 // ReplyKind is the kind of a Reply. The comments below name the fields that are set.
@@ -36,6 +37,7 @@ const (
 	ReplyProbe                         // no fields
 	ReplyWatcher                       // Watcher
 	ReplyProcess                       // Process
+	ReplyAlive                         // Within
 )
 
 // Reply is one line of a reply, or a status block.
@@ -56,6 +58,7 @@ type Reply struct {
 	Text    string
 	Watcher Watcher
 	Process *ProcessReport
+	Within  time.Duration
 }
 
 // maxReplyWords is the largest number of lock names in a status block, and of addresses in a
@@ -197,6 +200,8 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		return Reply{Kind: ReplyWhy, Text: string(rest)}, nil
 	case "process":
 		return parseProcessReport(rest)
+	case "alive":
+		return parseAlive(rest)
 	case "probe":
 		return Reply{Kind: ReplyProbe}, nil
 	case "watcher":

@@ -166,6 +166,7 @@ type settings struct {
 
 	namesProcess bool     // the command line has --for
 	shells       lineage  // with --for: see findLineage
+	shellsHeld   bool     // one of shells had a wanted lock before the request
 	warnings     []string // about a command line that may not do what the user means
 
 	local       bool   // --local is in effect

@@ -180,6 +180,7 @@ func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 		var err error
 		inTurn := s.shells.inTurn()
 		holds, err = s.holdsOf(ctx, l, s.shells)
+		s.shellsHeld = len(holds) > 0
 		holds = slices.DeleteFunc(holds, func(h shellHold) bool { return !inTurn.has(h.shell) && !s.renews(h) })
 		answer <- err
 	}()
@@ -220,7 +221,11 @@ func (s *settings) renews(h shellHold) bool {
 // holdsOf returns the holds of the wanted locks that belong to one of the shells.
 func (s *settings) holdsOf(ctx context.Context, l *client.Locker, shells lineage) ([]shellHold, error) {
 	all, err := holders(ctx, l, s.locker.Locks)
-	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.process || !shells.has(h.shell) }), err
+	return s.holdsAmong(all, shells), err
+}
+
+func (s *settings) holdsAmong(all []client.HoldInfo, shells lineage) []shellHold {
+	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.process || !shells.has(h.shell) })
 }
 
 // holders returns at least this host's holds of the locks.
@@ -246,23 +251,39 @@ func holders(ctx context.Context, l *client.Locker, locks []string) (holds []cli
 // of a shell above it. Such a hold can also appear during the wait, when a parallel subshell ends
 // without a release. The checks become rarer as the wait gets longer.
 func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier []uint64) error {
+	suspect := s.shellsHeld
 	for pause := 100 * time.Millisecond; sleepFor(ctx, pause); pause = min(2*pause, time.Minute) {
 		if !l.InQueue() {
 			continue
 		}
+		// The server's news may be outdated, so it only decides whether to ask.
+		news, told := l.Obstacles()
+		if !suspect && told && len(news) < transport.MaxNews && s.ownDeadlock(s.holdsAmong(news, s.shells), l.User(), earlier) == nil {
+			continue
+		}
+		suspect = false
 		holds, _ := s.holdsOf(ctx, l, s.shells) // the wait for the lock reports errors
-		// A new hold of our own owner is the grant that we wait for.
-		holds = slices.DeleteFunc(holds, func(h shellHold) bool { return h.Owner == l.User() && !slices.Contains(earlier, h.Fence) })
-		switch blocked := s.blockedBy(holds); {
-		case len(blocked) == 0 || len(s.locker.Locks)-len(blocked) >= s.wantedNames(holds[0].Mode == "slots"):
-		case holds[0].shell == s.shells.caller():
-			return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.process, showNames(blocked))
-		default:
-			return fmt.Errorf("%w: this subshell would wait for its own shell %d, which has taken %s or has inherited it from a subshell that has ended: use --release first, or --for $BASHPID in every subshell",
-				client.ErrDeadlock, holds[0].shell, showNames(blocked))
+		err := s.ownDeadlock(holds, l.User(), earlier)
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// ownDeadlock returns an error if the request of this owner cannot be granted beside the shells' holds.
+func (s *settings) ownDeadlock(holds []shellHold, owner string, earlier []uint64) error {
+	// A new hold of our own owner is the grant that we wait for.
+	holds = slices.DeleteFunc(holds, func(h shellHold) bool { return h.Owner == owner && !slices.Contains(earlier, h.Fence) })
+	blocked := s.blockedBy(holds)
+	switch {
+	case len(blocked) == 0 || len(s.locker.Locks)-len(blocked) >= s.wantedNames(holds[0].Mode == "slots"):
+		return nil
+	case holds[0].shell == s.shells.caller():
+		return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.process, showNames(blocked))
+	}
+	return fmt.Errorf("%w: this subshell would wait for its own shell %d, which has taken %s or has inherited it from a subshell that has ended: use --release first, or --for $BASHPID in every subshell",
+		client.ErrDeadlock, holds[0].shell, showNames(blocked))
 }
 
 // blockedBy returns the locks that a queued request cannot get until one of the holds ends. A shared

@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// stuckEvery is the time between two looks at the holders, for the first waiter. Later waiters look
-// less often, so that a long queue causes little load.
+// stuckEvery is the time between two looks at the server's news. An older server sends none, and must be
+// asked. Later waiters then look less often, so that a long queue causes little load.
 const stuckEvery = 3 * time.Second
 
 // watchHolders prints one line if the wait is behind a hold that may never end. An unwatched hold is
@@ -23,8 +23,15 @@ func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains 
 		if !l.InQueue() {
 			continue
 		}
-		h, place, err := s.stuckHolder(ctx, l)
-		pause = stuckEvery*time.Duration(len(s.locker.Locks)) + time.Duration(place-1)*time.Second
+		holds, told := l.Obstacles()
+		h := mostStuck(holds)
+		var err error
+		pause = stuckEvery
+		if !told {
+			var place int
+			h, place, err = s.stuckHolder(ctx, l)
+			pause = stuckEvery*time.Duration(len(s.locker.Locks)) + time.Duration(place-1)*time.Second
+		}
 		switch {
 		case err != nil:
 			pause = time.Minute // an older server, or an outage
@@ -51,8 +58,23 @@ func stuckText(h *api.Hold) string {
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
 }
 
-// stuckHolder returns a hold of the wanted locks that may never end, or nil, and our place in a queue.
-// It prefers a hold whose host is silent.
+// mostStuck returns a hold that may never end, or nil. It prefers a hold whose host is silent.
+func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
+	for _, h := range holds {
+		h.Lock, h.Owner = transport.ToUTF8(h.Lock), transport.ToUTF8(h.Owner)
+		stuck = moreStuck(stuck, api.Hold(h))
+	}
+	return stuck
+}
+
+func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
+	if explain.Stuck(h) && (stuck == nil || h.Doubt.State == api.HostSilent) {
+		return &h
+	}
+	return stuck
+}
+
+// stuckHolder is like mostStuck, but asks for the holds of the wanted locks. It also returns our place in a queue.
 func (s *settings) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
@@ -62,9 +84,7 @@ func (s *settings) stuckHolder(ctx context.Context, l *client.Locker) (stuck *ap
 			return stuck, 0, err
 		}
 		for _, h := range why.Holders {
-			if explain.Stuck(h.Hold) && (stuck == nil || h.Doubt.State == api.HostSilent) {
-				stuck = &h.Hold
-			}
+			stuck = moreStuck(stuck, h.Hold)
 		}
 		place = why.Queue
 		for _, w := range why.Waiters {

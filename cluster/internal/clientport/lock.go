@@ -84,7 +84,7 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 			s.out, h.warned = transport.AppendDeadlock(s.out, s.cycle(q, res.Reason, res.Locks)), true
 		}
 		s.waiting = true
-		goesOn := s.await(h)
+		goesOn := s.await(h, res.Place)
 		s.waiting = false
 		return goesOn
 	}
@@ -231,7 +231,9 @@ func (s *session) endWatch(over <-chan struct{}) {
 // its request is withdrawn. The exception is a shutdown of this server. The session then redirects
 // a proto 2 client, which hangs up and repeats its request at another server. The original
 // request stays in the queue, so that the client keeps its place.
-func (s *session) await(h *sessionHold) bool {
+func (s *session) await(h *sessionHold, place int) bool {
+	news := s.subscribe(h, place)
+	defer s.unsubscribe(news)
 	s.cfg.Holders.noteWaiting(s, &h.request, true)
 	defer s.cfg.Holders.noteWaiting(s, &h.request, false)
 	defer s.endRollCall()
@@ -241,6 +243,10 @@ func (s *session) await(h *sessionHold) bool {
 		for i, n := range notices {
 			if n.hold != h {
 				s.tellLost(n)
+				continue
+			}
+			if n.event.Kind == 0 { // see subscriber.wake
+				s.sendNews(news)
 				continue
 			}
 			if n.event.Kind == fsm.EventRollCall {
@@ -254,6 +260,7 @@ func (s *session) await(h *sessionHold) bool {
 				continue
 			}
 			s.endRollCall()
+			s.unsubscribe(news)
 			rest := notices[i+1:]
 			s.requeue(rest)
 			return s.answerWait(n, rest)
@@ -273,6 +280,7 @@ func (s *session) await(h *sessionHold) bool {
 			return s.refuse(waitTimeout(h))
 		}
 		if s.isAbsent(h) && time.Since(s.rollCall.began) >= rollCallTime {
+			s.unsubscribe(news)
 			return s.waitWhileAbsent(h)
 		}
 		if s.proto >= 2 && s.in.TakeCancel() {
@@ -420,21 +428,25 @@ func hungUp(conn net.Conn) bool {
 	if st, ok := conn.(*streams.Stream); ok && st.HasEnded() {
 		return true
 	}
+	gone, _ := poll(conn, unix.POLLRDHUP)
+	return gone
+}
+
+// poll asks poll(2) about the socket below a connection, without waiting. known is false if there is none.
+func poll(conn net.Conn, events int16) (ready, known bool) {
 	sc, ok := transport.Find[syscall.Conn](conn)
 	if !ok {
-		return false
+		return false, false
 	}
 	raw, err := sc.SyscallConn()
 	if err != nil {
-		return false
+		return false, false
 	}
-	gone := false
 	raw.Control(func(fd uintptr) {
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}} // poll(2)
-		n, err := unix.Poll(fds, 0)
-		gone = err == nil && n > 0
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, 0)
+		ready, known = err == nil && n > 0, err == nil
 	})
-	return gone
+	return ready, known
 }
 
 // addHold notes the hold h, so that the client is told when h ends.

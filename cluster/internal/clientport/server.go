@@ -12,8 +12,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -60,9 +62,12 @@ type Config struct {
 	Holders *Holders
 	// Watches, if not nil, answers WATCH.
 	Watches pidwatch.Source
+	// Obstacles, if not nil, is a linearizable [view.Obstacles] for the news of waiters.
+	Obstacles func(context.Context, []view.Concern) ([][]api.Hold, error)
 
 	Logger hclog.Logger
 
+	news   *newsDesk         // nil without Obstacles
 	memory *transport.Memory // memory budget for long requests, shared by all connections
 }
 
@@ -93,8 +98,8 @@ const (
 // Server accepts client connections and runs a session for each.
 //
 // It runs one goroutine for each listener and one for each connection. One more goroutine
-// closes the listeners when no leader is reachable, and reopens them later. Close waits until
-// all these goroutines have ended.
+// closes the listeners when no leader is reachable, and reopens them later. Two more serve the
+// newsDesk. Close waits until all these goroutines have ended.
 type Server struct {
 	cfg      Config
 	maxFiles int // the largest number of sessions that have a socket
@@ -146,6 +151,9 @@ func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 		sessions: make(map[*session]struct{}),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	if cfg.Obstacles != nil {
+		s.serveNews()
+	}
 	for _, ln := range listeners {
 		p := &clientPort{addr: ln.Addr(), ln: ln}
 		s.ports = append(s.ports, p)

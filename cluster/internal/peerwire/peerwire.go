@@ -119,6 +119,7 @@ const (
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
 	AskLocksOn     = 'L' // name of a host -> api.Locks
+	AskObstacles   = 'O' // []view.Concern -> a list of api.Hold for each
 	AskFormat      = 'a' // -> the format that the cluster uses
 	AskEvents      = 'q' // relay.Query -> relay.Batch
 	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it

@@ -100,6 +100,10 @@ var works = []work{
 		c.do(fsm.OrderEnd{Order: c.Counts().Order, By: "root", Reason: fsm.OrderThawed})
 	}},
 	{"the list of a host", "crowd", flat, func(c *crowd) { OfHost(c.Machine, 0, "mine"); c.OnHost("mine") }},
+	{"the news for waiters", "crowd", flat, func(c *crowd) {
+		c.do(fsm.NoteHosts{Set: []fsm.Host{{Origin: mine.Origin(), State: fsm.HostSilent}}})
+		Obstacles(c.Machine, 0, []Concern{{Lock: "licence"}, {Lock: "dir", Host: mine.Host, PID: mine.PID}})
+	}},
 	{"why", "crowd", flat, func(c *crowd) { LockOf(c.Machine, 0, "licence", "") }},
 	{"status, health and metrics", "crowd", flat, func(c *crowd) {
 		c.Status("me", c.boards)

@@ -1,0 +1,55 @@
+package client
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// news is what a server has last told a waiting Lock.
+type news struct {
+	holds []HoldInfo
+	until time.Time // the next news is due by then
+}
+
+// Obstacles returns the holds of which the server has told a waiting [Locker.Lock], without sending a
+// request. For each lock, that is one hold that may never end, because its host is silent or unwatched.
+// If Options.Request is set, the list begins with the holds that Options.PID has of the locks. It has at most
+// [transport.MaxNews] entries, each for one lock, and may be 15 s old.
+//
+// ok is false if Lock does not wait, if the server is too old to tell, or if its news is overdue.
+func (l *Locker) Obstacles() (holds []HoldInfo, ok bool) {
+	n := l.news.Load()
+	if n == nil || hasPassed(n.until) {
+		return nil, false
+	}
+	return slices.Clone(n.holds), true
+}
+
+func (a *attempt) wantedNews() transport.News {
+	switch {
+	case a.opts.Try:
+		return transport.NewsNone
+	case a.ownID:
+		return transport.NewsDoubts
+	}
+	return transport.NewsOwn
+}
+
+// noteNews handles the lines "hold" and "alive".
+func (a *attempt) noteNews(c *conn, r transport.Reply) {
+	if r.Kind == transport.ReplyAlive {
+		until := time.Now().Add(min(r.Within, maxCheckPause))
+		a.news.Store(&news{a.heard, until})
+		a.heard = nil
+		c.overdue.postpone(until)
+		return
+	}
+	var h HoldInfo
+	err := json.Unmarshal([]byte(r.Text), &h)
+	if err == nil && len(a.heard) < transport.MaxNews && !slices.ContainsFunc(a.heard, func(o HoldInfo) bool { return o.Fence == h.Fence && o.Lock == h.Lock }) {
+		a.heard = append(a.heard, h)
+	}
+}

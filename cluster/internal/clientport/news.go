@@ -1,0 +1,199 @@
+package clientport
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// newsTick is the shortest time between two rounds of news. A waiter's pause is this long for each
+	// place in the queue, and grows as it waits.
+	newsTick = 250 * time.Millisecond
+	// maxNewsPause leaves a client that misses its news time to move before it loses its place.
+	maxNewsPause = transport.PlaceKept / 3
+	// newsSlack is the least time that a promise allows for the tick and the read.
+	newsSlack = time.Second
+
+	maxConcerns = 1024 // in one read
+)
+
+// newsDesk tells waiters that this node still reaches the leader, and which holds may be in their way for
+// ever. One read serves all waiters of a round. If it fails, they hear nothing, and check the other servers.
+type newsDesk struct {
+	read  func(context.Context, []view.Concern) ([][]api.Hold, error)
+	first chan struct{} // signals that there is a subscriber again
+
+	mu          sync.Mutex
+	subscribers map[*subscriber]struct{}
+}
+
+// subscriber is a waiting LOCK with the setting "news".
+type subscriber struct {
+	request *transport.Request
+	mayAsk  bool // the lock rules let the client see the holders
+	place   int
+	wake    func()
+	unsent  atomic.Pointer[[]byte]
+
+	since, told time.Time
+	pause       time.Duration // from told until the next news
+}
+
+// serveNews runs the desk until the server closes.
+func (s *Server) serveNews() {
+	d := &newsDesk{read: s.cfg.Obstacles, first: make(chan struct{}, 1), subscribers: make(map[*subscriber]struct{})}
+	s.cfg.news = d
+	ctx, cancel := context.WithCancel(s.ctx)
+	s.wg.Go(func() { d.run(ctx) })
+	s.wg.Go(func() {
+		<-s.closing
+		cancel()
+	})
+}
+
+func (d *newsDesk) run(ctx context.Context) {
+	var tick <-chan time.Time // nil while there is no subscriber
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-d.first:
+			if tick == nil {
+				tick = time.After(newsTick)
+			}
+		case <-tick:
+			due, idle := d.due(time.Now())
+			d.tell(ctx, due)
+			tick = nil
+			if !idle {
+				tick = time.After(newsTick)
+			}
+		}
+	}
+}
+
+// due returns the subscribers for a round. If one needs its news, others get theirs early, so that their
+// rounds fall together.
+func (d *newsDesk) due(now time.Time) (list []*subscriber, idle bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	needed := false
+	for v := range d.subscribers {
+		if age := now.Sub(v.told); age >= v.pause/2 {
+			list, needed = append(list, v), needed || age >= v.pause
+		}
+	}
+	if !needed {
+		list = nil
+	}
+	return list, len(d.subscribers) == 0
+}
+
+// concerns yields the concerns of the request, first those about its own process.
+func (v *subscriber) concerns(yield func(view.Concern)) {
+	q := v.request
+	for i := 0; q.News == transport.NewsOwn && q.PID != 0 && i < len(q.Locks); i++ {
+		yield(view.Concern{Lock: transport.ToUTF8(q.Locks[i]), Host: q.Host, Boot: q.Boot, PID: q.PID})
+	}
+	for _, name := range q.Locks {
+		yield(view.Concern{Lock: transport.ToUTF8(name)})
+	}
+}
+
+func (d *newsDesk) tell(ctx context.Context, list []*subscriber) {
+	lines, err := d.gather(ctx, list)
+	if err != nil {
+		return
+	}
+	for _, v := range list {
+		var holds [][]byte
+		if v.mayAsk && len(lines) > 0 {
+			v.concerns(func(c view.Concern) { holds = append(holds, lines[c]...) })
+		}
+		v.told = time.Now()
+		v.pause = min(max(time.Duration(max(v.place, 1))*newsTick, v.told.Sub(v.since)/6), maxNewsPause)
+		v.unsent.Store(new(v.appendPromise(slices.Concat(holds[:min(len(holds), transport.MaxNews)]...))))
+		d.mu.Lock()
+		if _, waits := d.subscribers[v]; waits {
+			v.wake()
+		}
+		d.mu.Unlock()
+	}
+}
+
+// gather returns a line for each hold that concerns the subscribers.
+func (d *newsDesk) gather(ctx context.Context, list []*subscriber) (map[view.Concern][][]byte, error) {
+	var all []view.Concern
+	seen := make(map[view.Concern]bool)
+	for _, v := range list {
+		v.concerns(func(c view.Concern) {
+			if !seen[c] {
+				seen[c], all = true, append(all, c)
+			}
+		})
+	}
+	lines := make(map[view.Concern][][]byte)
+	for part := range slices.Chunk(all, maxConcerns) {
+		found, err := d.read(ctx, part)
+		if err != nil {
+			return nil, err
+		}
+		for i, c := range part {
+			for _, h := range found[i] {
+				lines[c] = append(lines[c], transport.AppendHold(nil, encode(h)))
+			}
+		}
+	}
+	return lines, nil
+}
+
+func (v *subscriber) appendPromise(dst []byte) []byte {
+	return transport.AppendAlive(dst, (v.pause + max(v.pause/2, newsSlack)).Truncate(time.Millisecond))
+}
+
+// subscribe begins the news for a waiting LOCK. It returns nil if there will be none.
+func (s *session) subscribe(h *sessionHold, place int) *subscriber {
+	d, now := s.cfg.news, time.Now()
+	if d == nil || s.proto < 2 || h.request.News == transport.NewsNone {
+		return nil
+	}
+	v := &subscriber{request: &h.request, place: place, since: now, told: now, pause: newsTick, wake: func() { s.notify(h, fsm.Event{}) }}
+	v.mayAsk = s.cfg.Access.MayLearn(s.caller(v.request), h.request.Locks)
+	// The first news comes soon. But a burst of requests can delay it, and checks would add to that load.
+	s.out = transport.AppendAlive(s.out, newsSlack+min(time.Duration(max(place, 1))*newsTick, maxNewsPause))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.subscribers[v] = struct{}{}
+	if len(d.subscribers) == 1 && len(d.first) == 0 {
+		d.first <- struct{}{}
+	}
+	return v
+}
+
+// unsubscribe may be repeated, and accepts nil.
+func (s *session) unsubscribe(v *subscriber) {
+	if d := s.cfg.news; v != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		delete(d.subscribers, v)
+	}
+}
+
+// sendNews drops the news for a client that has stopped reading, because a blocked write would end its wait.
+func (s *session) sendNews(v *subscriber) {
+	news := v.unsent.Swap(nil)
+	ready, known := poll(s.conn, unix.POLLOUT)
+	if news != nil && (ready || !known) {
+		s.out = append(s.out, *news...)
+	}
+}
