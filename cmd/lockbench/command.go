@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/internal/loadgen"
-	"github.com/lockerd/lockerd/systest/farm"
 )
 
 // command measures what a lock adds to a command that does nothing.
 type command struct {
 	runs, servers int
 	lockersh      string
+	idle          time.Duration
 }
 
 func (p *program) commandCommand() *cobra.Command {
@@ -27,28 +27,62 @@ func (p *program) commandCommand() *cobra.Command {
 		Use:   "command",
 		Short: "Measure lockersh with a command that does nothing, beside flock(1)",
 		Long: `lockersh and flock take turns to run true(1), each under a free lock. Both run it
-with /bin/sh -c. If flock is not installed, only lockersh is measured.`,
+with /bin/sh -c. If flock is not installed, only lockersh is measured.
+
+The cluster is set up as by lockctl init: it has a key, lockersh reaches an agent
+through its socket, and the job has a failover time.
+
+The processor time of a run is the median for the program and the processes that it
+waits for, without the nodes. Then each program runs an idle job. The last columns
+describe the processes beside that job. Their memory leaves out the program's file,
+which all jobs share.`,
 	}
 	f := c.Flags()
 	f.IntVar(&m.runs, "runs", 100, "run each this `many` times")
 	f.IntVar(&m.servers, "servers", 1, "start this `many` servers")
 	f.StringVar(&m.lockersh, "lockersh", "", "`path` of lockersh (default: beside lockbench)")
+	f.DurationVar(&m.idle, "idle", 15*time.Second, "measure an idle job for this `long`; 0 skips that")
 	return p.bind(c, &m)
 }
 
 func (m *command) validate() error {
-	return errors.Join(inRange("runs", m.runs, 1, maxRuns), inRange("servers", m.servers, 1, maxServers))
+	return errors.Join(inRange("runs", m.runs, 1, maxRuns), inRange("servers", m.servers, 1, maxServers), inRange("idle", m.idle, 0, maxTime))
 }
 
 type commandResult struct {
-	Lockersh loadgen.Spread  `json:"lockersh"`
-	Flock    *loadgen.Spread `json:"flock,omitempty"`
+	Lockersh *wrapper `json:"lockersh"`
+	Flock    *wrapper `json:"flock,omitempty"`
+}
+
+// wrapper is a program that runs a shell command under a lock, with its costs.
+type wrapper struct {
+	loadgen.Spread
+	Processor loadgen.Millis `json:"processor_ms"`
+	Idle      *idleCost      `json:"idle,omitempty"`
+
+	name       string
+	argv, env  []string
+	took, used loadgen.Samples
+}
+
+func (r *commandResult) wrappers() []*wrapper {
+	if r.Flock == nil {
+		return []*wrapper{r.Lockersh}
+	}
+	return []*wrapper{r.Lockersh, r.Flock}
 }
 
 func (r *commandResult) table() [][]any {
-	rows := [][]any{{"program", "runs", "p50 ms", "p99 ms", "worst ms"}, {"lockersh", r.Lockersh.Count, r.Lockersh}}
-	if r.Flock != nil {
-		rows = append(rows, []any{"flock", r.Flock.Count, *r.Flock})
+	rows := [][]any{{"program", "runs", "p50 ms", "p99 ms", "worst ms", "processor ms"}}
+	if r.Lockersh.Idle != nil {
+		rows[0] = append(rows[0], "processes", "threads", "MB", "idle ms/s", "wake-ups/s")
+	}
+	for _, w := range r.wrappers() {
+		row := []any{w.name, w.Count, w.Spread, w.Processor}
+		if c := w.Idle; c != nil {
+			row = append(row, c.Processes, c.Threads, fmt.Sprintf("%.1f", float64(c.Memory)/megabyte), fmt.Sprintf("%.2f", c.Processor), fmt.Sprintf("%.1f", c.WakeUps))
+		}
+		rows = append(rows, row)
 	}
 	return rows
 }
@@ -63,47 +97,55 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 		}
 		m.lockersh = filepath.Join(filepath.Dir(self), "lockersh")
 	}
-	f, err := farm.New(ctx, farm.Options{Binary: p.lockerd, Servers: m.servers})
+	dir, err := os.MkdirTemp("", "lockbench-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	f, env, err := p.startSite(ctx, dir, m.servers)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	n := f.Nodes[0]
-	lockersh := []string{m.lockersh, "--dhost", n.Host, "--port", fmt.Sprint(n.Port), "--lock", "bench", "true"}
-	flock := []string{"flock", filepath.Join(n.DataDir(), "flock"), "/bin/sh", "-c", "true"} // flock -c would use $SHELL
-	_, errNoFlock := exec.LookPath(flock[0])
-
-	var ours, theirs loadgen.Samples
-	for range m.runs {
-		took, err := timed(ctx, lockersh)
+	r := &commandResult{Lockersh: &wrapper{name: "lockersh", argv: []string{m.lockersh, "--lock", "bench"}, env: env}}
+	flock, errNoFlock := exec.LookPath("flock")
+	if errNoFlock == nil {
+		r.Flock = &wrapper{name: "flock", argv: []string{flock, filepath.Join(dir, "flock"), "/bin/sh", "-c"}, env: env} // flock -c would use $SHELL
+	}
+	all := r.wrappers()
+	for i := range (1 + m.runs) * len(all) {
+		err = all[i%len(all)].runOnce(ctx)
 		if err != nil {
 			return nil, err
 		}
-		ours = append(ours, took)
-		if errNoFlock != nil {
-			continue
-		}
-		if took, err = timed(ctx, flock); err != nil {
-			return nil, err
-		}
-		theirs = append(theirs, took)
 	}
-	r := &commandResult{Lockersh: ours.Spread()}
-	if errNoFlock == nil {
-		s := theirs.Spread()
-		r.Flock = &s
+	for _, w := range all {
+		w.Spread, w.Processor = w.took[1:].Spread(), w.used[1:].Spread().P50 // the first run waits for the new cluster
 	}
-	return r, nil
+	if m.idle == 0 {
+		return r, nil
+	}
+	return r, loadgen.Each(ctx, len(all), len(all), func(ctx context.Context, i int) (err error) {
+		all[i].Idle, err = all[i].idle(ctx, m.idle)
+		return err
+	})
 }
 
-// timed runs a program, and returns how long that took.
-func timed(ctx context.Context, argv []string) (time.Duration, error) {
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Env = farm.Environ()
+func (w *wrapper) command(ctx context.Context, script string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
+	cmd.Args, cmd.Env = append(cmd.Args, script), w.env
+	return cmd
+}
+
+// runOnce runs true(1), and notes the times.
+func (w *wrapper) runOnce(ctx context.Context) error {
+	cmd := w.command(ctx, "true")
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return 0, fmt.Errorf("run %s: %w: %s", argv[0], err, out)
+		return fmt.Errorf("run %s: %w: %s", w.argv[0], err, out)
 	}
-	return time.Since(began), nil
+	w.took = append(w.took, time.Since(began))
+	w.used = append(w.used, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+	return nil
 }

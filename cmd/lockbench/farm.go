@@ -20,11 +20,13 @@ import (
 
 const (
 	goalCores = 1.0 / 3 // for the leader, in the steady phase
+	goalDelay = 3       // how many times as long an unrelated grant may take beside queues
 
 	maxHosts = 19_000 // a server accepts 20,000 nodes
 	maxHolds = 5_000_000
 
 	burstLength = 2 * time.Second
+	poolJobTime = 20 * time.Second
 	scrapeEvery = 15 * time.Second
 )
 
@@ -33,8 +35,8 @@ var noPidstat = []string{"--pidstat-port", "0"}
 
 // farmLoad measures the servers under the load of a batch farm.
 type farmLoad struct {
-	hosts, jobs, servers    int
-	time, failover, jobTime time.Duration
+	hosts, jobs, waiters, servers int
+	time, failover, jobTime       time.Duration
 }
 
 func (p *program) farmCommand() *cobra.Command {
@@ -45,8 +47,13 @@ func (p *program) farmCommand() *cobra.Command {
 		Long: fmt.Sprintf(`Each simulated host has a real agent, which runs inside lockbench and connects to
 the servers with a key. Each job has a lock of its own. It locks, renews and unlocks
 through its agent, like lockersh --failover. The servers' metrics are read every %v.
+One job in ten is killed, and its agent reports that.
 
-Left out: gossip with the agents, queues, killed jobs, and delays of the network.
+Up to 320 further jobs fill pools, and last at most 20s on average. They ask for a
+licence, some from inside another lock; for any of up to 64 boards; or for two pools at
+once. One in five has a priority. The times of grants leave out these requests.
+
+Left out: gossip with the agents, the news for waiters, and delays of the network.
 A job also stays with its agent, while lockersh turns to the servers if an answer
 takes %v.
 
@@ -54,6 +61,9 @@ The phases:
   start     all jobs start, as fast as they get their locks
   steady    a new job replaces each one that ends, here and in all other phases
   burst     a tenth as many further jobs start within a second, and run for %v
+  arrival   the waiters join the queues of the pools, 1,000 in a second
+  queues    like steady, but with these queues, which stay to the end
+  restart   all agents restart, eight at a time, and their waiters ask again
   election  the leader is killed; the phase lasts until every job has renewed
 
 Processor time is shown in percent of a core, for the leader and the busiest
@@ -61,13 +71,15 @@ follower. Memory is the highest peak of a server so far. Disk writes are those o
 the busiest server.
 
 Goals: no job pauses, no grant or renewal takes %[2]v, and the steady phase needs
-under a third of a core on the leader.`, scrapeEvery, seek.LocalPatience, burstLength),
+under a third of a core on the leader. Beside the queues, 99 of 100 grants take at
+most three times as long as in the steady phase.`, scrapeEvery, seek.LocalPatience, burstLength),
 	}
 	f := c.Flags()
 	f.IntVar(&m.hosts, "hosts", 1000, "simulate this `many` hosts")
 	f.IntVar(&m.jobs, "jobs", 100_000, "keep this `many` jobs running")
+	f.IntVar(&m.waiters, "waiters", 10_000, "let this `many` further jobs wait for pools")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
-	f.DurationVar(&m.time, "for", 30*time.Second, "stay in the steady phase for this `long`")
+	f.DurationVar(&m.time, "for", 30*time.Second, "stay in each of the phases steady and queues for this `long`")
 	f.DurationVar(&m.failover, "failover", time.Minute, "the jobs' failover `time`")
 	f.DurationVar(&m.jobTime, "job-time", 30*time.Minute, "the mean `time` for which a job runs")
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
@@ -75,7 +87,7 @@ under a third of a core on the leader.`, scrapeEvery, seek.LocalPatience, burstL
 }
 
 func (m *farmLoad) validate() error {
-	return errors.Join(inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds),
+	return errors.Join(inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds), inRange("waiters", m.waiters, 0, maxHolds),
 		inRange("servers", m.servers, 3, maxServers), inRange("for", m.time, time.Millisecond, maxTime),
 		inRange("failover", m.failover, 2*time.Second, maxTime), inRange("job-time", m.jobTime, time.Second, 1000*time.Hour))
 }
@@ -87,6 +99,9 @@ type farmResult struct {
 	Start    phase `json:"start"`
 	Steady   phase `json:"steady"`
 	Burst    phase `json:"burst"`
+	Arrival  phase `json:"arrival"`
+	Queues   phase `json:"queues"`
+	Restart  phase `json:"restart"`
 	Election phase `json:"election"`
 }
 
@@ -100,6 +115,8 @@ type phase struct {
 	Grant    loadgen.Spread `json:"grant"`
 	Renewal  loadgen.Spread `json:"renewal"`
 	Paused   int            `json:"paused"`
+	Waiting  int            `json:"waiting"` // at the end
+	Killed   int            `json:"killed"`
 }
 
 func (r *farmResult) table() [][]any {
@@ -107,18 +124,19 @@ func (r *farmResult) table() [][]any {
 	row := func(name string, p phase) []any {
 		return []any{
 			name, tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), p.Memory / megabyte,
-			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused,
+			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting,
 		}
 	}
 	return [][]any{
-		{"phase", "s", "leader %", "follower %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused"},
-		row("start", r.Start), row("steady", r.Steady), row("burst", r.Burst), row("election", r.Election),
+		{"phase", "s", "leader %", "follower %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused", "waiting"},
+		row("start", r.Start), row("steady", r.Steady), row("burst", r.Burst), row("arrival", r.Arrival),
+		row("queues", r.Queues), row("restart", r.Restart), row("election", r.Election),
 	}
 }
 
 func (r *farmResult) missed() (missed []string) {
 	paused, worst := 0, loadgen.Millis(0)
-	for _, p := range []phase{r.Start, r.Steady, r.Burst, r.Election} {
+	for _, p := range []phase{r.Start, r.Steady, r.Burst, r.Arrival, r.Queues, r.Restart, r.Election} {
 		paused, worst = paused+p.Paused, max(worst, p.Grant.Worst, p.Renewal.Worst)
 	}
 	missed = tooSlow("the slowest answer", worst, seek.LocalPatience)
@@ -127,6 +145,9 @@ func (r *farmResult) missed() (missed []string) {
 	}
 	if r.Steady.Leader >= goalCores {
 		missed = append(missed, fmt.Sprintf("the leader needed %.2f cores, the goal is under a third", r.Steady.Leader))
+	}
+	if with, without := r.Queues.Grant, r.Steady.Grant; min(with.Count, without.Count) >= 100 && with.P99 > goalDelay*without.P99 {
+		missed = append(missed, fmt.Sprintf("99 of 100 grants took %s ms beside the queues, the goal is %d times the %s ms without them", cell(with.P99), goalDelay, cell(without.P99)))
 	}
 	return missed
 }
@@ -161,6 +182,11 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	defer hosts.Close()
 	scraping.Go(func() { scrape(ctx, c.Nodes) })
 
+	pools, err := hosts.FillPools(m.waiters, min(m.jobTime, poolJobTime))
+	if err != nil {
+		return nil, err
+	}
+	hosts.TakeTally()
 	r := &farmResult{Servers: m.servers, Hosts: m.hosts, Jobs: m.jobs}
 	for _, step := range []struct {
 		into *phase
@@ -169,6 +195,9 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.jobTime) }},
 		{&r.Steady, func(*farm.Node) error { return pause(ctx, m.time) }},
 		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
+		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
+		{&r.Queues, func(*farm.Node) error { return pause(ctx, m.time) }},
+		{&r.Restart, func(*farm.Node) error { return hosts.Restart() }},
 		{&r.Election, func(lead *farm.Node) (err error) {
 			lead.Kill()
 			for killed := time.Now(); err == nil && hosts.Unconfirmed(killed) > 0; {
@@ -233,7 +262,7 @@ func (c *cluster) measure(ctx context.Context, hosts *simhost.Farm, do func(lead
 	span, seen := to.at.Sub(from.at), hosts.TakeTally()
 	p := phase{
 		Seconds: span.Seconds(), Entries: loadgen.Rate(int(to.commit-from.commit), span),
-		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused,
+		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused, Waiting: seen.Waiting, Killed: seen.Killed,
 	}
 	for n, u := range to.used {
 		p.Memory, p.Disk = max(p.Memory, u.peak), max(p.Disk, loadgen.Rate(int(u.written-from.used[n].written), span))

@@ -57,6 +57,8 @@ func TestBadArgumentsAreExplained(t *testing.T) {
 		{"elections --busy -1", "--busy -1"},
 		{"farm --hosts 0", "--hosts 0"},
 		{"farm --failover 1s", "--failover 1s"},
+		{"farm --waiters -1", "--waiters -1"},
+		{"command --idle -1s", "--idle -1s"},
 		{"memory --holds 0", "--holds 0"},
 		{"command --runs 0", "--runs 0"},
 	} {
@@ -120,7 +122,7 @@ func TestFullDiskIsAnErrorOfTheOutput(t *testing.T) {
 	defer full.Close()
 	// Use a measurement with a fixed number of runs. On a busy machine, a measurement with a fixed
 	// duration might have no result.
-	measurement := fmt.Sprintf("command --runs 1 --lockerd %s/lockerd --lockersh %[1]s/lockersh", bin)
+	measurement := fmt.Sprintf("command --runs 1 --idle 0 --lockerd %s/lockerd --lockersh %[1]s/lockersh", bin)
 	for _, args := range []string{"--version", "pairs --help", measurement} {
 		var errs bytes.Buffer
 		code := run(t.Context(), strings.Fields(args), full, &errs)
@@ -151,11 +153,12 @@ func TestEachMeasurementRuns(t *testing.T) {
 		{"failover --keys --runs 1 --clients 2 --no-goals", []string{"attached.p50_ms", "walking.worst_ms"}},
 		{"deaths --keys --runs 2 --no-goals", []string{"death.worst_ms"}},
 		{"elections --for 300ms --no-goals", []string{"pairs", "worst_pair_ms"}},
-		{"farm --hosts 3 --jobs 30 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
+		{"farm --hosts 3 --jobs 30 --waiters 60 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
 			"start.grant.count", "start.leader_cores", "steady.peak_resident_bytes", "burst.grant.p50_ms", "election.entries_per_second",
+			"queues.waiting", "restart.entries_per_second", "election.waiting",
 		}},
 		{"memory --holds 500", []string{"peak_resident_bytes", "processor_seconds"}},
-		{"command --runs 2", []string{"lockersh.p50_ms"}},
+		{"command --runs 2 --idle 0.1s", []string{"lockersh.p50_ms", "lockersh.processor_ms", "lockersh.idle.threads", "lockersh.idle.private_bytes"}},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			code, out, errs := lockbench(t, append(strings.Fields(c.args), "--json")...)

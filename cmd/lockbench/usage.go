@@ -26,12 +26,10 @@ func usageOf(n *farm.Node) (u usage, err error) {
 	if _, u.peak, err = n.Memory(); err != nil {
 		return u, err
 	}
-	var t unix.Timespec
-	clock := int32(^n.PID()<<3 | 2) // what clock_getcpuclockid(3) returns
-	if err := unix.ClockGettime(clock, &t); err != nil {
+	u.processor, err = processorTime(n.PID())
+	if err != nil {
 		return u, fmt.Errorf("processor time of %s: %w", n.Name, err)
 	}
-	u.processor = time.Duration(t.Nano())
 	text, err := os.ReadFile(procfs.Of(n.PID()).Path("io"))
 	if _, rest, ok := strings.Cut(string(text), "\nwrite_bytes:"); ok {
 		_, err = fmt.Sscan(rest, &u.written)
@@ -40,4 +38,10 @@ func usageOf(n *farm.Node) (u usage, err error) {
 		return u, fmt.Errorf("disk writes of %s: %w", n.Name, err)
 	}
 	return u, nil
+}
+
+func processorTime(pid int) (time.Duration, error) {
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|2), &t) // the clock that clock_getcpuclockid(3) returns
+	return time.Duration(t.Nano()), err
 }

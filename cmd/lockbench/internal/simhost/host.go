@@ -20,7 +20,6 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
 const (
@@ -51,6 +50,9 @@ type Farm struct {
 	jobs  atomic.Int64 // how many jobs were made
 	steps sync.RWMutex // each step of a job holds it for reading, so that Close can wait
 
+	waits   sync.WaitGroup // a goroutine for each job in a queue
+	waiting atomic.Int64
+
 	mu      sync.Mutex
 	tally   Tally
 	running map[*job]time.Time // when each job sent its latest confirmed request
@@ -60,12 +62,37 @@ type Farm struct {
 type Tally struct {
 	Grants, Renewals loadgen.Samples // the times from the requests to the answers
 	Paused           int             // jobs that lockersh would have paused
+	Killed           int
+	Waiting          int // jobs that are in a queue now
 }
 
 type host struct {
 	name, boot string
 	booted     time.Time
-	agent      *cluster.Node
+	processes  processes
+
+	up        sync.RWMutex // requests hold it for reading, so they wait during a restart
+	agent     *cluster.Node
+	restarted chan struct{} // closed when this agent has stopped
+}
+
+func (h *host) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (_ fsm.Result, restarted <-chan struct{}, _ error) {
+	h.up.RLock()
+	defer h.up.RUnlock()
+	_, res, err := h.agent.Acquire(ctx, a, notify)
+	return res, h.restarted, err
+}
+
+func (h *host) submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+	h.up.RLock()
+	defer h.up.RUnlock()
+	return h.agent.Submit(ctx, c)
+}
+
+func (h *host) kill(pid int32) {
+	h.up.RLock()
+	defer h.up.RUnlock()
+	h.processes.kill(pid)
 }
 
 // Boot starts the hosts, and waits until each agent has joined the cluster. The caller must call Close.
@@ -82,22 +109,41 @@ func Boot(ctx context.Context, c Config) (*Farm, error) {
 // Name returns the name of host number i.
 func Name(i int) string { return fmt.Sprintf("node%04d.farm.test", i) }
 
-func (f *Farm) boot(ctx context.Context, i int) (err error) {
+func (f *Farm) boot(ctx context.Context, i int) error {
 	h := &host{
 		name:   Name(i),
 		boot:   fmt.Sprintf("%08x-0000-4000-8000-%012x/4026531836", rand.Uint32(), i),
 		booted: time.Now().Add(-rand.N(24 * time.Hour)),
 	}
+	h.processes.killed = make(map[int32]bool)
+	f.hosts[i] = h
+	return f.startAgent(ctx, h)
+}
+
+// Restart stops each agent, and starts a new one. The jobs go on.
+func (f *Farm) Restart() error {
+	return loadgen.Each(f.ctx, len(f.hosts), parallelBoots, func(ctx context.Context, i int) error {
+		h := f.hosts[i]
+		h.up.Lock()
+		defer h.up.Unlock()
+		_ = h.agent.Close(ctx) // an agent has no data to lose
+		close(h.restarted)
+		return f.startAgent(ctx, h)
+	})
+}
+
+func (f *Farm) startAgent(ctx context.Context, h *host) error {
 	cfg := cluster.Config{
 		Name: h.name, Host: h.name, SimulatedBoot: h.boot, Agent: true, Version: product.Version,
 		Servers: f.Servers, Access: cluster.Access{KeyFile: f.AgentKey}, Logger: hclog.NewNullLogger(),
 		NoLeaderGrace: loadgen.ReplyTime, // lockersh would retry
-		Processes:     func(func(pidprobe.Process), func(error)) (cluster.Processes, error) { return immortal{}, nil },
+		Processes:     h.processes.open,
 	}
-	if h.agent, err = cluster.Open(f.ctx, cfg); err != nil {
+	agent, err := cluster.Open(f.ctx, cfg)
+	if err != nil {
 		return err
 	}
-	f.hosts[i] = h
+	h.agent, h.restarted = agent, make(chan struct{})
 	_, err = h.agent.Submit(ctx, fsm.Tick{})
 	return err
 }
@@ -107,8 +153,9 @@ func (f *Farm) Close() {
 	f.stop()
 	f.steps.Lock()
 	defer f.steps.Unlock()
+	f.waits.Wait()
 	for _, h := range f.hosts {
-		if h != nil {
+		if h != nil && h.agent != nil {
 			_ = h.agent.Close(context.Background()) // an agent has no data to lose
 		}
 	}
@@ -119,6 +166,7 @@ func (f *Farm) TakeTally() (t Tally) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	t, f.tally = f.tally, Tally{}
+	t.Waiting = int(f.waiting.Load())
 	return t
 }
 
@@ -133,11 +181,3 @@ func (f *Farm) Unconfirmed(since time.Time) (n int) {
 	}
 	return n
 }
-
-// immortal watches processes that never die.
-type immortal struct{}
-
-func (immortal) Identify(p pidprobe.Process) (pidprobe.Process, error) { return p, nil }
-func (immortal) Watch(pidprobe.Process) error                          { return nil }
-func (immortal) Unwatch(pidprobe.Process)                              {}
-func (immortal) Close() error                                          { return nil }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -20,17 +21,20 @@ const (
 	firstPing = 3 * time.Second
 	// wakeSpread stands for the time that a host needs to wake all its jobs.
 	wakeSpread = 20 * time.Millisecond
+	// One in killedEvery jobs ends without a release.
+	killedEvery = 10
 )
 
 var errOverloaded = fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", loadgen.ReplyTime)
 
-// job is one run of lockersh, with a lock of its own. It takes one step at a time.
+// job is one run of lockersh. It takes one step at a time.
 type job struct {
 	*Farm
 	host    *host
 	request fsm.Acquire
 	length  time.Duration
 	ended   func()
+	done    atomic.Bool // the job ends early, after its next renewal
 
 	fence     fsm.Fence
 	end       time.Time
@@ -108,7 +112,7 @@ func expect(want fsm.Code, res fsm.Result, err error) error {
 
 func (j *job) lock(ctx context.Context) error {
 	sent := time.Now()
-	_, res, err := j.host.agent.Acquire(ctx, j.request, func(fsm.Event) {}) // the next request finds a loss
+	res, _, err := j.host.acquire(ctx, j.request, func(fsm.Event) {}) // the next request finds a loss
 	if err := expect(fsm.Granted, res, err); err != nil {
 		return err
 	}
@@ -121,7 +125,7 @@ func (j *job) lock(ctx context.Context) error {
 func (j *job) renew(ctx context.Context) error {
 	sent := time.Now()
 	pin := fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds())}
-	res, err := j.host.agent.Submit(ctx, fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: pin})
+	res, err := j.host.submit(ctx, fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: pin})
 	if err := expect(fsm.Done, res, err); err != nil {
 		return err
 	}
@@ -132,15 +136,26 @@ func (j *job) renew(ctx context.Context) error {
 
 func (j *job) unlock(ctx context.Context) error {
 	q := &j.request
-	res, err := j.host.agent.Submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(0)})
+	res, err := j.host.submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(0)})
 	if err := expect(fsm.Done, res, err); err != nil {
 		return err
 	}
+	j.finish(0)
+	return nil
+}
+
+func (j *job) die(context.Context) error {
+	j.host.kill(j.request.Process.PID)
+	j.finish(1)
+	return nil
+}
+
+func (j *job) finish(killed int) {
 	j.mu.Lock()
 	delete(j.running, j)
+	j.tally.Killed += killed
 	j.mu.Unlock()
 	j.ended()
-	return nil
 }
 
 // confirm records an answer that has just come. lockersh pauses its job when a quarter of the
@@ -167,9 +182,14 @@ func (j *job) goOn() {
 	if first := j.end.Add(min(firstPing, every) - j.length); next.Before(first) {
 		next = first
 	}
-	if next.Before(j.end) {
+	switch {
+	case j.done.Load():
+		j.after(0, j.unlock)
+	case next.Before(j.end):
 		j.after(time.Until(next), j.renew)
-	} else {
+	case rand.N(killedEvery) == 0:
+		j.after(time.Until(j.end), j.die)
+	default:
 		j.after(time.Until(j.end), j.unlock)
 	}
 }
