@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -53,8 +54,8 @@ func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin boo
 	}
 	for _, r := range rows {
 		line := lines[r.Process]
-		if !admin {
-			line = view.Program(line)
+		if !admin || line == "" {
+			line = cmp.Or(r.Program, view.Program(line))
 		}
 		r.Command = transport.Printable(line)
 	}

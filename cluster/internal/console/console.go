@@ -83,6 +83,7 @@ type Console struct {
 	states   states
 	commands commands
 	extracts extracts
+	sums     sums
 	totals   totals
 	changes  changes
 	attached sync.Once
@@ -103,6 +104,7 @@ func (c *Console) Register(m *http.ServeMux) {
 	m.HandleFunc("GET /{$}", c.serve("overview", "", c.overview))
 	m.HandleFunc("GET /console/lock", c.serve("lock", "name", c.lock))
 	m.HandleFunc("GET /console/search", c.serve("search", "q", c.search))
+	m.HandleFunc("GET /console/pools", c.serve("pools", "", c.poolList))
 	m.HandleFunc("GET /console/hosts", c.serve("hosts", "", hostList))
 	m.HandleFunc("GET /console/host", c.serve("host", "name", c.host))
 	m.HandleFunc("GET /console/graph", c.serve("graph", "", func(_ context.Context, p *page) any { return graphOf(p.table) }))
@@ -127,11 +129,12 @@ type page struct {
 	HasTable  bool
 	Recording bool
 	Hides     bool // lock rules may hide locks from this viewer
+	Relayed   bool // see isRelayed
 	Sorts     []option
 	Body      any
 
 	params url.Values
-	pools  map[string]api.Pool // see pool
+	pools  map[string]api.Pool // see allPools
 	zone   *time.Location
 	state  *state
 	table  fsm.Table // only what Who may list
@@ -153,10 +156,10 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 		}
 		p := &page{
 			Kind: kind, Query: query, Status: s.status, Verdict: verdictOf(s.status), Notes: append([]string(nil), s.notes...),
-			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r),
+			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), Relayed: isRelayed(r),
 		}
 		for name, values := range r.URL.Query() {
-			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "prefix", "sort", "last", "show"}, name) {
+			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show"}, name) {
 				p.params.Set(name, values[0])
 			}
 		}

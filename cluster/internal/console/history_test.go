@@ -29,7 +29,7 @@ func TestTimelineHasALaneForEachSlot(t *testing.T) {
 	s.Apply(slots("alice", 1))
 	s.run(slots("bob", 2), time.Hour, 3)
 	const page, failed = "/console/lock?name=gpu", `<rect class="failed"`
-	s.check(page, "", "1 of 4 slots", "slot 0 (1 of 4)", "<span>slot 0", `<rect class="running"`, "alice", "<span>slot 1", failed, "<span>slot 2", failed, "bob", "exit 3", "<span>slot 3", "!slot 4", "!Gap")
+	s.check(page, "", "1 of 4 slots", `"tag">slot 0<`, "<span>slot 0", `<rect class="running"`, "alice", "<span>slot 1", failed, "<span>slot 2", failed, "bob", "exit 3", "<span>slot 3", "!slot 4", "!Gap")
 	s.check(page+"&last=1h", "", "alice", "!bob")
 	s.SkipEntries()
 	s.await(page, "", "Gap until")

@@ -27,8 +27,10 @@ type party struct {
 	Command string // printable
 	For     span
 	Fence   fsm.Fence
-	Note    string // printable
-	Mode    string // printable; empty for a plain exclusive one
+	Note    string   // printable
+	Labels  []string // printable
+	Program string   // as the client has named it
+	End     *holdEnd
 	Reason  string
 	Doubt   *fsm.Host // set if the hold may have outlived its job
 	Break   *action
@@ -48,13 +50,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 	case h.Contact == fsm.ContactWatched:
 		r.Note = "only its node vouches for it"
 	}
-	d := h.Details()
-	if r.Reason = d.Reason; h.Mode != fsm.Exclusive || d.Numbers != nil || d.Pass != (fsm.Pass{}) {
-		pool := p.pool(h.Locks[0])
-		r.Mode = explain.Mode(api.Hold{
-			Locks: h.Locks, Mode: h.Mode.String(), Numbers: d.Numbers, Takes: d.Takes, Used: pool.Used, Slots: pool.Count, Reserved: h.IsReservation(), Under: uint64(h.Under()),
-		})
-	}
+	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), view.Program(h.Command), p.endOf(h)
 	r.Doubt = p.table.Hosts.Doubt(h)
 	if h.KeptBy() != "" {
 		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy()), "; ")
@@ -83,22 +79,19 @@ func (p *page) waiter(w *fsm.Wait) *party {
 	case len(q.Locks) > 1 && q.Wants().Take < 2:
 		r.Note = "needs one of its locks"
 	}
-	t := q.Wants()
-	if r.Reason = t.Reason; q.ShownMode() != fsm.Exclusive || t.Take > 1 || t.Newest {
-		r.Mode = explain.Wish(api.Waiter{Mode: q.ShownMode().String(), Take: t.Take, Takes: view.Takes(q.Amounts), Newest: t.Newest})
-	}
+	r.Reason, r.Labels, r.Program = q.Wants().Reason, p.waitLabels(&q), view.Program(q.Command)
 	return r
 }
 
-// pool returns the slots of a lock, or the zero value. Hidden holds count too, because they take room.
-func (p *page) pool(name string) api.Pool {
+// allPools returns the pools by name. Hidden holds count too, because they take room.
+func (p *page) allPools() map[string]api.Pool {
 	if p.pools == nil {
 		p.pools = make(map[string]api.Pool)
 		for _, v := range view.Pools(p.state.table) {
 			p.pools[transport.FromUTF8(v.Lock)] = v
 		}
 	}
-	return p.pools[name]
+	return p.pools
 }
 
 // queue is a lock that has waiters.
@@ -161,7 +154,7 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	}
 	b := lockPage{
 		Blocked: p.blocked(name),
-		Pool:    p.pool(name),
+		Pool:    p.allPools()[name],
 		Waiters: describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), maxRows, p.waiter),
 	}
 	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)

@@ -19,6 +19,8 @@ var helpers = template.FuncMap{
 	"whole":   transport.Printable,
 	"user":    func(owner string) string { return transport.Excerpt(history.UserOf(owner)) },
 	"lockURL": lockURL,
+	"poolURL": func(name string) string { return "/console/pools?pool=" + url.QueryEscape(name) },
+	"span":    func(ms int64) span { return span(ms) },
 	"hostURL": hostURL,
 	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -23,23 +24,29 @@ const (
 	thinBar       = 2.0
 	maxBars       = 2000
 
+	// minRed is the least height of a bar of failures, so that a single one among thousands is visible.
+	minRed = 0.2
+
+	maxTicks = 7
+
 	day = 24 * time.Hour
 )
 
-// A window is a period that a timeline can show.
-type window struct{ length, tick time.Duration }
-
+// These are the periods that a viewer can choose.
 var (
 	windowNames = []string{"1h", "6h", "24h", "7d", "30d"}
-	windows     = map[string]window{
-		"1h": {time.Hour, 10 * time.Minute}, "6h": {6 * time.Hour, time.Hour}, "24h": {day, 4 * time.Hour}, "7d": {7 * day, day}, "30d": {30 * day, 5 * day},
-	}
+	windows     = map[string]time.Duration{"1h": time.Hour, "6h": 6 * time.Hour, "24h": day, "7d": 7 * day, "30d": 30 * day}
 )
+
+// tickSteps are the possible distances between two ticks, in seconds.
+var tickSteps = []int{1, 2, 5, 10, 30, 60, 2 * 60, 5 * 60, 10 * 60, 30 * 60, 3600, 2 * 3600, 4 * 3600, 12 * 3600, 86400, 2 * 86400, 5 * 86400}
 
 // timeline is the history on a lock's page.
 type timeline struct {
 	Windows, Filters []option
 	Zone             string
+	Begins           string // set if the history is shorter than the chosen period
+	Holds, Failed    int
 	Lanes            []lane
 	MoreLanes        bool
 	Queue            string // an SVG path of height 1
@@ -59,11 +66,15 @@ type lane struct {
 
 type bar struct {
 	X, Width     float64
+	Height       float64 // the lane has the height 1
 	Class, Title string
 
 	holds int
 	first *history.Record
 }
+
+// Y returns the upper edge of the bar.
+func (b bar) Y() float64 { return 1 - b.Height }
 
 type tick struct {
 	Percent float64
@@ -79,34 +90,50 @@ type pastRow struct {
 func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	name, choices := p.choose("last", "24h", windowNames...)
 	w := windows[name]
-	x, ok := c.past(ctx, p, history.Query{Lock: []byte(p.Query)}, w.length)
+	x, ok := c.past(ctx, p, history.Query{Lock: []byte(p.Query)}, w)
 	if !ok {
 		return nil
 	}
-	t := &timeline{Windows: choices, Cut: !x.Done, from: x.Now - w.length.Milliseconds(), to: x.Now, Zone: p.time(x.Now).Format("MST")}
-	known := x.Since
-	if t.Cut {
-		known = x.Now
-	}
+	t := &timeline{Windows: choices, Cut: !x.Done, from: x.Now - w.Milliseconds(), to: x.Now, Zone: p.time(x.Now).Format("MST")}
+	t.skipUnknownStart(p, x)
 	var holds []*history.Record
 	for i := range x.records {
 		r := &x.records[i]
-		if known = min(known, r.Ended); r.IsHold() {
+		if r.IsHold() {
 			holds = append(holds, r)
-		} else if r.Kind == history.Gap && len(t.Unknown) < maxRows {
-			t.shade(r.Began, r.Ended)
+		} else if r.Kind == history.Gap && r.Ended > t.from && len(t.Unknown) < maxRows {
+			t.Unknown = append(t.Unknown, t.bar(r.Began, r.Ended))
 		}
 	}
-	if t.x(known) >= 1 {
-		t.shade(t.from, known)
-	}
+	t.Holds, t.Failed = len(holds), len(keep(holds, (*history.Record).Failed))
 	t.drawLanes(p, holds, int(x.Slots))
 	t.drawQueue(p, x.records)
-	t.drawTicks(p, w)
+	t.drawTicks(p)
 	var show string
 	show, t.Filters = p.choose("show", "all", "all", "failed")
 	t.Records = describe(keep(x.records, func(r history.Record) bool { return show == "all" || r.Failed() || r.Kind == history.Gap }), maxRows, p.pastRow)
 	return t
+}
+
+// skipUnknownStart makes the timeline begin where the records do.
+func (t *timeline) skipUnknownStart(p *page, x extract) {
+	known := x.Since
+	if t.Cut {
+		known = x.Now
+	}
+	for _, r := range slices.Backward(x.records) {
+		if r.Kind == history.Gap && r.Began <= known && !t.Cut { // as after an upgrade from a release without a history
+			known = max(known, r.Ended)
+		}
+	}
+	for _, r := range x.records {
+		if r.Kind != history.Gap {
+			known = min(known, r.Ended)
+		}
+	}
+	if t.x(known) >= 1 {
+		t.from, t.Begins = min(known, t.to-1000), p.time(known).Format("Jan 2 15:04")
+	}
 }
 
 func (p *page) time(ms int64) time.Time { return time.UnixMilli(ms).In(p.zone) }
@@ -127,10 +154,8 @@ func (t *timeline) x(ms int64) float64 {
 // bar returns a bar that is wide enough to be seen.
 func (t *timeline) bar(from, to int64) bar {
 	width := max(t.x(to)-t.x(from), thinBar)
-	return bar{X: min(t.x(from), timelineWidth-width), Width: width}
+	return bar{X: min(t.x(from), timelineWidth-width), Width: width, Height: 1}
 }
-
-func (t *timeline) shade(from, to int64) { t.Unknown = append(t.Unknown, t.bar(from, to)) }
 
 // drawLanes gives each slot a lane. Holds without slots share as few further lanes as possible.
 func (t *timeline) drawLanes(p *page, holds []*history.Record, count int) {
@@ -198,7 +223,21 @@ func (t *timeline) bars(holds []*history.Record, thin float64) (list []bar) {
 			list = append(list, b)
 		}
 	}
+	for i, b := range list {
+		if b.Class == "failed" && (b.holds > 1 || b.Width <= thin) {
+			list[i].Height = t.failedShare(b, holds)
+		}
+	}
 	return list
+}
+
+// failedShare returns the share of failures among the holds that a bar of short failures covers.
+func (t *timeline) failedShare(b bar, holds []*history.Record) float64 {
+	before := func(x float64) int {
+		return sort.Search(len(holds), func(i int) bool { return t.x(holds[i].Began) > x })
+	}
+	covered := max(before(b.X+b.Width)-before(b.X-thinBar), b.holds)
+	return max(float64(b.holds)/float64(covered), minRed)
 }
 
 func classOf(r *history.Record) string {
@@ -264,13 +303,16 @@ func (t *timeline) drawQueue(p *page, records []history.Record) {
 }
 
 // drawTicks marks round times of the viewer's zone.
-func (t *timeline) drawTicks(p *page, w window) {
-	year, month, date := p.time(t.from).Date()
-	for minute := 0; ; minute += int(w.tick.Minutes()) {
-		at := time.Date(year, month, date, 0, minute, 0, 0, p.zone)
+func (t *timeline) drawTicks(p *page) {
+	i, _ := slices.BinarySearch(tickSteps, int((t.to-t.from)/1000/maxTicks))
+	step, start := tickSteps[min(i, len(tickSteps)-1)], p.time(t.from)
+	for second := start.Hour() * 3600 / step * step; ; second += step {
+		at := time.Date(start.Year(), start.Month(), start.Day(), 0, 0, second, 0, p.zone)
 		layout, percent := "15:04", 100*t.x(at.UnixMilli())/timelineWidth
-		if minute%int(day.Minutes()) == 0 {
+		if second%int(day.Seconds()) == 0 {
 			layout = "Jan 2"
+		} else if step < 60 {
+			layout = time.TimeOnly
 		}
 		if percent > 96 { // the label would not fit
 			return

@@ -53,7 +53,7 @@ func TestConsoleInChromium(t *testing.T) {
 	}
 }
 
-func startChromium(t *testing.T) context.Context {
+func startChromium(t *testing.T, more ...chromedp.ExecAllocatorOption) context.Context {
 	path, err := exec.LookPath("chromium")
 	if err != nil {
 		path, err = exec.LookPath("chromium-browser")
@@ -73,7 +73,7 @@ func startChromium(t *testing.T) context.Context {
 		chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
 	)
-	ctx, stop := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, stop := chromedp.NewExecAllocator(context.Background(), append(options, more...)...)
 	t.Cleanup(stop)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	t.Cleanup(closeTab)
@@ -242,12 +242,13 @@ func markupStaysText(b *tab) {
 		f.Orders = []api.OrderInfo{{ID: 1, Action: markup, By: markup, Nodes: []api.OrderNode{{Node: markup, Text: markup}}}}
 		f.Commands = map[int32]string{1: markup}
 	})
+	b.Apply(fsm.SetSlots{Lock: markup, Count: 1})
 	b.Take(markup, markup, 1, markup)
 	b.Take(markup+"2", markup, 2, markup)
 	b.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: markup, By: markup, Reason: markup})
 	b.await("lock " + markup) // by a live update
 	check()
-	for _, path := range []string{strings.TrimPrefix(eval[string](b, `document.querySelector("#waits a").href`), b.url), "/console/search?q=%22'%3E%3C/title", "/console/graph"} {
+	for _, path := range []string{strings.TrimPrefix(eval[string](b, `document.querySelector("#waits a").href`), b.url), "/console/search?q=%22'%3E%3C/title", "/console/graph", "/console/pools"} {
 		b.open(path)
 		b.await("Signed in")
 		b.await(markup[:18])
@@ -375,11 +376,12 @@ func worksWithoutScript(b *tab) {
 
 func fitsAPhone(b *tab) {
 	long := strings.Repeat("w", 200)
+	b.Apply(fsm.SetSlots{Lock: long, Count: 2})
 	b.Take(long, long, 1, long)
 	b.Take("bob", "farm2", 2, long)
 	b.do(chromedp.EmulateViewport(360, 640))
 	defer b.do(chromedp.ResetViewport())
-	for _, path := range []string{"/", "/console/graph", "/console/lock?name=" + long} {
+	for _, path := range []string{"/", "/console/graph", "/console/pools", "/console/lock?name=" + long} {
 		b.open(path)
 		if width := eval[int](b, "document.documentElement.scrollWidth"); width > 360 {
 			b.t.Errorf("%.30s is %d pixels wide, want at most 360", path, width)

@@ -63,6 +63,23 @@ func takePictures(t *testing.T, browser context.Context) {
 	b.picture("console-phone.png", "/", "dark", 375, 700)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
 	b.picture("console-graph.png", "/console/graph", "light", 1000, 390)
+	inventLab(n)
+	b.picture("console-pools.png", "/console/pools", "light", 1100, 830)
+}
+
+func inventLab(n *consoletest.Node) {
+	n.With(func(f *consoletest.Facts) { f.Status.Problems = nil })
+	n.Apply(fsm.SetSlots{Lock: "matlab", Count: 4})
+	n.Reserve("dan", "gpu", 1, "demo", 3*time.Hour)
+	n.Reserve("carol", "board3", 0, "flashing", 30*time.Hour)
+	for i, user := range []string{"alice", "bob", "ci"} {
+		host := fmt.Sprint("farm", i+1)
+		n.Apply(fsm.Acquire{
+			Owner: user, Locks: []string{"gpu"}, Block: true, Limit: 5_400_000, Process: fsm.Process{Host: host, PID: int32(5100 + i)},
+			Extras: fsm.Extras{Command: "train", Terms: &fsm.Terms{Take: uint32(1 + 3*min(i, 1))}},
+		})
+		n.Advance(13 * time.Second)
+	}
 }
 
 // inventDay runs jobs on a pool for 24 hours.

@@ -124,6 +124,14 @@ func (n *Node) Take(owner, host string, pid int32, locks ...string) {
 	n.Apply(fsm.Acquire{Owner: owner, Locks: locks, Choice: fsm.All, Block: true, Process: fsm.Process{Host: host, PID: pid}})
 }
 
+// Reserve reserves slots of a pool, or with 0 a whole lock. It returns the pass for guests.
+func (n *Node) Reserve(owner, lock string, slots uint32, reason string, d time.Duration) (pass fsm.Pass) {
+	pass.Seal[0] = 1
+	terms := &fsm.Terms{Take: slots, Reason: reason, Pass: pass}
+	pass.Fence = n.Apply(fsm.Acquire{Owner: owner, Locks: []string{lock}, Limit: fsm.Millis(d.Milliseconds()), Extras: fsm.Extras{Terms: terms}}).Fence
+	return pass
+}
+
 // Advance moves the table's time.
 func (n *Node) Advance(d time.Duration) {
 	n.With(func(*Facts) { n.now += fsm.Millis(d.Milliseconds()) })

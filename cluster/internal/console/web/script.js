@@ -125,9 +125,11 @@ $("sign-in").addEventListener("submit", (e) => {
 });
 
 document.documentElement.classList.add("scripted");
-$("lost").textContent = "This node does not answer. The page below is old. Try the console of another node.";
-$("session").hidden = false;
+$("lost").textContent = $("session").disabled
+	? "lockctl console has ended, or reaches no node. The page below is old."
+	: "This node does not answer. The page below is old. Try the console of another node.";
+$("session").hidden = $("session").disabled;
 setToken(token());
-if (token() || $("history")) refresh(); // the first request had no token and no time zone
+if (token() || document.querySelector("#history, .until")) refresh(); // the first request had no token and no time zone
 else timer = setTimeout(refresh, 5000);
 listen();

@@ -1,0 +1,117 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// holdLabels says what distinguishes a hold from a plain exclusive one.
+func (p *page) holdLabels(h *fsm.Hold) []string {
+	labels := perLock(h.Locks, func(i int) string {
+		numbers := h.SlotsOf(i)
+		switch ranges := explain.SlotRanges(numbers); {
+		case len(numbers) == 1:
+			return "slot " + ranges
+		case len(numbers) > 1 && len(ranges) <= 40:
+			return "slots " + ranges
+		}
+		return slotAmount(h.ShareOf(h.Locks[i]).Take)
+	})
+	if h.Mode == fsm.Shared {
+		labels = append(labels, "shared")
+	}
+	switch {
+	case h.IsReservation():
+		labels = append(labels, "reserved")
+	case h.Under() != 0:
+		labels = append(labels, p.guestLabel(h.Under()))
+	}
+	return labels
+}
+
+// waitLabels is like holdLabels, for a request that waits.
+func (p *page) waitLabels(q *fsm.Acquire) []string {
+	labels := perLock(q.Locks, func(i int) string { return slotAmount(q.ShareOf(q.Locks[i]).Take) })
+	terms := q.Wants()
+	if q.Mode == fsm.Slots { // the amount is the same for all locks
+		labels = []string{slotAmount(max(terms.Take, 1))}
+	} else if terms.Take > 1 {
+		labels = append(labels, fmt.Sprintf("%d of its locks", terms.Take))
+	}
+	for i := range labels {
+		labels[i] = "needs " + labels[i]
+	}
+	if q.Mode == fsm.Shared {
+		labels = append(labels, "shared")
+	}
+	if terms.Newest {
+		labels = append(labels, "gives way to a newer request")
+	}
+	if terms.Pass.Fence != 0 {
+		labels = append(labels, p.guestLabel(terms.Pass.Fence))
+	}
+	return labels
+}
+
+// perLock returns the texts that are not empty. If there are several locks, each text names its own.
+func perLock(locks []string, text func(i int) string) (labels []string) {
+	for i, name := range first(locks, maxNames).Rows {
+		switch label := text(i); {
+		case label == "":
+		case len(locks) > 1:
+			labels = append(labels, label+" of "+transport.Excerpt(name))
+		default:
+			labels = append(labels, label)
+		}
+	}
+	return labels
+}
+
+func slotAmount(n uint32) string {
+	switch n {
+	case 0:
+		return ""
+	case 1:
+		return "1 slot"
+	}
+	return fmt.Sprint(n, " slots")
+}
+
+func (p *page) guestLabel(under fsm.Fence) string {
+	i := slices.IndexFunc(p.table.Holds, func(h *fsm.Hold) bool { return h.Fence == under })
+	if i < 0 {
+		return "part of another hold"
+	}
+	outer := p.table.Holds[i]
+	user := transport.Excerpt(history.UserOf(outer.Owner))
+	if outer.IsReservation() {
+		return "uses the reservation of " + user
+	}
+	return "part of a job of " + user
+}
+
+// holdEnd is the time limit of a hold.
+type holdEnd struct {
+	At     string
+	Left   span
+	AtMost bool // the job may end earlier
+}
+
+// endOf returns nil for a hold that has no limit, or is ending already.
+func (p *page) endOf(h *fsm.Hold) *holdEnd {
+	if h.Limit == 0 || h.Ending != nil {
+		return nil
+	}
+	now, left := time.Now().In(p.zone), max(0, int64(h.Limit)-int64(p.table.Now-h.Granted))
+	end, layout := p.time(now.UnixMilli()+left), "15:04 MST"
+	if end.Format(time.DateOnly) != now.Format(time.DateOnly) {
+		layout = "Jan 2 " + layout
+	}
+	return &holdEnd{At: end.Format(layout), Left: span(left), AtMost: !h.IsReservation()}
+}

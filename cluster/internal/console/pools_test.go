@@ -1,0 +1,98 @@
+package console_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+const pools = "/console/pools"
+
+func take(owner string, n uint32, locks ...string) fsm.Acquire {
+	return fsm.Acquire{Owner: owner, Locks: locks, Choice: fsm.All, Block: true, Extras: fsm.Extras{Terms: &fsm.Terms{Take: n}}}
+}
+
+func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
+	s := serve(t)
+	s.check(pools, "", "No pool")
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 3})
+	s.Apply(fsm.SetSlots{Lock: "idle", Count: fsm.MaxSlots})
+	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"jobs"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	first := s.Apply(take("alice", 1, "gpu"))
+	pass := s.Reserve("bob", "gpu", 1, "<demo>", 2*time.Hour)
+	s.Apply(fsm.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}})
+	s.Apply(take("carol", 3, "gpu"))
+	s.await(pools, "", "<b>2</b> holds")
+	s.check(pools, "", "1 of 3 free", "slot 0", "alice", "no time limit", "slot 1", "reserved", "bob", "&lt;demo&gt;", "until", "in 2 h 0 min",
+		"slot 2", ">free<", "Queue", "carol", "needs 3 slots", "idle", "slots 0-16777215", "jobs", "2 of 2 free")
+	s.check("/console/lock?name=gpu", "", "bob", "reserved", "in 2 h 0 min", "guest", "uses the reservation of bob", "!exclusive")
+	s.check("/metrics", "", `pool_slots{lock="gpu"} 3`, `pool_slots_used{lock="gpu"} 2`, `pool_slots_used{lock="idle"} 0`, `pool_waiters{lock="gpu"} 1`)
+
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 1})
+	s.Apply(fsm.Release{Fence: first.Fence})
+	s.check(pools+"?pool=gpu", "", "0 of 1 free", "slot 0", "no room", "slot 1", "bob", "!>free<", "!idle")
+	s.Take("dan", "farm1", 1, "idle")
+	s.check(pools+"?pool=idle", "", "16777216 slots", "dan", "!>free<")
+}
+
+func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
+	s.Apply(fsm.SetSlots{Lock: "hr/secret", Count: 1})
+	s.Apply(fsm.SetSlots{Lock: "open", Count: 1})
+	s.Apply(take("secret", 1, "open", "hr/secret"))
+	for _, path := range []string{pools, pools + "?pool=open", "/v1/usages", "/metrics"} {
+		s.check(path, s.Token(keys.Reader), "secret")
+		s.check(path, "", "open", "!secret")
+	}
+	s.check(pools, "", "0 of 1 free", "slot 0", "in use")
+}
+
+func TestUsageByPrefixAgreesWithUsageOfEachLock(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	s.SkipEntries()
+	for _, name := range []string{"a0", "a1", "a2", "a3", "b"} {
+		s.Apply(fsm.SetSlots{Lock: name, Count: 4})
+	}
+	for i := range 30 {
+		s.run(take(fmt.Sprint("user", i%4), uint32(1+i%3), "b", fmt.Sprint("a", i/10)), time.Minute, uint8(i%2))
+		if i == 15 {
+			s.SkipEntries()
+		}
+	}
+	s.Apply(take("running", 2, "a1"))
+	now := time.Now().UTC()
+	period := "&since=" + now.Add(-55*time.Minute).Format(time.RFC3339) + "&until=" + now.Format(time.RFC3339)
+	get := func(path string, v any) {
+		_, body := s.get(path+period, "")
+		nodetest.Must(t, json.Unmarshal([]byte(body), v))
+	}
+	var list []api.Usage
+	get("/v1/usages?prefix=a", &list)
+	if len(list) != 4 || list[0].Held == 0 || list[0].Gaps == 0 {
+		t.Fatalf("got %+v, want four pools with use and gaps", list)
+	}
+	for _, got := range list {
+		var want api.Usage
+		get("/v1/usage?lock="+got.Lock, &want)
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("got  %+v\nwant %+v", got, want)
+		}
+	}
+}
+
+func TestTimelineOfANewClusterIsNeitherGreyNorRed(t *testing.T) {
+	s := serve(t)
+	for i := range 10 {
+		s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}}, 0, uint8(i/9))
+	}
+	s.check("/console/lock?name=a", "", `<rect class="ended"`, `<rect class="failed"`, `height="0.20"`, "1 of 10", `!class="unknown"`)
+}

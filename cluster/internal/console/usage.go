@@ -1,0 +1,106 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/internal/explain"
+)
+
+const (
+	sumWait = time.Second // how long a page waits for new figures
+	sumTime = time.Minute // how long the figures of one page may take
+	maxSums = 64          // pages in the cache
+)
+
+// sum has the figures of lockctl usage. The zero value means that they are not ready.
+type sum struct {
+	*api.Usage
+	Err error
+}
+
+// The templates call these methods.
+
+func (s sum) WasUsed() bool                { return explain.WasUsed(*s.Usage) }
+func (s sum) Period() span                 { return span(s.Until - s.Since) }
+func (s sum) Average() string              { return fmt.Sprintf("%.1f", explain.PerPeriod(*s.Usage, s.Held)) }
+func (s sum) OfTime(ms int64) string       { return percent(explain.PerPeriod(*s.Usage, ms)) }
+func (s sum) Share(u api.UserUsage) string { return percent(explain.UserShare(*s.Usage, u)) }
+
+func percent(share float64) string { return fmt.Sprintf("%.1f\u00a0%%", 100*share) }
+
+// usage returns the figures of the locks, as far as they are ready.
+func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.Duration) map[string]sum {
+	node, ok := c.node.(Historian)
+	if !ok || len(locks) == 0 {
+		return nil
+	}
+	who, stale := p.Who, p.Status.LeaderID == ""
+	key := fmt.Sprintf("%q %v", locks, back)
+	if p.Hides {
+		viewer := who
+		viewer.From = "" // its port changes with each connection
+		key += fmt.Sprintf("%#v", viewer)
+	}
+	return c.sums.get(ctx, key, func(ctx context.Context) map[string]sum {
+		all := make(map[string]sum)
+		for _, name := range locks {
+			q := history.Query{Lock: []byte(name), Since: time.Now().Add(-back).UnixMilli(), Stale: stale}
+			u, err := history.Source(node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
+			all[name] = sum{&u, err}
+		}
+		return all
+	})
+}
+
+// sums caches figures. Summing up a long history takes longer than a page may wait, so a goroutine
+// does it, for one page at a time. The goroutine ends after sumTime at the latest.
+type sums struct {
+	mu   sync.Mutex
+	kept map[string]keptSums
+	busy bool
+}
+
+type keptSums struct {
+	byLock  map[string]sum
+	expires time.Time
+}
+
+// get renews the figures if they have expired, and returns the latest ones, or nil.
+func (s *sums) get(ctx context.Context, key string, compute func(context.Context) map[string]sum) map[string]sum {
+	s.mu.Lock()
+	old := s.kept[key]
+	renew := !s.busy && time.Now().After(old.expires)
+	s.busy = s.busy || renew
+	s.mu.Unlock()
+	if !renew {
+		return old.byLock
+	}
+	done := make(chan map[string]sum, 1)
+	go func() { done <- s.renew(context.WithoutCancel(ctx), key, compute) }()
+	select {
+	case fresh := <-done:
+		return fresh
+	case <-time.After(sumWait):
+		return old.byLock
+	}
+}
+
+func (s *sums) renew(ctx context.Context, key string, compute func(context.Context) map[string]sum) map[string]sum {
+	ctx, cancel := context.WithTimeoutCause(ctx, sumTime, fmt.Errorf("it takes more than %v; choose one pool, or a shorter period", sumTime))
+	defer cancel()
+	began := time.Now()
+	fresh := compute(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.kept == nil || len(s.kept) >= maxSums {
+		s.kept = make(map[string]keptSums)
+	}
+	// An open page then costs at most a tenth of a processor.
+	s.kept[key], s.busy = keptSums{fresh, time.Now().Add(10 * time.Since(began))}, false
+	return fresh
+}
