@@ -9,11 +9,11 @@
 # make pgo    renews the profile with which lockerd is optimized; PGO=off builds sooner without it
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
-# make install, make deb, make dist and make distcheck: see docs/install.md
+# make install, make deb, make rpm, make dist and make distcheck: see docs/install.md
 
 # The programs take their version from Go's build information, unless you give VERSION or build
 # packages or archives, whose names have it. The programs of packages and archives are stripped.
-PACKAGING := $(filter deb debtest vmtest dist distcheck,$(MAKECMDGOALS))
+PACKAGING := $(filter deb debtest rpm rpmtest vmtest dist distcheck,$(MAKECMDGOALS))
 ifneq ($(VERSION)$(PACKAGING),)
 STAMP = -ldflags "$(if $(PACKAGING),-s -w )-X github.com/lockerd/lockerd/internal/product.Version=$(VERSION)"
 endif
@@ -123,7 +123,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest vmtest dist distcheck ports
+.PHONY: programs install deb debtest rpm rpmtest vmtest dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -135,6 +135,12 @@ deb: build
 
 debtest: build
 	scripts/test-deb $(VERSION)
+
+rpm: build
+	scripts/rpm dist $(VERSION) $(ARCH)
+
+rpmtest: build
+	scripts/test-rpm $(VERSION)
 
 # For example: make vmtest STEPS='start install init cron'
 vmtest: build
