@@ -62,6 +62,9 @@ a line for each used lock and each pool.
 			if err == nil && !slices.ContainsFunc(list, explain.WasUsed) {
 				p.noteEmptyPeriod(since, until)
 			}
+			if len(list) > 0 && list[0].Since == list[0].Until {
+				fmt.Fprintln(p.errs, "lockctl: the history begins after this period")
+			}
 			return err
 		},
 	}

@@ -43,6 +43,8 @@ func (p *page) waitLabels(q *fsm.Acquire) []string {
 		labels = []string{slotAmount(max(terms.Take, 1))}
 	} else if terms.Take > 1 {
 		labels = append(labels, fmt.Sprintf("%d of its locks", terms.Take))
+	} else if len(q.Locks) == 1 && len(labels) == 0 && terms.Pass.Fence == 0 && p.allPools()[q.Locks[0]].Count > 0 {
+		labels = []string{"the whole pool"}
 	}
 	for i := range labels {
 		labels[i] = "needs " + labels[i]

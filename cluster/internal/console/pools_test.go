@@ -30,9 +30,10 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	pass := s.Reserve("bob", "gpu", 1, "<demo>", 2*time.Hour)
 	s.Apply(fsm.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}})
 	s.Apply(take("carol", 3, "gpu"))
+	s.Take("eve", "farm1", 1, "gpu")
 	s.await(pools, "", "<b>2</b> holds")
 	s.check(pools, "", "1 of 3 free", "slot 0", "alice", "no time limit", "slot 1", "reserved", "bob", "&lt;demo&gt;", "until", "in 2 h 0 min",
-		"slot 2", ">free<", "Queue", "carol", "needs 3 slots", "idle", "slots 0-16777215", "jobs", "2 of 2 free")
+		"slot 2", ">free<", "Queue", "carol", "needs 3 slots", "eve", "needs the whole pool", "idle", "slots 0-16777215", "jobs", "2 of 2 free")
 	s.check("/console/lock?name=gpu", "", "bob", "reserved", "in 2 h 0 min", "guest", "uses the reservation of bob", "!exclusive")
 	s.check("/metrics", "", `pool_slots{lock="gpu"} 3`, `pool_slots_used{lock="gpu"} 2`, `pool_slots_used{lock="idle"} 0`, `pool_waiters{lock="gpu"} 1`)
 
