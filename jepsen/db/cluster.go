@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/netns"
 	"github.com/lockerd/lockerd/jepsen/proc"
@@ -323,17 +324,5 @@ func (n *Node) AwaitReady(ctx context.Context) error {
 // Await calls check until it returns nil, or until ctx ends. The parameter what names the awaited
 // condition, for the error message.
 func Await(ctx context.Context, what string, check func() error) error {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w: %w", what, context.Cause(ctx), err)
-		}
-	}
+	return testwait.Poll(ctx, pollEvery, what, check)
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testnet"
 )
 
 // Delay delays every packet that the host sends or receives, until Heal. Each delay is a random
@@ -27,7 +29,7 @@ func (h *Host) Delay(least, most time.Duration, overtake bool) error {
 	if h.relay != nil {
 		return fmt.Errorf("delay %s: it is already delayed", h.IP)
 	}
-	r, err := newRelay(h.port, least, most, overtake)
+	r, err := newRelay(h.link.Port, least, most, overtake)
 	if err != nil {
 		return fmt.Errorf("delay %s: %w", h.IP, err)
 	}
@@ -55,7 +57,7 @@ func (h *Host) undelay() error {
 	r := h.relay
 	h.relay = nil
 	r.close()
-	return ip("link set " + h.port + " master jx0")
+	return testnet.IP("link set " + h.link.Port + " master " + testnet.Device)
 }
 
 // relay copies frames between the host's veth end and the bridge, in both directions.
@@ -78,14 +80,14 @@ func newRelay(port string, least, most time.Duration, overtake bool) (*relay, er
 	}
 	socket, err := openPacketSocket(port)
 	if err == nil {
-		err = ip("link set "+port+" nomaster", "link set "+name+" master jx0", "link set "+name+" up")
+		err = testnet.IP("link set "+port+" nomaster", "link set "+name+" master "+testnet.Device, "link set "+name+" up")
 	}
 	if err != nil {
 		_ = tap.Close()
 		if socket != nil {
 			_ = socket.Close()
 		}
-		return nil, errors.Join(err, ip("link set "+port+" master jx0"))
+		return nil, errors.Join(err, testnet.IP("link set "+port+" master "+testnet.Device))
 	}
 	r := &relay{socket: socket, tap: tap}
 	for i, ends := range [][2]*os.File{{socket, tap}, {tap, socket}} {

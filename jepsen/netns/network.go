@@ -3,13 +3,10 @@ package netns
 import (
 	"errors"
 	"fmt"
-	"net"
-	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/lockerd/lockerd/internal/testnet"
 )
 
 // This process has two addresses on the bridge. The workload's clients connect from the address
@@ -22,34 +19,24 @@ const (
 
 // Network is a bridge with hosts.
 type Network struct {
-	hosts []*Host
+	bridge *testnet.Bridge
+	hosts  []*Host
 }
 
 // Host is a network namespace with one interface.
 type Host struct {
-	IP        string
-	port      string // the bridge's end of its veth pair
-	namespace *os.File
-	relay     *relay // delays its packets; nil = no delay
+	IP    string
+	link  *testnet.Host
+	relay *relay // delays its packets; nil = no delay
 }
 
 // New makes a bridge with n hosts.
 func New(n int) (*Network, error) {
-	links, err := net.Interfaces()
+	bridge, err := testnet.NewBridge(Clients, Observer)
 	if err != nil {
-		return nil, fmt.Errorf("look at the network: %w", err)
+		return nil, err
 	}
-	for _, l := range links {
-		if l.Flags&net.FlagLoopback == 0 && l.Flags&net.FlagUp != 0 {
-			return nil, fmt.Errorf("interface %s is up; hosts can only be made in an empty network namespace", l.Name)
-		}
-	}
-	w := &Network{}
-	// Give the bridge a fixed MAC address. Otherwise it would take the lowest MAC address of its
-	// ports. That address would change when ports come and go, and the hosts would still use the old
-	// address.
-	err = ip("link set lo up", "link add jx0 address 02:00:00:00:00:01 type bridge", "addr add "+Clients+"/24 dev jx0",
-		"addr add "+Observer+"/24 dev jx0", "link set jx0 up")
+	w := &Network{bridge: bridge}
 	for i := 0; i < n && err == nil; i++ {
 		err = w.add(i + 1)
 	}
@@ -86,9 +73,9 @@ func (w *Network) Far() (*Host, error) {
 func (w *Network) Close() error {
 	var errs []error
 	for _, h := range w.hosts {
-		errs = append(errs, h.undelay(), ip("link del "+h.port), h.namespace.Close())
+		errs = append(errs, h.undelay())
 	}
-	errs = append(errs, ip("link del jx0"))
+	errs = append(errs, w.bridge.Close())
 	return errors.Join(errs...)
 }
 
@@ -115,25 +102,12 @@ const rules = `table inet jx {
 `
 
 func (w *Network) add(i int) error {
-	h := &Host{IP: fmt.Sprint("10.77.0.", 10+i), port: fmt.Sprint("jxp", i)}
-	var err error
-	if h.namespace, err = newNamespace(); err != nil {
-		return fmt.Errorf("make a network namespace: %w", err)
-	}
-	w.hosts = append(w.hosts, h)
-	inside := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), h.namespace.Fd())
-	err = ip("link add "+h.port+" type veth peer name eth0 netns "+inside,
-		"link set "+h.port+" master jx0", "link set "+h.port+" up")
+	link, err := w.bridge.Add(fmt.Sprint("10.77.0.", 10+i))
 	if err != nil {
 		return err
 	}
-	return h.Within(func() error {
-		err := ip("link set lo up", "addr add "+h.IP+"/24 dev eth0", "link set eth0 up")
-		if err != nil {
-			return err
-		}
-		return nft(rules)
-	})
+	w.hosts = append(w.hosts, &Host{IP: link.IP, link: link})
+	return link.Within(func() error { return nft(rules) })
 }
 
 // Cut drops packets from the given addresses.
@@ -168,91 +142,35 @@ func (h *Host) Deafen(port string) error {
 // Slow limits the rate at which the host sends, in kbit/s.
 func (h *Host) Slow(kbit int) error {
 	return h.Within(func() error {
-		return command("tc", fmt.Sprintf("qdisc add dev eth0 root tbf rate %dkbit burst 8kb latency 400ms", kbit))
+		return testnet.Command("tc", fmt.Sprintf("qdisc add dev eth0 root tbf rate %dkbit burst 8kb latency 400ms", kbit))
 	})
 }
 
 // Unplug takes the host's link down. Both ends see that.
-func (h *Host) Unplug() error { return ip("link set " + h.port + " down") }
+func (h *Host) Unplug() error { return testnet.IP("link set " + h.link.Port + " down") }
 
 // Heal ends all faults of the host. It is safe to call at any time.
 func (h *Host) Heal() error {
-	errs := []error{h.undelay(), ip("link set " + h.port + " up")}
+	errs := []error{h.undelay(), testnet.IP("link set " + h.link.Port + " up")}
 	errs = append(errs, h.Within(func() error {
 		err := nft("flush set inet jx cut\nflush set inet jx refused\nflush chain inet jx losing\n")
 		out, _ := exec.Command("tc", "qdisc", "show", "dev", "eth0").Output()
 		if strings.Contains(string(out), "tbf") {
-			err = errors.Join(err, command("tc", "qdisc del dev eth0 root"))
+			err = errors.Join(err, testnet.Command("tc", "qdisc del dev eth0 root"))
 		}
 		return err
 	}))
 	return errors.Join(errs...)
 }
 
-// newNamespace makes a network namespace that exists as long as its descriptor is open.
-func newNamespace() (namespace *os.File, err error) {
-	err = onOwnThread(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return err
-		}
-		namespace, err = os.Open("/proc/thread-self/ns/net")
-		return err
-	})
-	return namespace, err
-}
-
 // Within calls f in the network namespace of the host. Processes that f starts are in it too.
-func (h *Host) Within(f func() error) error {
-	return onOwnThread(func() error {
-		if err := unix.Setns(int(h.namespace.Fd()), unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("enter the network of %s: %w", h.IP, err)
-		}
-		return f()
-	})
-}
-
-// onOwnThread calls f on a locked thread, and then returns the thread to our network namespace.
-// Letting the thread exit instead would be wrong: f may start a process with a Pdeathsig, and the
-// kernel sends that signal when the thread that started the process exits.
-func onOwnThread(f func() error) error {
-	runtime.LockOSThread()
-	home, err := os.Open("/proc/thread-self/ns/net")
-	if err != nil {
-		runtime.UnlockOSThread()
-		return err
-	}
-	defer home.Close()
-	err = f()
-	if back := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); back != nil {
-		// Keep the thread locked, so that no other goroutine runs in the wrong namespace.
-		return errors.Join(err, fmt.Errorf("go back to our network: %w", back))
-	}
-	runtime.UnlockOSThread()
-	return err
-}
-
-func ip(lines ...string) error {
-	for _, l := range lines {
-		if err := command("ip", l); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (h *Host) Within(f func() error) error { return h.link.Within(f) }
 
 func nft(script string) error {
 	cmd := exec.Command("nft", "-f", "-")
 	cmd.Stdin = strings.NewReader(script)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("nft: %w: %s (script %q)", err, strings.TrimSpace(string(out)), script)
-	}
-	return nil
-}
-
-func command(name, args string) error {
-	out, err := exec.Command(name, strings.Fields(args)...).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("%s %s: %w: %s", name, args, err, strings.TrimSpace(string(out)))
 	}
 	return nil
 }

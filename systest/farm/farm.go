@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // Options say what cluster to run. The zero value is one server.
@@ -62,7 +63,7 @@ type Farm struct {
 	Bare  []*testhost.Host // the hosts without a node: b1, b2 ...
 
 	dir string
-	net bridge // nil without Options.Hosts
+	net bridge // empty without Options.Hosts
 }
 
 // New starts a cluster and waits until every node is ready to serve.
@@ -134,8 +135,8 @@ func (f *Farm) build(o Options, binary string) error {
 		if f.net, err = newBridge(all + o.Bare); err != nil {
 			return err
 		}
-		for _, h := range f.net[:all] {
-			addrs = append(addrs, Address{h.ip, 1751})
+		for _, h := range f.net.hosts[:all] {
+			addrs = append(addrs, Address{h.IP, 1751})
 		}
 	} else if addrs, err = Loopback(all); err != nil {
 		return err
@@ -164,7 +165,7 @@ func (f *Farm) build(o Options, binary string) error {
 			n.args = append(n.args, "--join", strings.Join(join, ","))
 		}
 		if o.Hosts {
-			n.host = f.net[i]
+			n.host = f.net.hosts[i]
 			n.args = append(n.args, "--advertise", a.Host)
 		}
 		switch {
@@ -196,12 +197,12 @@ func (f *Farm) build(o Options, binary string) error {
 // boot starts a machine on each host.
 func (f *Farm) boot() error {
 	for i, n := range f.Nodes {
-		if err := f.net[i].boot(n.Hostname()); err != nil {
+		if err := f.net.hosts[i].boot(n.Hostname()); err != nil {
 			return err
 		}
-		n.Machine = f.net[i].machine
+		n.Machine = f.net.hosts[i].machine
 	}
-	for i, h := range f.net[len(f.Nodes):] {
+	for i, h := range f.net.hosts[len(f.Nodes):] {
 		if err := h.boot(fmt.Sprintf("b%d.test", i+1)); err != nil {
 			return err
 		}
@@ -229,7 +230,7 @@ func (f *Farm) Close() error {
 		n.Kill()
 	}
 	var err error
-	if f.net != nil {
+	if f.net.links != nil {
 		err = f.net.close()
 	}
 	return errors.Join(err, os.RemoveAll(f.dir))
@@ -295,17 +296,5 @@ func (f *Farm) Followers(lead *Node) []*Node {
 // Await calls check until it returns nil. If ctx ends first, Await returns an error that contains the
 // last error of check. The parameter what names the awaited condition in that error.
 func Await(ctx context.Context, what string, check func() error) error {
-	tick := time.NewTicker(poll)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for %s: %w: %w", what, context.Cause(ctx), err)
-		}
-	}
+	return testwait.Poll(ctx, poll, what, check)
 }

@@ -63,7 +63,7 @@ func (f *Farm) install(ctx context.Context, o Options, binary string) error {
 	if err != nil {
 		return fmt.Errorf("lockctl init: %w: %s", err, out)
 	}
-	for i, h := range f.net {
+	for i, h := range f.net.hosts {
 		role, name := "client", ""
 		switch {
 		case i < o.Servers:

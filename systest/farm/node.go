@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testnet"
 )
 
 // Node is one lockerd. It can end and be started again on the same data.
@@ -104,17 +105,11 @@ func (n *Node) Within(f func() error) error {
 	if !n.named {
 		return f()
 	}
-	return onOwnThread(func() error {
-		if n.host != nil {
-			if err := n.host.enter(); err != nil {
-				return err
-			}
-		}
-		if err := rename(n.Hostname()); err != nil {
-			return err
-		}
-		return f()
-	})
+	named := func() error { return testnet.WithHostname(n.Hostname(), f) }
+	if n.host == nil {
+		return named()
+	}
+	return n.host.Within(named)
 }
 
 // Hostname returns the name of the node's host. With [Options].Named, each node has a different name.
