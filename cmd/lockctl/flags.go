@@ -77,6 +77,9 @@ func (t *workTime) milliseconds() int64 {
 // flagError improves pflag's errors. It suggests a similar name for an unknown flag, and replaces
 // strconv's message for a bad number.
 func flagError(cmd *cobra.Command, err error) error {
+	if !cmd.HasParent() && cmd.Flags().NArg() > 0 { // an unknown command came before the flag
+		return knownCommand(cmd, cmd.Flags().Args())
+	}
 	var bad *pflag.InvalidValueError
 	var number *strconv.NumError
 	if errors.As(err, &bad) && errors.As(err, &number) && number.Func != "ParseBool" {

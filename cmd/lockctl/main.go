@@ -136,52 +136,10 @@ type program struct {
 
 func newRoot(p *program) *cobra.Command {
 	root := &cobra.Command{
-		Use:   "lockctl",
-		Short: "Show and administer a lock cluster",
-		Long: `lockctl shows and administers a lock cluster. It uses the HTTP port of any live node.
-The addresses come from --addr, $LOCKERD_HTTP, or http in client.toml. Without these, lockctl asks
-this host's node at 127.0.0.1:1755, and then port 1755 of the servers that lockersh uses.
-
-Only administrators can change the cluster, pause, save a backup, freeze, checkpoint and restart.
-On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
-socket. On other hosts, give the server key with --key-file, or a token with --token-file.
-
-Exit status: if freeze or fsfreeze ran a command, the command's exit status, or 128+n if
-signal n ended the command. Otherwise:
-   0  success
-   1  refused, or nothing to do; if you gave a command, it was not run
-  64  wrong option or argument
-  69  no answer: the node cannot be reached, or the cluster has no leader
-  74  the output cannot be written; a freeze whose number cannot be printed is undone
-  75  reserve gave up on a busy lock
-  76  a freeze ended, or may have ended, before its command or before lockctl thaw or fsthaw;
-      lockctl has ended the command if it still ran
-  80  a newer request has replaced that of reserve --newest
-  81  lockctl cancel has dropped the request of reserve
- 126  the command cannot be executed
- 127  there is no such command
- 128+n  signal n ended lockctl while it waited for an answer`,
-		Example: `  lockctl status
-  lockctl console
-  lockctl locks build
-  lockctl why build
-  lockctl runs nightly
-  lockctl history nightly --since yesterday
-  lockctl break build --fence 4711
-  lockctl forget n7 --dry-run
-  lockctl watch --json | jq .
-  lockctl transfer lock2
-  lockctl remove lock3
-  lockctl drain n7 --wait
-  lockctl snapshot save locks.backup
-  lockctl fsfreeze --node db1,db2,db3 /data -- ssh array snapshot vol7
-  lockctl freeze --node n3 --tree 4711 -- ssh n3 gcore 4711
-  lockctl checkpoint --node n1 --lock render --suspend --file /shared/render.ckpt
-  lockctl restart --node n2 --file /shared/render.ckpt
-  lockctl orders
-  lockctl --addr lock1,lock2,lock3 members
-  lockctl init lock1 lock2 lock3
-  lockctl doctor`,
+		Use:               "lockctl",
+		Short:             "Show and administer a lock cluster",
+		Long:              helpStart,
+		Example:           helpExamples,
 		Version:           product.Version,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
@@ -219,14 +177,9 @@ signal n ended the command. Otherwise:
 		}
 		return nil
 	}
-	root.AddCommand(p.checkpointCommand(), p.restartCommand())
-	root.AddCommand(p.freezeCommand(), p.fsfreezeCommand(), p.thawCommand(), p.fsthawCommand(), p.ordersCommand(), p.doctorCommand())
-	root.AddCommand(p.statusCommand(), p.membersCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.breakCommand(), p.watchCommand(), p.transferCommand(), p.removeCommand())
-	root.AddCommand(p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.snapshotCommand(), p.recoverCommand())
-	root.AddCommand(p.slotsCommand(), p.reserveCommand(), p.extendCommand(), p.unreserveCommand(), p.cancelCommand())
-	root.AddCommand(p.pauseCommand(), p.drainCommand(), p.resumeCommand(), p.pausesCommand())
-	root.AddCommand(p.hostsCommand(), p.forgetCommand(), p.beforeShutdownCommand())
-	root.AddCommand(p.historyCommand(), p.usageCommand(), p.consoleCommand())
+	p.addCommands(root)
+	p.addCompletions(root)
+	addHelpEnd(root)
 	getopt.Decimal(root)
 	return root
 }

@@ -1,12 +1,33 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	typos "github.com/lockerd/lockerd/internal/suggest"
 )
+
+const releaseHint = "did you mean break? It ends the holder's job. For a reservation, use unreserve; for a lock of your shell, lockersh --release"
+
+// otherWords has hints for the words that users know from other tools. Aliases would be dangerous:
+// a user who types "unlock" may not want to end a job.
+var otherWords = map[string]string{
+	"list":    "did you mean locks?",
+	"ls":      "did you mean locks?",
+	"unlock":  releaseHint,
+	"release": releaseHint,
+	"pools":   "did you mean slots?",
+	"pool":    "did you mean slots?",
+	"queue":   "did you mean why?",
+	"nodes":   "did you mean members, or hosts?",
+	"undrain": "did you mean resume --node?",
+	"unpause": "did you mean resume?",
+	"backup":  "did you mean snapshot save?",
+	"restore": "did you mean snapshot restore?",
+}
 
 // knownCommand checks the arguments of a command that has only subcommands.
 func knownCommand(cmd *cobra.Command, args []string) error {
@@ -17,7 +38,11 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 	for _, c := range cmd.Commands() {
 		known = append(known, c.Name())
 	}
-	return fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), suggest(args[0], known))
+	hint := cmp.Or(suggest(args[0], known), "; see "+cmd.CommandPath()+" --help")
+	if other := otherWords[strings.ToLower(args[0])]; other != "" && !cmd.HasParent() {
+		hint = "; " + other
+	}
+	return fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), hint)
 }
 
 // suggest returns "; did you mean WORD?", or "". The known words are names as the HTTP API sends them.

@@ -15,7 +15,10 @@ type help struct {
 }
 
 // item is an option or a command, with its description.
-type item struct{ term, text string }
+type item struct {
+	term, text string
+	heading    string // of the group that begins with this item
+}
 
 const (
 	synopsis    = "SYNOPSIS"
@@ -41,8 +44,10 @@ var (
 	// before the description, because cobra prints only one blank after the longest name. The empty
 	// group gives it the same three groups as termLine.
 	commandLine = regexp.MustCompile(`^  (\w\S*)() +(.*)$`)
-	longOption  = regexp.MustCompile(`--([\w-]+)( \S)?`)
-	cobraHint   = regexp.MustCompile(`^Use ".* --help" for more information`)
+	// groupLine matches the heading of a group, such as "Common options:" or "Commands for hosts:".
+	groupLine  = regexp.MustCompile(`^(?:[A-Z]\w+ (options|commands)|(Options|Commands) (?:for|of) [\w ]+):$`)
+	longOption = regexp.MustCompile(`--([\w-]+)( \S)?`)
+	cobraHint  = regexp.MustCompile(`^Use ".* --help" for more information`)
 )
 
 // parse divides a help text into sections. If the first line is "NAME - SUMMARY", that line gives
@@ -63,7 +68,10 @@ func parse(name, summary, text string) *help {
 			continue
 		}
 		word, tail, colon := strings.Cut(line, ":")
+		group := groupLine.FindStringSubmatch(line)
 		switch next, ok := headings[word]; {
+		case group != nil:
+			title = strings.ToUpper(group[1] + group[2])
 		case ok && colon:
 			title, line = next, strings.TrimSpace(tail)
 			if title == synopsis {
@@ -89,11 +97,17 @@ func (h *help) items(title string) (all []item) {
 	if title == commands {
 		first = commandLine
 	}
+	heading := ""
 	for _, line := range h.lines[title] {
+		if groupLine.MatchString(line) {
+			heading = strings.TrimSuffix(line, ":")
+			continue
+		}
 		m := first.FindStringSubmatch(line)
 		switch line = strings.TrimSpace(line); {
 		case m != nil:
-			all = append(all, item{m[1] + m[2], m[3]})
+			all = append(all, item{m[1] + m[2], m[3], heading})
+			heading = ""
 		case line == "":
 		case len(all) == 0:
 			all = append(all, item{text: line})

@@ -2,11 +2,14 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 const plainHelp = `tool - do a thing
@@ -129,5 +132,31 @@ esac
 	}
 	if pages, _ := filepath.Glob(dir + "/man/man1/*"); slices.Contains(pages, dir+"/man/man1/ctl-help.1") {
 		t.Errorf("got the pages %q, want none for the command help", pages)
+	}
+}
+
+func TestGroupsBecomeSubsections(t *testing.T) {
+	h := parse("tool", "", "Daily commands:\n  go  Go\n\nCommands for hosts:\n  stop Stop\n\nCommon options:\n      --a   A\n\nOptions of flock:\n  -b, --b   B\n")
+	page := h.roff("7")
+	for _, want := range []string{".SH COMMANDS\n.SS Daily commands\n.TP", "Go\n.SS Commands for hosts\n.TP", ".SH OPTIONS\n.SS Common options\n.TP", "A\n.SS Options of flock\n.TP"} {
+		if !strings.Contains(page, want) {
+			t.Errorf("this page lacks %q:\n%s", want, page)
+		}
+	}
+	if len(h.commands()) != 2 || len(h.options()) != 2 {
+		t.Errorf("got %v and %v, want two commands and two options", h.commands(), h.options())
+	}
+}
+
+func TestBashPassesWholeWordsAndEvaluatesNothing(t *testing.T) {
+	const try = `lockersh() { printf '<%s>' "$@" >&3; printf '%s\n' --lock=a:bc '--lock=a:b$(echo x) *'; }
+COMP_LINE='lockersh --reason "$(echo y)"  --lock=a:b' COMP_CWORD=7
+COMP_POINT=${#COMP_LINE} COMP_WORDS=(lockersh --reason '"$(echo y)"' --lock = a : b)
+_lockersh_options lockersh b : 3>&1
+printf '[%s]' "${COMPREPLY[@]}"`
+	const want = `<__complete><--reason><"$(echo y)"><--lock=a:b>[bc][b$(echo x) *]`
+	got, err := exec.Command(testenv.NeedProgram(t, "bash"), "-uc", bash(parse("lockersh", "", plainHelp))+try).CombinedOutput()
+	if err != nil || string(got) != want {
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 }

@@ -29,6 +29,9 @@ func (h *help) roff(version string) string {
 			continue
 		}
 		for _, i := range h.items(title) {
+			if i.heading != "" {
+				fmt.Fprintf(&b, ".SS %s\n", i.heading)
+			}
 			fmt.Fprintf(&b, ".TP\n\\fB%s\\fR\n%s\n", escape(i.term), escape(i.text))
 		}
 	}

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+)
+
+const helpStart = `lockctl shows and administers a lock cluster. To run a command under a lock, use lockersh.`
+
+const helpExamples = `  lockctl status                             is the cluster healthy?
+  lockctl locks                              which locks are held?
+  lockctl why build                          who holds it, and who waits?
+  lockctl history nightly --since yesterday  did the job run?
+  lockctl break build                        end the job that holds it
+  lockctl drain n7 --wait                    empty a host for maintenance
+  lockctl forget n7                          free the locks of a dead host
+  lockctl init lock1 lock2 lock3             set up three servers`
+
+const helpEnd = `
+lockctl uses the HTTP port of any live node. The addresses come from --addr, $LOCKERD_HTTP, or http
+in client.toml. Without these, lockctl asks this host's node at 127.0.0.1:1755, and then port 1755
+of the servers that lockersh uses.
+
+Only administrators can change the cluster, pause, save a backup, freeze, checkpoint and restart.
+On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
+socket. On other hosts, give the server key with --key-file, or a token with --token-file.
+
+Exit status: if freeze or fsfreeze ran a command, the command's exit status, or 128+n if
+signal n ended the command. Otherwise:
+   0  success
+   1  refused, or nothing to do; if you gave a command, it was not run
+  64  wrong option or argument
+  69  no answer: the node cannot be reached, or the cluster has no leader
+  74  the output cannot be written; a freeze whose number cannot be printed is undone
+  75  reserve gave up on a busy lock
+  76  a freeze ended, or may have ended, before its command or before lockctl thaw or fsthaw;
+      lockctl has ended the command if it still ran
+  80  a newer request has replaced that of reserve --newest
+  81  lockctl cancel has dropped the request of reserve
+ 126  the command cannot be executed
+ 127  there is no such command
+ 128+n  signal n ended lockctl while it waited for an answer
+`
+
+// The help lists commands in the order in which they are added.
+func init() { cobra.EnableCommandSorting = false }
+
+// addCommands adds all commands, grouped by task. scripts/manpages knows the form of the titles.
+func (p *program) addCommands(root *cobra.Command) {
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+			root.AddCommand(c)
+		}
+	}
+	group("Daily commands",
+		p.statusCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
+	group("Commands for ending and holding back jobs",
+		p.breakCommand(), p.cancelCommand(), p.pauseCommand(), p.resumeCommand(), p.pausesCommand())
+	group("Commands for pools and reservations",
+		p.slotsCommand(), p.usageCommand(), p.reserveCommand(), p.extendCommand(), p.unreserveCommand())
+	group("Commands for hosts",
+		p.hostsCommand(), p.drainCommand(), p.forgetCommand(), p.doctorCommand(), p.beforeShutdownCommand())
+	group("Commands for servers and backups",
+		p.membersCommand(), p.transferCommand(), p.removeCommand(), p.snapshotCommand(), p.recoverCommand())
+	group("Commands for setting up",
+		p.initCommand(), p.keygenCommand(), p.tokenCommand())
+	group("Commands for freezes and checkpoints",
+		p.freezeCommand(), p.thawCommand(), p.fsfreezeCommand(), p.fsthawCommand(), p.checkpointCommand(), p.restartCommand(), p.ordersCommand())
+	root.SetHelpCommandGroupID(root.Groups()[0].ID)
+}
+
+// addHelpEnd puts the details after the list of commands.
+func addHelpEnd(root *cobra.Command) {
+	standard := root.HelpFunc()
+	root.SetHelpFunc(func(c *cobra.Command, args []string) {
+		standard(c, args)
+		if c == root {
+			fmt.Fprint(c.OutOrStdout(), helpEnd)
+		}
+	})
+}
