@@ -35,7 +35,7 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s.check(pools, "", "1 of 3 free", "slot 0", "alice", "no time limit", "slot 1", "reserved", "bob", "&lt;demo&gt;", "until", "in 2 h 0 min",
 		"slot 2", ">free<", "Queue", "carol", "needs 3 slots", "eve", "needs the whole pool", "idle", "slots 0-16777215", "jobs", "2 of 2 free")
 	s.check("/console/lock?name=gpu", "", "bob", "reserved", "in 2 h 0 min", "guest", "uses the reservation of bob", "!exclusive")
-	s.check("/metrics", "", `pool_slots{lock="gpu"} 3`, `pool_slots_used{lock="gpu"} 2`, `pool_slots_used{lock="idle"} 0`, `pool_waiters{lock="gpu"} 1`)
+	s.check("/metrics", "", `pool_slots{lock="gpu"} 3`, `pool_slots_used{lock="gpu"} 2`, `pool_slots_used{lock="idle"} 0`, `pool_waiters{lock="gpu"} 2`)
 
 	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 1})
 	s.Apply(fsm.Release{Fence: first.Fence})
