@@ -3,6 +3,7 @@ package account
 import (
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"os/user"
 	"strconv"
@@ -21,13 +22,26 @@ const (
 
 var errNoUser = errors.New("no such user")
 
-// lookup finds a user in all sources of nsswitch.conf(5), such as LDAP or SSSD. Without cgo, os/user
-// reads only /etc/passwd, so getent(1) asks the others.
+// lookup finds a user in all sources of nsswitch.conf(5), such as LDAP or SSSD.
 func lookup(uid string) (*user.User, error) {
-	if u, err := user.LookupId(uid); err == nil {
-		return u, nil
+	listed, _ := os.ReadFile("/etc/passwd") // only saves the start of getent
+	return lookupIn(string(listed), askGetent, uid)
+}
+
+// lookupIn asks os/user last, for systems without getent(1). Without cgo, that package knows no
+// directory, and invents an entry for the current user from USER and HOME.
+func lookupIn(passwd string, directory func(uid string) (*user.User, error), uid string) (*user.User, error) {
+	for line := range strings.Lines(passwd) {
+		u, err := parseEntry(strings.TrimSpace(line), uid)
+		if err == nil && !strings.ContainsAny(u.Username[:1], "#+-") { // a comment, or a rule for NIS
+			return u, nil
+		}
 	}
-	return askGetent(uid)
+	u, err := directory(uid)
+	if err != nil {
+		return user.LookupId(uid)
+	}
+	return u, nil
 }
 
 // askGetent ignores PATH, because the answer decides about permissions.

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -68,4 +69,16 @@ func FuzzEntry(f *testing.F) {
 			t.Errorf("got %+v", u)
 		}
 	})
+}
+
+func TestTheDirectoryAlsoDecidesForTheCurrentUser(t *testing.T) {
+	uid := strconv.Itoa(os.Getuid())
+	directory := func(string) (*user.User, error) { return &user.User{HomeDir: "/directory"}, nil }
+	line := "ann:x:" + uid + ":1::/listed:/bin/sh\n"
+	for passwd, want := range map[string]string{"": "/directory", "#" + line: "/directory", "\n" + line: "/listed"} {
+		u, err := lookupIn(passwd, directory, uid)
+		if err != nil || u.HomeDir != want {
+			t.Errorf("with the file %q: got %+v, %v; want the home %s", passwd, u, err, want)
+		}
+	}
 }
