@@ -23,122 +23,6 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-const usage = `lockersh - run a command while holding a lock of the cluster
-
-Usage: lockersh --lock NAME [OPTION]... COMMAND...
-       lockersh --lock NAME [OPTION]... -- COMMAND [ARGUMENT]...
-       lockersh --lock NAME [OPTION]... -c COMMAND
-       lockersh --lock NAME [OPTION]... --for PID
-       lockersh --lock NAME --release [--for PID]
-       lockersh --ticket TICKET [OPTION]... COMMAND...
-       lockersh --locklist [--json]
-
-lockersh waits for the lock, runs the command, and releases the lock when the
-command ends. Without the lock, the command never runs.
-
-lockersh joins the words of COMMAND with spaces, and runs the result with
-/bin/sh -c. Words after -- are a program and its arguments. lockersh passes
-them on unchanged, without a shell.
-
-Examples:
-  lockersh --local --lock build -- make                   needs no server
-  lockersh --lock nightly --once 10m -- ./job             on one host of many
-  lockersh --lock nightly 'cd /data && make'
-  lockersh --lock nightly --try -- rsync -a 'My Files' backup:
-  lockersh --lock lic1:lic2:lic3 --timeout 600 simulate   any one of 3 locks
-  lockersh --lock db --all --lock disk --shared backup    both locks, shared
-  lockersh --lock build --slots 4 make                    at most 4 holders
-  lockersh --slots gpu=8 --take gpu=3 --lock dir train    3 of 8 slots, and dir
-  lockersh --lock deploy --newest -- ./deploy             drop older waiters
-  lockersh --lock job1 --checkpoint /shared/ckpt -- ./job >>log 2>&1
-                                                          resumable on any host
-  lockersh --lock db -w 5 -c 'cd /data && make'           options of flock
-  lockersh --lock db --for $$                             lock for this shell
-  lockersh --lock db --release                            release that lock
-
-A command that ends by itself releases the lock. If the command is killed or
-cancelled, the lock lasts until the job's last process has ended. If lockersh
-is killed, the command is killed too.
-
-Options:
-`
-
-const usageEnd = `
-Options can be shortened to any unique prefix. They can begin with one dash,
-and case does not matter. --no-NAME turns off an option that takes no value.
-SECONDS can have a fraction, or units: 90s, 90min, 1h30m, 1d. The first word
-that is not an option begins the command. Without a number after them, -w is
-short for --wait-all, and -E for --exec.
-
-The command gets these environment variables:
-  LOCKER_LOCK     the name of its lock; several names have colons between them
-  LOCKER_FENCE    the fencing token, a number that is larger for each new hold
-  LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
-  LOCKER_SLOTS_NAME
-                  the same for the pool NAME alone
-  LOCKER_TICKET   with --guests: the ticket for its commands on other hosts
-  LOCKER_ID       a mark that is different for each hold
-  LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
-
-With --checkpoint, lockersh saves the command to DIR regularly. If the host
-dies, the next lockersh that gets the lock continues the command from the last
-complete checkpoint. On SIGTERM, lockersh saves the command and ends it. When
-the command ends by itself, lockersh removes the checkpoints, and each lockersh
-that waits for the lock ends with the same status. --checkpoint needs:
-  - root, and the program CRIU
-  - a lease (30 s if you give neither --lease nor --failover)
-  - output to files
-  - a command that can safely repeat the work since the last checkpoint. It
-    must read the current fencing token from the file that the variable
-    LOCKERSH_FENCE_FILE names. While the command locks this file (flock),
-    lockersh makes no checkpoint.
-
-With --checkpointable, the command can request checkpoints itself (see
-cr_checkpoint --self). If the command catches the signals that ask for a
-checkpoint, lockersh passes them on to it. If the command was saved and ended,
-the status is 169, and the lock is free.
-
-The files /etc/lockerd/client.toml and ~/.config/lockerd/client.toml can name
-the servers and the key file. Their table [lockersh] has defaults for options,
-such as timeout = "2h". Variables and options win.
-
-Environment:
-  LOCKERD_CLIENT_CONFIG
-                  one file to read instead of these two, or off for none
-  IPCLOCKER_HOST  servers: host, host:port or [v6]:port, with colons between
-                  them (default localhost)
-  IPCLOCKER_PORT  port number, name of a service, or path of a UNIX socket
-                  (default: the service lockerd in /etc/services, or else 1751)
-  IPCLOCKER_KEY_FILE
-                  file with a key from lockctl keygen; lockersh then uses TLS
-  IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY, IPCLOCKER_TLS_CA
-                  instead of a key: PEM files of your own authority
-
-Exit status: that of the command, 128+n if signal n ended it, or
-    1  the lock is busy, with -n or -w
-   64  wrong usage
-   69  no server answered (see --connect-tries); or the cluster refused the
-       request; or this host cannot make checkpoints
-   70  lockersh itself failed; its message says why
-   71  the command's checkpoint cannot be restored on this host; or, with
-       --checkpoint, another job with checkpoints on this host has a lock of
-       the same name, but in another cluster
-   74  the output of --locklist, --help or --version cannot be written
-   75  gave up waiting (--timeout), or the lock is busy (--try); or the
-       command's checkpoint cannot be restored now
-   76  the lock was lost, and lockersh ended the command; or --release found
-       that the process does not hold the lock; or the ticket is stale
-   77  deadlock: lockersh runs inside a hold that it would wait for forever;
-       or --for would wait for a hold of its own process
-   79  the command was saved to disk, and the cluster keeps its lock for it
-   80  a newer request with --newest or --replace has come; nothing was run
-   81  lockctl cancel has dropped the request; nothing was run
-  126  the command cannot be executed
-  127  the command does not exist
-  169  the command was saved and ended, by signal 41 or at its own request
-If signal n ends lockersh while it waits for the lock, the status is 128+n too.
-`
-
 // Defaults for a command whose lock is lost: the signal that it gets, and the time until
 // SIGKILL.
 const (
@@ -248,29 +132,29 @@ type raw struct {
 func flags(r *raw) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("lockersh", pflag.ContinueOnError)
 	fs.SortFlags = false
-	fs.Var(lockFlag{names: &r.locks}, "lock", "`NAME` of the lock. To get any one of several locks, repeat the option, or put colons between the names")
+	fs.Var(lockFlag{names: &r.locks}, "lock", "`NAME` of the lock; it needs no set-up. With several names, as in a:b:c or by repeating the option, take any one of them")
 	fs.Var(lockFlag{names: &r.locks, literal: true}, "name", "like --lock, but colons are part of the `NAME`")
-	fs.BoolVar(&r.local, "local", false, "use a server for this user on this host alone, and start it if needed. No effect if client.toml or IPCLOCKER_HOST names servers")
+	fs.BoolVar(&r.local, "local", false, "lock on this host alone, with a server that starts by itself. No effect if client.toml or IPCLOCKER_HOST names servers")
 	fs.BoolVar(&r.all, "all", false, "take all the named locks at once, instead of any one of them")
 	fs.BoolVarP(&r.shared, "shared", "s", false, "share the lock with other holders that use --shared")
-	fs.Var(r.amounts.Take(), "take", "with `[NAME=]N`, take N slots of the pool NAME, in one step with all other pools and locks. Without NAME: N slots of the lock; of several locks without slots, any N")
-	fs.Var(r.amounts.Slots(), "slots", "with `[NAME=]N`, the pool NAME, or else the lock, has N slots; take one, or those of --take. A count from lockctl slots overrules N, and otherwise the smallest N among the holders applies")
+	fs.Var(r.amounts.Take(), "take", "with `[NAME=]N`, take N slots of the lock, or of the pool NAME. Repeat it to take from several pools at once. Of several locks without slots, take any N")
+	fs.Var(r.amounts.Slots(), "slots", "with `[NAME=]N`, make the lock, or NAME, a pool of N slots. A job takes one slot, unless it gives --take. A count from lockctl slots overrules N")
 	fs.StringVar(&r.ticket, "ticket", "", "run under the `TICKET` of lockctl reserve or --guests. @FILE reads it from a file, - from the first line of the input, and env from LOCKER_TICKET")
-	fs.BoolVar(&r.guests, "guests", false, "give the command a ticket in LOCKER_TICKET. Commands under it, on any host, are ended with the job, and the lock is free after the last one")
-	fs.StringVar(&r.reason, "reason", "", "`TEXT` that waiters see")
+	fs.BoolVar(&r.guests, "guests", false, "let the job run commands on other hosts under its lock, with the ticket in LOCKER_TICKET. They are ended with the job, and the lock is free after the last one")
+	fs.StringVar(&r.reason, "reason", "", "`TEXT` that tells waiters why you need the lock")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
-	fs.Var(&r.timeout, "timeout", "wait no longer than this for the lock, and then end with status 75; 0 means no limit")
+	fs.Var(&r.timeout, "timeout", "give up after this time, such as 90, 10m or 2h, and end with status 75; 0 means no limit")
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
 	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
-	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once has started the command at most this long ago, or starts it while this call waits")
+	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once has started it within this time, or starts it while this call waits")
 	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for the current run, and run the command if that run fails")
 	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
 	fs.BoolVar(&r.failOnDeadlock, "fail-on-deadlock", false, "if nested locks would deadlock, end with status 77 instead of printing a warning")
 	fs.Var(&r.hold, "hold", "lose the lock when it has been held for this time; 0 means no limit")
-	fs.Var(&r.lease, "lease", "lose the lock when the cluster has received no renewal from lockersh for this time. The command is killed before the time is over. 0 means no lease")
+	fs.Var(&r.lease, "lease", "instead of --failover: lose the lock after this time without contact to the cluster. The command is killed before that. 0 means no lease")
 	fs.Var(&r.failover, "failover", "let a waiting job have the lock if this host is silent for this time. A job that has lost contact pauses before that, and goes on only if it still has the lock. off means no failover")
 	r.onLost = onLostDefault
 	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
@@ -302,7 +186,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
-	fs.BoolVar(&r.verbose, "verbose", false, "print a message when lockersh waits, gets the lock or tries again. Also print who holds the lock, and your place in the queue")
+	fs.BoolVar(&r.verbose, "verbose", false, "say who holds the lock, your place in the queue, and when you get the lock")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)

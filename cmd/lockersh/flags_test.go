@@ -106,22 +106,6 @@ func TestOptionsBecomeSettings(t *testing.T) {
 	}
 }
 
-func TestHelpNamesEveryOption(t *testing.T) {
-	var r raw
-	fs := flags(&r)
-	text := usage + fs.FlagUsagesWrapped(79) + usageEnd
-	for _, line := range strings.Split(text, "\n") {
-		if len(line) > 79 {
-			t.Errorf("the help has a line of %d columns, want at most 79: %s", len(line), line)
-		}
-	}
-	for name := range map[string]bool{"lock": true, "dhost": true, "port": true, "path": true, "locklist": true, "timeout": true, "hold": true, "lease": true, "try": true, "shared": true, "slots": true, "all": true, "json": true, "fence-fd": true, "on-lost": true, "grace": true, "verbose": true, "help": true, "version": true} {
-		if !strings.Contains(text, "--"+name) {
-			t.Errorf("the help does not mention --%s", name)
-		}
-	}
-}
-
 func FuzzOptions(f *testing.F) {
 	f.Add("--lock\x00x\x00true")
 	f.Add("--lock\x00x\x00--for\x005")

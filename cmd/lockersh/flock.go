@@ -19,8 +19,8 @@ func addFlockOptions(fs *pflag.FlagSet, r *raw) {
 	nonblock := func() { set("try", "true") }
 	exclude := func() { set("shared", "false"); set("slots", "0") }
 	act := getopt.Actions{FlagSet: fs}
-	act.Alone("nonblock", "n", "as in flock: like --try, but end with status 1", nonblock)
-	act.With("wait", "w", "SECONDS", "as in flock: like --timeout, but end with status 1; 0 means -n", func(text string) error {
+	act.Alone("nonblock", "n", "like --try, but end with status 1", nonblock)
+	act.With("wait", "w", "SECONDS", "like --timeout, but end with status 1; 0 means -n", func(text string) error {
 		if err := r.timeout.Set(text); err != nil {
 			return err
 		}
@@ -29,10 +29,10 @@ func addFlockOptions(fs *pflag.FlagSet, r *raw) {
 		}
 		return nil
 	})
-	fs.IntVarP(&r.busyStatus, "conflict-exit-code", "E", r.busyStatus, "as in flock: like --busy-status `N`")
+	fs.IntVarP(&r.busyStatus, "conflict-exit-code", "E", r.busyStatus, "like --busy-status `N`")
 	fs.Lookup("conflict-exit-code").DefValue = "0" // so that the help shows no default
-	act.Alone("exclusive", "x", "as in flock: do not share the lock; this is the default", exclude)
-	act.With("command", "c", "COMMAND", "as in flock: run this text with $SHELL -c", func(text string) error {
+	act.Alone("exclusive", "x", "do not share the lock; this is the default", exclude)
+	act.With("command", "c", "COMMAND", "run this text with $SHELL -c", func(text string) error {
 		r.command = text
 		return nil
 	})

@@ -40,7 +40,7 @@ const (
 	exitInternal    = 70
 )
 
-var program = getopt.Program{Name: "lockersh", Version: version, Usage: usage, UsageEnd: usageEnd}
+var program = getopt.Program{Name: "lockersh", Version: version}
 
 // threads.Limit needs the first thread.
 func init() { runtime.LockOSThread() }
@@ -59,13 +59,19 @@ func main() {
 }
 
 func run(args []string) int {
+	if len(args) > 0 && args[0] == completeWord {
+		return printCompletions(args[1:])
+	}
 	s, err := parseArgs(args)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
 		return exitUsage
 	}
-	if s.Asked() {
-		return program.Answer(s.Standard, flags(&raw{}))
+	if s.Help {
+		return program.Print(helpText())
+	}
+	if s.Version {
+		return program.Answer(s.Standard, nil)
 	}
 	s.setHooks()
 	if s.list {

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// optionGroups has the options in the order of the help. docs/lockersh.md has the same groups, and
+// scripts/manpages knows the form of the titles.
+var optionGroups = []struct{ title, names string }{
+	{"Common options", "lock try timeout once shared reason local verbose quiet"},
+	{"Options for several locks and pools", "all name slots take ticket guests"},
+	{"Options for waiting", "busy-status priority newest replace once-retry reentrant fail-on-deadlock"},
+	{"Options for dead hosts and lost locks", "failover lease hold on-lost on-lost-run grace"},
+	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
+	{"Options for a running script", "for release print-env"},
+	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpointable checkpoint-wait"},
+	{"Options for reaching the servers", "dhost port path connect-tries connect-delay"},
+	{"Options of flock", "nonblock wait conflict-exit-code exclusive command"},
+	{"Other options", "locklist json ignore-defaults debug help version"},
+}
+
+func helpText() string {
+	all := flags(&raw{})
+	var text strings.Builder
+	for _, g := range optionGroups {
+		var group pflag.FlagSet
+		for name := range strings.FieldsSeq(g.names) {
+			group.AddFlag(all.Lookup(name))
+		}
+		text.WriteString("\n" + g.title + ":\n" + group.FlagUsagesWrapped(79))
+	}
+	return usage + text.String() + usageEnd
+}
+
+const usage = `lockersh - run a command while holding a lock of the cluster
+
+Usage: lockersh --lock NAME [OPTION]... -- PROGRAM [ARGUMENT]...
+       lockersh --lock NAME [OPTION]... 'SHELL COMMAND'
+       lockersh --lock NAME [OPTION]... --for PID
+       lockersh --lock NAME --release [--for PID]
+       lockersh --locklist [--json]
+
+lockersh waits for the lock, runs the command, and releases the lock when the
+command ends. Without the lock, the command never runs. Words after -- stay as
+they are. Without --, lockersh joins the words, and runs them with /bin/sh -c.
+
+Examples:
+  lockersh --lock db -- ./backup                 one job at a time
+  lockersh --lock db 'cd /data && make'          a shell command
+  lockersh --lock db --try -- ./backup           give up if db is busy
+  lockersh --lock nightly --once 10m -- ./job    on one host of many
+  lockersh --lock build --slots 4 -- make        at most 4 at a time
+  lockersh --slots gpu=8 --take gpu=3 ./train    take 3 of 8 GPUs
+  lockersh --lock db --for $$                    lock for this shell
+  lockersh --local --lock build -- make          without a cluster
+`
+
+const usageEnd = `
+A command that ends by itself releases the lock. If the command is killed or
+cancelled, the lock lasts until the job's last process has ended. If lockersh
+is killed, the command is killed too.
+
+Options can be shortened to any unique prefix. They can begin with one dash,
+and case does not matter. --no-NAME turns off an option that takes no value.
+SECONDS can have a fraction, or units: 90s, 90min, 1h30m, 1d. The first word
+that is not an option begins the command. Without a number after them, -w is
+short for --wait-all, and -E for --exec.
+
+The command gets these environment variables:
+  LOCKER_LOCK     the name of its lock; several names have colons between them
+  LOCKER_FENCE    the fencing token, a number that is larger for each new hold
+  LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
+  LOCKER_SLOTS_NAME
+                  the same for the pool NAME alone
+  LOCKER_TICKET   with --guests: the ticket for its commands on other hosts
+  LOCKER_ID       a mark that is different for each hold
+  LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
+
+The files /etc/lockerd/client.toml and ~/.config/lockerd/client.toml can name
+the servers and the key file. Their table [lockersh] has defaults for options,
+such as timeout = "2h"; lockctl init sets failover there. Variables and options
+win over these files.
+
+With --checkpoint, lockersh saves the command to DIR regularly. If the host
+dies, the next lockersh that gets the lock continues the command from the last
+complete checkpoint. On SIGTERM, lockersh saves the command and ends it. When
+the command ends by itself, lockersh removes the checkpoints, and each lockersh
+that waits for the lock ends with the same status. --checkpoint needs:
+  - root, and the program CRIU
+  - a lease (30 s if you give neither --lease nor --failover)
+  - output to files
+  - a command that can safely repeat the work since the last checkpoint. It
+    must read the current fencing token from the file that the variable
+    LOCKERSH_FENCE_FILE names. While the command locks this file (flock),
+    lockersh makes no checkpoint.
+
+With --checkpointable, the command can request checkpoints itself (see
+cr_checkpoint --self). If the command catches the signals that ask for a
+checkpoint, lockersh passes them on to it. If the command was saved and ended,
+the status is 169, and the lock is free.
+
+Environment:
+  LOCKERD_CLIENT_CONFIG
+                  one file to read instead of these two, or off for none
+  IPCLOCKER_HOST  servers: host, host:port or [v6]:port, with colons between
+                  them (default localhost)
+  IPCLOCKER_PORT  port number, name of a service, or path of a UNIX socket
+                  (default: the service lockerd in /etc/services, or else 1751)
+  IPCLOCKER_KEY_FILE
+                  file with a key from lockctl keygen; lockersh then uses TLS
+  IPCLOCKER_TLS_CERT, IPCLOCKER_TLS_KEY, IPCLOCKER_TLS_CA
+                  instead of a key: PEM files of your own authority
+
+Exit status: that of the command, 128+n if signal n ended it, or
+    1  the lock is busy, with -n or -w
+   64  wrong usage
+   69  no server answered (see --connect-tries); or the cluster refused the
+       request; or this host cannot make checkpoints
+   70  lockersh itself failed; its message says why
+   71  the command's checkpoint cannot be restored on this host; or, with
+       --checkpoint, another job with checkpoints on this host has a lock of
+       the same name, but in another cluster
+   74  the output of --locklist, --help or --version cannot be written
+   75  gave up waiting (--timeout), or the lock is busy (--try); or the
+       command's checkpoint cannot be restored now
+   76  the lock was lost, and lockersh ended the command; or --release found
+       that the process does not hold the lock; or the ticket is stale
+   77  deadlock: lockersh runs inside a hold that it would wait for forever;
+       or --for would wait for a hold of its own process
+   79  the command was saved to disk, and the cluster keeps its lock for it
+   80  a newer request with --newest or --replace has come; nothing was run
+   81  lockctl cancel has dropped the request; nothing was run
+  126  the command cannot be executed
+  127  the command does not exist
+  169  the command was saved and ended, by signal 41 or at its own request
+If signal n ends lockersh while it waits for the lock, the status is 128+n too.
+`
