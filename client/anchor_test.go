@@ -5,6 +5,7 @@ import (
 	"io"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -38,7 +39,7 @@ func TestCheckAnchor(t *testing.T) {
 			if got := f.requests(transport.VerbAnchor); len(got) == 0 || got[0].Fence != 7 || got[0].PID != 42 {
 				t.Errorf("got the requests %+v, want an ANCHOR for fence 7 and pid 42", got)
 			}
-			until(t, "the client has closed its connections", func() bool { return f.sockets() == 0 })
+			testwait.Until(t, "the client has closed its connections", func() bool { return f.sockets() == 0 })
 		})
 	}
 }

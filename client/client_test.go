@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 func nothing(context.Context, *client.Hold) error { return nil }
@@ -40,11 +41,7 @@ func wantEmpty(t *testing.T, s *lockertest.Server, when string) {
 
 func awaitWaiter(t *testing.T, s *lockertest.Server) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); len(tableOf(t, s).Waiters) == 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("no request waits")
-		}
-	}
+	testwait.Until(t, "a waiter", func() bool { return len(tableOf(t, s).Waiters) > 0 })
 }
 
 func TestGoroutinesExcludeEachOther(t *testing.T) {

@@ -511,16 +511,3 @@ func newLocker(t testing.TB, o Options, fakes ...*fake) *Locker {
 	})
 	return l
 }
-
-// until waits until ok returns true. The parameter what describes the condition, for the error
-// message.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(testTimeout)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("gave up after waiting %v until %s", testTimeout, what)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}

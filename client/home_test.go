@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -24,7 +25,7 @@ func TestBusyLockerReturnsHome(t *testing.T) {
 	agent.setDown(true)
 	lockOnce()
 	agent.setDown(false)
-	until(t, "a request at the agent", func() bool {
+	testwait.Until(t, "a request at the agent", func() bool {
 		l.home.due = time.Unix(1, 0)
 		lockOnce()
 		return len(agent.requests(transport.VerbLock)) > 0

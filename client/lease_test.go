@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -37,7 +38,7 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 			if slow == transport.VerbRenew {
 				f.cut()
 			}
-			until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
+			testwait.Until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
 			if !l.Locked() {
 				t.Errorf("got the loss %v, want none", <-l.Lost())
 			}

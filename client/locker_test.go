@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -52,7 +53,7 @@ func TestLockAndUnlock(t *testing.T) {
 			t.Errorf("proto %d: second Unlock: got error %v, or a request to the server; want neither", proto, err)
 		}
 		if proto == 1 {
-			until(t, "Unlock has opened a second connection", func() bool {
+			testwait.Until(t, "Unlock has opened a second connection", func() bool {
 				f.mu.Lock()
 				defer f.mu.Unlock()
 				return f.accepted.Load() == 2
@@ -86,7 +87,7 @@ func TestCancelledLockLeavesTheQueue(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- l.Lock(ctx) }()
-	until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
+	testwait.Until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got error %v, want %v", err, context.Canceled)
@@ -172,7 +173,7 @@ func TestWaitLimitAppliesDespiteEndlessReplies(t *testing.T) {
 
 func TestTimeoutSendsUnlockToAnOldServer(t *testing.T) {
 	var f *fake
-	until(t, "a LOCK that is sent within the limit", func() bool { // on a busy machine, the limit may pass first
+	testwait.Until(t, "a LOCK that is sent within the limit", func() bool { // on a busy machine, the limit may pass first
 		f = newFake(t, 1, nil)
 		f.table.hold("x", "other")
 		l := newLocker(t, Options{Locks: []string{"x"}, WaitLimit: 30 * time.Millisecond}, f)
@@ -194,12 +195,12 @@ func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
 	l := newLocker(t, Options{Locks: []string{"x"}, Hooks: Hooks{Place: func(n int) { places = append(places, n) }}}, a, b)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	until(t, "the request is queued", func() bool { return shared.waiters("x") == 1 })
+	testwait.Until(t, "the request is queued", func() bool { return shared.waiters("x") == 1 })
 	second := newLocker(t, Options{Locks: []string{"x"}, User: "second"}, b)
 	go func() { _ = second.Lock(t.Context()) }()
-	until(t, "the second request is queued", func() bool { return shared.waiters("x") == 2 })
+	testwait.Until(t, "the second request is queued", func() bool { return shared.waiters("x") == 2 })
 	a.setDown(true)
-	until(t, "the first client asks the other server", func() bool { return len(b.requests(transport.VerbLock)) == 2 })
+	testwait.Until(t, "the first client asks the other server", func() bool { return len(b.requests(transport.VerbLock)) == 2 })
 	shared.free("x")
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -283,7 +284,7 @@ func TestWaiterFollowsAMovedReply(t *testing.T) {
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	until(t, "the client has asked again", func() bool { return f.table.waiters("x") == 1 })
+	testwait.Until(t, "the client has asked again", func() bool { return f.table.waiters("x") == 1 })
 	f.table.free("x")
 	if err := <-done; err != nil {
 		t.Errorf("Lock: %v", err)
@@ -318,7 +319,7 @@ func TestOwnerIsToldOfABrokenLock(t *testing.T) {
 	if err := l.Unlock(t.Context()); !errors.Is(err, ErrLost) {
 		t.Errorf("Unlock: got error %v, want %v", err, ErrLost)
 	}
-	until(t, "the owner has closed its connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the owner has closed its connection", func() bool { return f.open.Load() == 0 })
 	if err := l.Lock(t.Context()); err != nil || !l.Locked() {
 		t.Errorf("Lock after a loss: %v", err)
 	}
@@ -370,11 +371,11 @@ func TestHoldIsRenewedAtAnotherServer(t *testing.T) {
 	}
 	fence := l.Fence()
 	a.setDown(true)
-	until(t, "the client sends RENEW to the other server", func() bool { return len(b.requests(transport.VerbRenew)) > 0 })
+	testwait.Until(t, "the client sends RENEW to the other server", func() bool { return len(b.requests(transport.VerbRenew)) > 0 })
 	if q := b.requests(transport.VerbRenew)[0]; q.Fence != fence {
 		t.Errorf("RENEW has fence %d, want %d", q.Fence, fence)
 	}
-	until(t, "the other server has renewed the hold", func() bool {
+	testwait.Until(t, "the other server has renewed the hold", func() bool {
 		shared.mu.Lock()
 		defer shared.mu.Unlock()
 		return shared.holds["x"].renewed
@@ -451,7 +452,7 @@ func TestLeaseIsRenewedAndLostInTime(t *testing.T) {
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the client has sent 5 RENEW requests", func() bool { return len(f.requests(transport.VerbRenew)) >= 5 })
+	testwait.Until(t, "the client has sent 5 RENEW requests", func() bool { return len(f.requests(transport.VerbRenew)) >= 5 })
 	if !l.Locked() {
 		t.Fatal("the lock was lost, though its lease was renewed")
 	}
@@ -727,7 +728,7 @@ func TestClientReportsADeadOwnerOnItsHost(t *testing.T) {
 	}
 	pid := int32(dead.Process.Pid) // stays a zombie until Wait
 	defer func() { _ = dead.Wait() }()
-	until(t, "the process is a zombie", func() bool { return isDead(int(pid)) })
+	testwait.Until(t, "the process is a zombie", func() bool { return isDead(int(pid)) })
 	for _, proto := range []int{1, 2} {
 		f := newFake(t, proto, nil)
 		f.table.hold("x", "other")
@@ -868,7 +869,7 @@ func TestVerboseLines(t *testing.T) {
 	l := newLocker(t, Options{Locks: []string{"x"}, Verbose: &text}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
+	testwait.Until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
 	f.table.free("x")
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -891,7 +892,7 @@ func TestIsDead(t *testing.T) {
 		t.Error("got true for a sleeping process, want false")
 	}
 	_ = c.Process.Signal(syscall.SIGKILL)
-	until(t, "isDead is true for a zombie", func() bool { return isDead(c.Process.Pid) })
+	testwait.Until(t, "isDead is true for a zombie", func() bool { return isDead(c.Process.Pid) })
 	_ = c.Wait()
 	if !isDead(c.Process.Pid) {
 		t.Error("got false for a reaped process, want true")
@@ -921,12 +922,12 @@ func TestLocksInARowShareAConnection(t *testing.T) {
 	lockTenTimes(1)
 	f.cut()
 	lockTenTimes(2)
-	until(t, "the end of the idle connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the end of the idle connection", func() bool { return f.open.Load() == 0 })
 	lockTenTimes(3)
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
-	until(t, "the end of the connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the end of the connection", func() bool { return f.open.Load() == 0 })
 }
 
 // After a wait, Lock renews the lease of the new hold before it returns.
@@ -945,10 +946,10 @@ func TestCancelledWhileTheLeaseIsRenewed(t *testing.T) {
 	l := newLocker(t, Options{User: "u", Locks: []string{"l"}, Lease: time.Minute}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(ctx) }()
-	until(t, "a waiter", func() bool { return f.table.waiters("l") == 1 })
+	testwait.Until(t, "a waiter", func() bool { return f.table.waiters("l") == 1 })
 	f.table.free("l")
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
-	until(t, "the release of the lock", func() bool { return f.table.owner("l") == "" })
+	testwait.Until(t, "the release of the lock", func() bool { return f.table.owner("l") == "" })
 }

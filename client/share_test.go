@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -39,10 +40,10 @@ func TestLockersShareConnections(t *testing.T) {
 					}
 				})
 			}
-			until(t, "20 clients wait", func() bool { return f.table.waiters("l0") == 20 })
+			testwait.Until(t, "20 clients wait", func() bool { return f.table.waiters("l0") == 20 })
 			asked := len(f.requests(transport.VerbLock))
 			f.cut()
-			until(t, "the waiters have asked again", func() bool { return len(f.requests(transport.VerbLock)) >= asked+20 })
+			testwait.Until(t, "the waiters have asked again", func() bool { return len(f.requests(transport.VerbLock)) >= asked+20 })
 			for _, l := range holders {
 				if !l.Locked() {
 					t.Errorf("%s has lost its lock", l.User())

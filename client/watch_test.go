@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -31,7 +32,7 @@ func TestStartOfARunIsConfirmedAgainAfterAnError(t *testing.T) {
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the client goes on with plain pings", func() bool { return f.pings.Load() > 0 })
+	testwait.Until(t, "the client goes on with plain pings", func() bool { return f.pings.Load() > 0 })
 	if n := renewals.Load(); n < 2 {
 		t.Errorf("got %d RENEW requests, want another one after the error", n)
 	}
