@@ -24,7 +24,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
-	programs "github.com/lockerd/lockerd/systest/farm"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -49,16 +49,7 @@ func newKeyedNode(t *testing.T) *keyedNode {
 
 func (k *keyedNode) await(what string, ok func() bool) {
 	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), time.Minute)
-	defer cancel()
-	if err := programs.Await(ctx, what, func() error {
-		if ok() {
-			return nil
-		}
-		return fmt.Errorf("the log is:\n%s", k.logged())
-	}); err != nil {
-		k.t.Fatal(err)
-	}
+	testwait.Pace{Limit: time.Minute, Every: 10 * time.Millisecond}.Until(k.t, what, ok, k.logged)
 }
 
 func (k *keyedNode) logged() string {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
@@ -115,11 +116,7 @@ func (l *lan) logged(text string) string {
 
 func (l *lan) within(limit time.Duration, what string, ok func() bool) {
 	l.t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(50 * time.Millisecond) {
-		if time.Since(began) > limit {
-			l.t.Fatalf("not within %v: %s", limit, what)
-		}
-	}
+	testwait.Pace{Limit: limit, Every: 50 * time.Millisecond}.Until(l.t, what, ok)
 }
 
 func (h *lanHost) awaitReady() {

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // nearby stands in for gossip, and sorts the servers by name like gossip. It lists every server
@@ -65,13 +66,7 @@ func (c *chaos) vote(id string) (vote, member bool) {
 // await waits until cond returns true.
 func (c *chaos) await(what string, cond func() bool) {
 	c.t.Helper()
-	for range 6000 {
-		if cond() {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	c.t.Fatalf("waited a minute for %s", what)
+	testwait.Pace{Limit: time.Minute, Every: 10 * time.Millisecond}.Until(c.t, what, cond)
 }
 
 func hasEnded(n *Node) bool {

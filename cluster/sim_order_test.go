@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
@@ -88,13 +89,7 @@ func (s *orderSim) joined() {
 // until waits until cond returns true.
 func (s *orderSim) until(what string, cond func() bool) {
 	s.t.Helper()
-	for range 12_000 {
-		if cond() {
-			return
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	s.t.Fatalf("waited a minute for %s", what)
+	testwait.Pace{Limit: time.Minute, Every: 5 * time.Millisecond}.Until(s.t, what, cond)
 }
 
 func freezeAll() api.OrderRequest {

@@ -9,12 +9,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 func TestOnlyUnansweredReportsAreSpread(t *testing.T) {
@@ -68,7 +70,7 @@ func TestKilledMemberReturnsAtAnotherAddress(t *testing.T) {
 	awaitTalk(t, a, b)
 	a.ingest(aliveMsg, news{Incarnation: 1, Node: "c", Addr: []byte{127, 0, 0, 1}, Port: b.list.Load().LocalNode().Port, Meta: encoded(Member{ID: "c"}), Vsn: a.conf.BuildVsnArray()})
 	awaitAddress := func(want string) {
-		await(t, "the address of c", func() error {
+		testwait.Within(t, 2*time.Minute, "the address of c", func() error {
 			if !slices.ContainsFunc(a.All(), func(m Member) bool { return m.ID == "c" && m.gossipAddr == want }) {
 				return fmt.Errorf("got %+v, want c at %s", a.All(), want)
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/systest/farm"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // keyed is a gossip member with keys. The id of each key is one letter.
@@ -64,15 +64,6 @@ func startKeyed(t *testing.T, id, ids string, insecure bool, join *keyed) *keyed
 	return k
 }
 
-func await(t *testing.T, what string, check func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	if err := farm.Await(ctx, what, check); err != nil {
-		t.Fatal(err)
-	}
-}
-
 var lastPID atomic.Int32
 
 // awaitTalk waits until all members know each other's keys, and each member has received a datagram
@@ -81,7 +72,7 @@ func awaitTalk(t *testing.T, all ...*keyed) {
 	t.Helper()
 	for _, from := range all {
 		gone := fsm.ProcessGone{Process: fsm.Process{PID: lastPID.Add(1)}}
-		await(t, "a message of "+from.ID, func() error {
+		testwait.Within(t, 2*time.Minute, "a message of "+from.ID, func() error {
 			for _, to := range all {
 				if to == from || to.heard.Load() == gone.Process.PID && slices.ContainsFunc(to.All(), func(m Member) bool { return m.ID == from.ID && m.Keys == from.ids.Load() }) {
 					continue
@@ -118,7 +109,7 @@ func TestMembersTalkAtEveryStepToTheFirstKey(t *testing.T) {
 	awaitTalk(t, a, b, c)
 	before := b.list.Load()
 	a.stop()
-	await(t, "encryption", func() error {
+	testwait.Within(t, 2*time.Minute, "encryption", func() error {
 		if b.list.Load() == before {
 			return errors.New("b sends plaintext")
 		}

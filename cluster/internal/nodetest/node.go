@@ -5,7 +5,6 @@ package nodetest
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -323,14 +323,7 @@ func DialTest(t testing.TB, addr net.Addr) net.Conn {
 
 // WaitUntil waits until ok returns true. After a minute it returns an error.
 func WaitUntil(what string, ok func() bool) error {
-	deadline := time.Now().Add(time.Minute)
-	for !ok() {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("waited a minute for this, which has not happened: %s", what)
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return nil
+	return testwait.Usual.Wait(what, ok)
 }
 
 // ErrFake is the error of a node without a leader.

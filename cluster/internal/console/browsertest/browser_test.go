@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // patience is how long a test waits for a condition. Only a failing test waits that long.
@@ -151,11 +152,7 @@ func (b *tab) open(path string) { b.t.Helper(); b.do(chromedp.Navigate(b.url + p
 
 func (b *tab) until(what string, ok func() bool) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			b.t.Fatalf("waited %v in vain until %s", patience, what)
-		}
-	}
+	testwait.Pace{Limit: patience, Every: 20 * time.Millisecond}.Until(b.t, what, ok)
 }
 
 func (b *tab) shows(text string) bool {
