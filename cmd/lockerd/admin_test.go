@@ -13,10 +13,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 func TestAdminSocketDefault(t *testing.T) {
@@ -122,11 +122,7 @@ func TestAdminClientsAreNotFrozen(t *testing.T) {
 		t.Errorf("got processes %v, want them without %d, the parent of the client", got, os.Getppid())
 	}
 	c.Close()
-	for end := time.Now().Add(20 * time.Second); len(a.connected()) > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("got processes %v 20 s after the client has disconnected, want none", a.connected())
-		}
-	}
+	testwait.Until(t, "the end of the client's connection", func() bool { return len(a.connected()) == 0 })
 }
 
 // A client of another pid namespace has the pid 0, which is also the parent of init.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // bench is a relay in front of a mock engine, whose containers ignore all signals but KILL. Package
@@ -91,11 +92,8 @@ func (b *bench) job(object string, verbs ...string) error {
 
 func (b *bench) await(want string, got func() any) {
 	b.t.Helper()
-	for until := time.Now().Add(time.Minute); fmt.Sprint(got()) != want; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(until) {
-			b.t.Fatalf("got %q, want %q", got(), want)
-		}
-	}
+	state := func() string { return fmt.Sprint(got()) }
+	testwait.Until(b.t, want, func() bool { return state() == want }, state)
 }
 
 func (b *bench) work() any { return b.obey(docker.Order{}).Work }
